@@ -28,7 +28,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     config.boxed(".portcullis.v1.EventData.object.grant");
     config.boxed(".portcullis.v1.EventData.object.request");
     tonic_prost_build::configure().compile_fds_with_config(descriptors, config)?;
-    tonic_build::manual::Builder::new().build_client(false).compile(&authzed());
+    let (services, paths): (Vec<Service>, String) = authzed().into_iter().unzip();
+    tonic_build::manual::Builder::new().build_client(false).compile(&services);
+    fs::write(Path::new(&env::var("OUT_DIR")?).join("authzed-methods.txt"), paths)?;
     Ok(())
 }
 
@@ -43,7 +45,7 @@ enum Way {
 }
 
 /// The services of `authzed.api.v1`. Methods of the experimental service have the messages of those that took their place.
-fn authzed() -> Vec<Service> {
+fn authzed() -> Vec<(Service, String)> {
     use Way::{Streaming, Unary, Uploading};
     vec![
         service(
@@ -84,8 +86,9 @@ fn authzed() -> Vec<Service> {
     ]
 }
 
-/// A service, from the names of its methods and of their messages.
-fn service(name: &str, methods: &[(&str, &str, Way)]) -> Service {
+/// A service and the paths of its methods, from the names of its methods and of their messages.
+fn service(name: &str, methods: &[(&str, &str, Way)]) -> (Service, String) {
+    let mut paths = String::new();
     let mut service = Service::builder().name(name).package("authzed.api.v1");
     for (route, messages, way) in methods {
         let method = Method::builder()
@@ -100,8 +103,9 @@ fn service(name: &str, methods: &[(&str, &str, Way)]) -> Service {
             Way::Uploading => method.client_streaming(),
         };
         service = service.method(method.build());
+        paths.extend(["/authzed.api.v1.", name, "/", route, "\n"]);
     }
-    service.build()
+    (service.build(), paths)
 }
 
 /// `check_permission` for `CheckPermission`.

@@ -27,8 +27,9 @@ pub struct Node {
     pub client_address: String,
     /// Its data folder.
     pub data_dir: PathBuf,
+    /// Where it serves HTTP.
+    pub http_address: String,
     peer_address: String,
-    http_address: String,
     log_path: PathBuf,
     /// Whom it asks to let it in.
     join: Option<String>,

@@ -26,6 +26,15 @@ pub enum Origin {
     Emergency,
 }
 
+/// Something that one can have a part in without any right over its tenant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Concern<'a> {
+    /// An entitlement concerns those who may ask by it.
+    Entitlement(&'a EntitlementId),
+    /// A request, and the grant of the same id, concern who has it, who asked for it, and who has reviewed it.
+    Access(&'a GrantId),
+}
+
 /// Why it is not known what somebody is in.
 #[derive(Debug, thiserror::Error)]
 pub enum MembershipError {
@@ -61,6 +70,28 @@ impl Node {
             Ok(if is_emergency { Origin::Emergency } else { Origin::AskedFor })
         };
         read().map_err(|error: StoreError| ViewError::failed(&error))
+    }
+
+    /// Whether somebody has a part in something. Nobody has in what does not exist.
+    pub fn concerns(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        concern: Concern<'_>,
+        who: &Subject,
+    ) -> Result<bool, MembershipError> {
+        match concern {
+            Concern::Entitlement(id) => {
+                let found = self.entitlement(source, tenant, id)?.found;
+                let (Some(entitlement), Subject::Object(who)) = (found, who) else { return Ok(false) };
+                Ok(self.memberships(tenant, who)?.is_among(&entitlement.policy.who))
+            }
+            Concern::Access(id) => {
+                let holds = self.grant(source, tenant, id)?.found.is_some_and(|grant| grant.subject == *who);
+                let request = self.access_request(source, tenant, id)?.found;
+                Ok(holds || request.is_some_and(|request| has_part_in(&request, who)))
+            }
+        }
     }
 
     /// Whether a role counts only where it was asked for.
@@ -217,9 +248,7 @@ impl Node {
 impl Reviewer {
     /// Whether a request waits for it.
     fn is_asked(&self, request: &AccessRequest) -> bool {
-        let is_own = request.requester() == &self.who || Subject::Object(request.beneficiary.clone()) == self.who;
-        let has_spoken = request.reviews.iter().any(|review| review.by.person() == &self.who);
-        if is_own || has_spoken {
+        if has_part_in(request, &self.who) {
             return false;
         }
         let mut known = self.known.borrow_mut();
@@ -229,4 +258,10 @@ impl Reviewer {
         });
         entitlement.as_ref().is_some_and(|one| asked(request, one).any(|reviewer| self.groups.contains(reviewer)))
     }
+}
+
+/// Whether a request is somebody's own, or it has spoken about it.
+fn has_part_in(request: &AccessRequest, who: &Subject) -> bool {
+    let is_own = request.requester() == who || Subject::Object(request.beneficiary.clone()) == *who;
+    is_own || request.reviews.iter().any(|review| review.by.person() == who)
 }

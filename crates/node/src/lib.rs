@@ -54,7 +54,7 @@ pub use check::{Answer, CheckError, Decision, Pair, Permissions, Question, Why};
 pub use config::{ClockSync, Config, Databases};
 pub use decide::DecideError;
 pub use draft::{Action, Draft};
-pub use elevation::{MembershipError, Origin, Reviewer};
+pub use elevation::{Concern, MembershipError, Origin, Reviewer};
 pub use entropy::{Entropy, SystemEntropy};
 pub use erasure::{Erasing, ErasureError};
 pub use evidence::{Evidence, EvidenceError, Since};

@@ -33,6 +33,11 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const LONG_NICENESS: i32 = 10;
 
 fn main() -> ExitCode {
+    // Before the arguments are parsed, because errors repeat what was given.
+    if let Some(misplaced) = std::env::args_os().find_map(|argument| secret::misplaced(argument.to_str()?)) {
+        eprintln!("error: {misplaced}");
+        return ExitCode::from(output::FAILED);
+    }
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
@@ -91,7 +96,8 @@ async fn do_command(global: Global, command: Command) -> anyhow::Result<ExitCode
             Ok(ExitCode::SUCCESS)
         }
         Command::Version => {
-            output::line(concat!("portcullis ", env!("CARGO_PKG_VERSION")));
+            let planted = if cfg!(feature = "planted-faults") { " with planted faults" } else { "" };
+            output::line(format_args!("portcullis {}{planted}", env!("CARGO_PKG_VERSION")));
             Ok(ExitCode::SUCCESS)
         }
         Command::Bench(flags) => bench::run(&global, flags).await,

@@ -5,7 +5,7 @@ use portcullis_machine::elevation::{CloseRequest, Elevation, RequestAccess, Revi
 use portcullis_model::{
     AccessRequest, Close, EntitlementId, Object, RequestFilter, RequestId, Right, Subject, TenantId,
 };
-use portcullis_node::{Action, Written};
+use portcullis_node::{Action, Concern, Written};
 use portcullis_wire::v1::access_requests_server::AccessRequests;
 use portcullis_wire::{self as wire, v1};
 use tonic::{Request, Response, Status};
@@ -108,7 +108,9 @@ impl AccessRequests for Service {
     ) -> Result<Response<v1::WithdrawAccessRequestResponse>, Status> {
         let call = Call::new(&self.gate, request).await?;
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let step = close(&call.message.id, Close::Withdraw)?;
+        let id: RequestId = wire::field("id", &call.message.id).map_err(error::field)?;
+        call.check_concerned(&tenant, Concern::Access(&id)).await?;
+        let step = close(id, Close::Withdraw);
         let options = call.message.options.clone();
         match call.write(tenant.clone(), options.as_ref(), step).await {
             Ok(written) => {
@@ -125,7 +127,7 @@ impl AccessRequests for Service {
     ) -> Result<Response<v1::CancelAccessRequestResponse>, Status> {
         let call = Call::new(&self.gate, request).await?;
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let step = close(&call.message.id, Close::Cancel)?;
+        let step = close(wire::field("id", &call.message.id).map_err(error::field)?, Close::Cancel);
         let options = call.message.options.clone();
         let written = call.write(tenant, options.as_ref(), step).await?;
         let (request, position) = decided(&call, written)?;
@@ -161,6 +163,7 @@ async fn asked(call: &Call<v1::CreateAccessRequestRequest>, tenant: &TenantId) -
         let who = call.admission.actor.person();
         error::invalid("beneficiary", &format!("`{who}` is not one subject: name who is to have the role"))
     })?;
+    call.check_concerned(tenant, Concern::Entitlement(&entitlement)).await?;
     let source = call.source(None).await?;
     let found = call.node.entitlement(&source, tenant, &entitlement).map_err(|error| error::view(&error))?;
     let policy = found.found.ok_or_else(|| entitlements::missing(&entitlement))?.policy;
@@ -205,9 +208,8 @@ fn named(step: Elevation) -> Action {
     Action::Elevate { step: Box::new(step), is_named: true }
 }
 
-fn close(id: &str, how: Close) -> Result<Action, Status> {
-    let request = wire::field("id", id).map_err(error::field)?;
-    Ok(named(Elevation::Close(CloseRequest { request, how })))
+fn close(request: RequestId, how: Close) -> Action {
+    named(Elevation::Close(CloseRequest { request, how }))
 }
 
 type Decided = (Option<v1::AccessRequest>, Option<v1::Position>);

@@ -180,7 +180,20 @@ impl<T> Call<T> {
             ack: ack(options).map_err(error::field)?,
             action: action.annotated(wire::metadata(options).map_err(error::field)?),
         };
+        self.check_may_require(&draft).await?;
         self.carry_out(draft).await.map_err(|error| self.hinted(error::write(&error)))
+    }
+
+    /// Whether a precondition holds tells what is in a tenant, so only who may read there may give one.
+    pub(crate) async fn check_may_require(&self, draft: &Draft) -> Result<(), Status> {
+        let Draft { tenant, preconditions, actor, .. } = draft;
+        if preconditions.is_empty() || self.has(&[Right::Read], tenant).await? {
+            return Ok(());
+        }
+        let who = actor.person();
+        Err(error::denied(format!(
+            "`{who}` may not `read` in tenant `{tenant}`, which preconditions do: leave them out"
+        )))
     }
 
     /// An error that says who leads, where another node may do better.

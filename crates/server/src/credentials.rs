@@ -157,8 +157,8 @@ impl Service {
         T: crate::needs::Needs,
     {
         let call = Call::new(&self.gate, request).await?;
-        let text = id(&call.message);
-        let id: KeyId = text.parse().map_err(|problem| error::invalid("id", &format!("`{text}`: {problem}")))?;
+        // The error does not repeat what was given, which may be the whole key.
+        let id: KeyId = wire::field("id", id(&call.message)).map_err(error::field)?;
         let is_own = is_own(&call, id, &secrets(&call, id).await?).await?;
         // Whoever may not see the key is not told whether there is one.
         let call = if is_own { call } else { call.needing(OVER_OTHERS, &TenantId::system()).await? };

@@ -3,7 +3,7 @@
 use portcullis_machine::Outcome;
 use portcullis_machine::elevation::{Elevation, EndGrant, Ending, ExtendGrant, Extension, Sight};
 use portcullis_model::{GrantId, Right, TenantId, Token};
-use portcullis_node::{Action, Freshness, Written};
+use portcullis_node::{Action, Concern, Freshness, Written};
 use portcullis_wire::{self as wire, v1};
 use tonic::Status;
 
@@ -41,13 +41,17 @@ pub(crate) async fn change<T: Sync>(
 }
 
 async fn step<T>(call: &Call<T>, tenant: &TenantId, grant: GrantId, how: Change) -> Result<Elevation, Status> {
+    let for_others: &[Right] = match how {
+        Change::End(_) => &[Right::Revoke],
+        Change::Extend(_) => &[Right::Grant, Right::Escalate],
+    };
+    let by_right = call.has(for_others, tenant).await?;
+    if !by_right {
+        call.check_concerned(tenant, Concern::Access(&grant)).await?;
+    }
     match how {
-        Change::End(how) => {
-            let by_right = call.has(&[Right::Revoke], tenant).await?;
-            Ok(Elevation::End(EndGrant { grant, how, by_right }))
-        }
+        Change::End(how) => Ok(Elevation::End(EndGrant { grant, how, by_right })),
         Change::Extend(how) => {
-            let by_right = call.has(&[Right::Grant, Right::Escalate], tenant).await?;
             let source = call.source(None).await?;
             let found = call.node.grant(&source, tenant, &grant).map_err(|error| error::view(&error))?.found;
             let found = found.ok_or_else(|| {

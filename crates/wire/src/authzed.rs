@@ -18,5 +18,8 @@ pub mod server {
     include!(concat!(env!("OUT_DIR"), "/authzed.api.v1.ExperimentalService.rs"));
 }
 
+/// The path of each method of these services, a line each. They have no descriptors that would tell.
+pub const METHODS: &str = include_str!(concat!(env!("OUT_DIR"), "/authzed-methods.txt"));
+
 /// How a subject is written that is no userset, where a relation is expected.
 const ELLIPSIS: &str = "...";

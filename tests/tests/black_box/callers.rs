@@ -32,7 +32,7 @@ fn assert_kept_nowhere(cluster: &Cluster, key: &str) -> anyhow::Result<()> {
 
 /// The same of a secret as it is.
 pub(crate) fn assert_on_no_disk(cluster: &Cluster, secret: &[u8]) -> anyhow::Result<()> {
-    let finder = |bytes: &[u8]| bytes.windows(secret.len()).any(|window| window == secret);
+    let finder = |bytes: &[u8]| memchr::memmem::find(bytes, secret).is_some();
     for id in cluster.up() {
         assert!(!finder(cluster.node(id).log().as_bytes()), "the log of node {id} holds a secret");
         let mut folders = vec![cluster.node(id).data_dir.clone()];

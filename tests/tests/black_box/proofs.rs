@@ -18,11 +18,20 @@ use crate::callers::right;
 const ISSUER: &str = "https://login.example.org";
 
 /// Somebody who signs tokens.
-struct Issuer(Ed25519KeyPair);
+pub(crate) struct Issuer(Ed25519KeyPair);
 
 impl Issuer {
-    fn new(seed: u8) -> Self {
+    pub(crate) fn new(seed: u8) -> Self {
         Self(Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).expect("a seed has 32 bytes"))
+    }
+
+    /// What has a node take its tokens, in a file of callers. Its keys are written to a folder.
+    pub(crate) fn trusted(&self, folder: &Path) -> anyhow::Result<String> {
+        let keys = write(folder, "keys.json", &self.keys())?;
+        Ok(format!(
+            "[[issuers]]\nissuer = '{ISSUER}'\naudiences = ['portcullis']\nalgorithms = ['EdDSA']\njwks-file = '{keys}'\n\
+             subject = 'user:{{sub}}'\ngroups = {{ claim = 'groups', object = 'group:{{}}' }}\n"
+        ))
     }
 
     /// Its public key, as issuers publish them.
@@ -33,7 +42,7 @@ impl Issuer {
     }
 
     /// A token that ends so many seconds from now, with these claims.
-    fn token(&self, lasting_s: i64, claims: &serde_json::Value) -> String {
+    pub(crate) fn token(&self, lasting_s: i64, claims: &serde_json::Value) -> String {
         let now = now();
         let mut all = json!({"iss": ISSUER, "aud": "portcullis", "iat": now - 3_600, "exp": now + lasting_s});
         for (name, value) in claims.as_object().into_iter().flatten() {
@@ -66,7 +75,7 @@ fn certificate(authority: &CertifiedIssuer<'_, KeyPair>, spiffe: &str) -> anyhow
     Ok(Certificate { chain: params.signed_by(&key, authority)?.pem(), private_key: key.serialize_pem() })
 }
 
-fn write(folder: &Path, name: &str, text: &str) -> anyhow::Result<String> {
+pub(crate) fn write(folder: &Path, name: &str, text: &str) -> anyhow::Result<String> {
     let path = folder.join(name);
     std::fs::write(&path, text)?;
     Ok(path.display().to_string())
@@ -82,13 +91,11 @@ async fn whoami(client: &Client) -> Result<(String, String, Vec<String>, Vec<Str
 async fn certificates_and_tokens_say_who_calls() -> anyhow::Result<()> {
     let (issuer, stranger, signer, other) = (Issuer::new(1), Issuer::new(2), authority()?, authority()?);
     let folder = tempfile::tempdir()?;
-    let keys = write(folder.path(), "keys.json", &issuer.keys())?;
+    let issuers = issuer.trusted(folder.path())?;
     let authorities = write(folder.path(), "clients.pem", &signer.pem())?;
     let callers = format!(
         "client-ca-file = '{authorities}'\n\
-         [[certificates]]\nspiffe = 'spiffe://example.org/sa/*'\nsubject = 'service:{{1}}'\n\
-         [[issuers]]\nissuer = '{ISSUER}'\naudiences = ['portcullis']\nalgorithms = ['EdDSA']\njwks-file = '{keys}'\n\
-         subject = 'user:{{sub}}'\ngroups = {{ claim = 'groups', object = 'group:{{}}' }}\n"
+         [[certificates]]\nspiffe = 'spiffe://example.org/sa/*'\nsubject = 'service:{{1}}'\n{issuers}"
     );
     let callers = write(folder.path(), "callers.toml", &callers)?;
     let cluster = Cluster::start_authenticated(1, &["--callers-file", &callers]).await?;

@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::Context;
-use portcullis_tests::binary;
+use portcullis_tests::{Cluster, binary};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
@@ -33,6 +33,14 @@ pub(crate) async fn run_in(environment: &[(&str, &str)], args: &[&str]) -> anyho
         stdout: String::from_utf8(output.stdout)?,
         stderr: String::from_utf8(output.stderr)?,
     })
+}
+
+/// Runs `portcullis` at the first node of a cluster with TLS, by an API key or a token.
+pub(crate) async fn run_by(cluster: &Cluster, credential: &str, args: &[&str]) -> anyhow::Result<Ran> {
+    let (authorities, endpoint) = (cluster.authorities(1).display().to_string(), &cluster.node(1).client_address);
+    let environment =
+        [("PORTCULLIS_API_KEY", credential), ("PORTCULLIS_CA_FILE", &authorities), ("PORTCULLIS_ENDPOINT", endpoint)];
+    run_in(&environment, args).await
 }
 
 /// Runs `portcullis`, reads so many lines of what it prints, and ends it.

@@ -41,6 +41,16 @@ async fn connect(
     cluster: &Cluster,
     version: &'static SupportedProtocolVersion,
 ) -> anyhow::Result<TlsStream<TcpStream>> {
+    connect_to(cluster, &cluster.node(1).client_address, version, b"h2").await
+}
+
+/// The same to any listener of the cluster, for the protocol that is spoken there.
+pub(crate) async fn connect_to(
+    cluster: &Cluster,
+    address: &str,
+    version: &'static SupportedProtocolVersion,
+    protocol: &[u8],
+) -> anyhow::Result<TlsStream<TcpStream>> {
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_file_iter(cluster.authorities(1))? {
         roots.add(certificate?)?;
@@ -48,8 +58,8 @@ async fn connect(
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[version])?;
     let mut config = config.with_root_certificates(roots).with_no_client_auth();
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    let stream = TcpStream::connect(&cluster.node(1).client_address).await?;
+    config.alpn_protocols = vec![protocol.to_vec()];
+    let stream = TcpStream::connect(address).await?;
     Ok(TlsConnector::from(Arc::new(config)).connect(ServerName::try_from("127.0.0.1")?, stream).await?)
 }
 

@@ -7,7 +7,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, ensure};
-use portcullis_client::{Client, Credential, Options, Trust};
+use nix::sched::{CloneFlags, setns};
+use portcullis_client::{Client, Credential, Error, Options, Trust, v1};
 use portcullis_tests::cluster::PATIENCE;
 use portcullis_tests::{binary, wait};
 
@@ -147,6 +148,23 @@ fn run_python(machines: &Machines, folder: &Path, block: &Block<'_>) -> anyhow::
     Ok(true)
 }
 
+/// Asks a node from the third machine, as the text says of programs in Rust.
+fn run_rust(machines: &Machines, folder: &Path, node: u8) -> anyhow::Result<Result<v1::Decision, Error>> {
+    let read = |name: &str| std::fs::read_to_string(folder.join(name));
+    let (trust, credential) = (Trust::Authorities(read("ca.crt")?), Credential::new(read("web.key")?.trim()));
+    let options = Options::new([machines.addressed(&format!("{NETWORK}{node}:8620"))]);
+    let namespace = machines.prefix.as_ref().map(|prefix| File::open(format!("/run/netns/{prefix}3"))).transpose()?;
+    // It is a thread that enters a namespace.
+    let asking = std::thread::spawn(move || {
+        namespace.map(|namespace| setns(namespace, CloneFlags::CLONE_NEWNET)).transpose()?;
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+            let client = Client::new(Options { trust: Some(trust), credential: Some(credential), ..options })?;
+            Ok(client.check(views("alice", "plan")).await.map(|answer| answer.decision()))
+        })
+    });
+    asking.join().expect("it returns its errors")
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_secured_cluster_is_made_as_it_is_written() -> anyhow::Result<()> {
     let (mut machines, folder) = (Machines::new(), tempfile::tempdir()?);
@@ -154,6 +172,7 @@ async fn a_secured_cluster_is_made_as_it_is_written() -> anyhow::Result<()> {
     ensure!(blocks.len() > 10, "the text has other blocks than it had");
     for block in &blocks {
         if block.language == "python" {
+            assert_eq!(run_rust(&machines, folder.path(), block.machine)??, v1::Decision::Allow);
             if !run_python(&machines, folder.path(), block)? {
                 writeln!(std::io::stderr(), "SKIPPED: the Python client: it cannot be installed")?;
             }
@@ -169,13 +188,8 @@ async fn a_secured_cluster_is_made_as_it_is_written() -> anyhow::Result<()> {
             .with_context(|| std::fs::read_to_string(&log).unwrap_or_default())?;
         }
     }
-    // What the text says of programs in Rust. Only without namespaces are the nodes reached from here.
-    if machines.prefix.is_none() {
-        let read = |name: &str| std::fs::read_to_string(folder.path().join(name));
-        let (trust, credential) = (Trust::Authorities(read("ca.crt")?), Credential::new(read("web.key")?.trim()));
-        let options = Options::new([format!("{LOOPBACK}2:8620")]);
-        let client = Client::new(Options { trust: Some(trust), credential: Some(credential), ..options })?;
-        assert_eq!(client.check(views("alice", "plan")).await.unwrap_err().reason(), "UNAUTHENTICATED");
+    for node in MACHINES {
+        assert_eq!(run_rust(&machines, folder.path(), node)?.unwrap_err().reason(), "UNAUTHENTICATED");
     }
     Ok(())
 }

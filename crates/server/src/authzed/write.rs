@@ -89,6 +89,7 @@ pub(super) async fn carry_out<T>(
         ack: Ack::Everywhere,
         action,
     };
+    call.check_may_require(&draft).await?;
     call.carry_out(draft).await.map_err(|error| call.hinted(error::write(&error)))
 }
 

@@ -1,0 +1,108 @@
+//! Every method of both interfaces, and a way to call each without knowing its types.
+
+use bytes::{Buf, BufMut};
+use portcullis_client::Client;
+use prost::Message;
+use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor};
+use tonic::client::Grpc;
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::{Code, Request, Status};
+
+/// Who makes a cluster, and who is let in by a token, has no rights yet.
+const NOT_BY_RIGHTS: [&str; 2] = ["Cluster/Init", "Cluster/Join"];
+
+pub(crate) struct Method {
+    path: String,
+    /// What it takes; not known of `authzed.api.v1`.
+    pub(crate) input: Option<MessageDescriptor>,
+}
+
+impl Method {
+    /// All that are allowed by rights.
+    pub(crate) fn all() -> Vec<Self> {
+        let pool = DescriptorPool::decode(portcullis_wire::DESCRIPTORS).unwrap();
+        let mut all = Vec::new();
+        for service in pool.services().filter(|service| service.package_name() == "portcullis.v1") {
+            all.extend(service.methods().map(|method| Self {
+                path: format!("/{}/{}", service.full_name(), method.name()),
+                input: Some(method.input()),
+            }));
+        }
+        all.extend(portcullis_wire::authzed::METHODS.lines().map(|path| Self { path: path.to_owned(), input: None }));
+        all.retain(|method| !NOT_BY_RIGHTS.contains(&method.name()));
+        all
+    }
+
+    /// Such as `Grants/GetGrant`.
+    pub(crate) fn name(&self) -> &str {
+        self.path.rsplit('.').next().unwrap_or_default()
+    }
+
+    /// The first message that the holder of a key is answered, as it is on the wire. Without a message an empty one is sent.
+    pub(crate) async fn call(
+        &self,
+        client: &Client,
+        key: &str,
+        tenant: &str,
+        message: Option<&DynamicMessage>,
+    ) -> anyhow::Result<Result<Vec<u8>, Status>> {
+        let mut request =
+            Request::new(futures::stream::iter([message.map(Message::encode_to_vec).unwrap_or_default()]));
+        request.metadata_mut().insert("authorization", format!("Bearer {key}").parse()?);
+        request.metadata_mut().insert("portcullis-tenant", tenant.parse()?);
+        let mut grpc = Grpc::new(client.channel());
+        grpc.ready().await?;
+        let told = match grpc.streaming(request, self.path.parse()?, Bytes).await {
+            // It says nothing until something changes.
+            Ok(_) if self.name() == "WatchService/Watch" => Ok(Vec::new()),
+            Ok(answer) => answer.into_inner().message().await.map(Option::unwrap_or_default),
+            Err(status) => Err(status),
+        };
+        if let Err(status) = &told {
+            let is_beside_the_point =
+                matches!(status.code(), Code::Unauthenticated | Code::Unimplemented | Code::Internal);
+            assert!(!is_beside_the_point, "{}: {status}", self.path);
+        }
+        Ok(told)
+    }
+}
+
+/// Messages as they are on the wire.
+#[derive(Clone, Copy, Default)]
+struct Bytes;
+
+impl Codec for Bytes {
+    type Encode = Vec<u8>;
+    type Decode = Vec<u8>;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for Bytes {
+    type Item = Vec<u8>;
+    type Error = Status;
+
+    fn encode(&mut self, message: Vec<u8>, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buffer.put_slice(&message);
+        Ok(())
+    }
+}
+
+impl Decoder for Bytes {
+    type Item = Vec<u8>;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Vec<u8>>, Status> {
+        let mut message = vec![0; buffer.remaining()];
+        buffer.copy_to_slice(&mut message);
+        Ok(Some(message))
+    }
+}

@@ -1,0 +1,108 @@
+//! No secret is in anything that a run leaves: secrets of every kind are used, rightly and wrongly, at nodes that log all they can.
+
+use portcullis_client::v1;
+use portcullis_tests::Cluster;
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
+use serde_json::json;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::callers::{assert_on_no_disk, key_of};
+use crate::proofs::{Issuer, write};
+use crate::shell::run_by;
+use crate::strangers::connect_to;
+
+/// How much of a secret is looked for, in letters.
+const MARKER_LETTERS: usize = 16;
+/// What shows anything that has to do with a secret.
+const LOOKS: [&str; 9] = [
+    "whoami",
+    "key list",
+    "--tenant system grants list",
+    "cluster status",
+    "cluster join-token list",
+    "cluster authority list",
+    "webhook list",
+    "audit tail --since 0",
+    "config",
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_secret_is_in_a_log_an_error_a_metric_a_command_line_or_a_file() -> anyhow::Result<()> {
+    let (folder, issuer) = (tempfile::tempdir()?, Issuer::new(1));
+    let callers = write(folder.path(), "callers.toml", &issuer.trusted(folder.path())?)?;
+    let (certificate, private_key) = authority()?;
+    let authority = write(folder.path(), "authority.pem", &format!("{certificate}{private_key}"))?;
+    let flags = [
+        "--log-level=trace",
+        "--webhook-allow=127.0.0.1/32",
+        "--callers-file",
+        &callers,
+        "--authority-file",
+        &authority,
+    ];
+    let mut cluster = Cluster::start_authenticated(1, &flags).await?;
+    assert_eq!(std::fs::read_to_string(cluster.authorities(1))?, certificate, "the operator's authority signs");
+
+    let root = cluster.client(1).clone();
+    let join_token = root.create_join_token(v1::CreateJoinTokenRequest::default()).await?.token;
+    cluster.launch_with_token(2, 1, &join_token)?;
+    cluster.until_ready(2).await?;
+    // By way of the other node, so that it passes between the two.
+    let key = key_of(cluster.client(2), "user:root").await?.key;
+    let webhook = v1::CreateWebhookRequest { id: "hook".into(), url: "https://127.0.0.1:1/".into(), ..<_>::default() };
+    let signs = cluster.client(2).create_webhook(webhook).await?.secret;
+    let [token, expired] = [3_600, -1].map(|lasting_s| issuer.token(lasting_s, &json!({"sub": "root"})));
+
+    let mut outputs = Vec::new();
+    for (look, credential) in LOOKS.iter().flat_map(|look| [(look, &key), (look, &token)]) {
+        let args: Vec<&str> = look.split(' ').chain(["-o", "json"]).collect();
+        outputs.push(run_by(&cluster, credential, &args).await?.done());
+    }
+    for wrong in
+        [&format!("{key}x"), &key[1..], &format!("{token}x"), &expired, &join_token, &signs, &format!("{key}\n.")]
+    {
+        let ran = run_by(&cluster, wrong, &["whoami"]).await?;
+        ran.assert_refused(&[]);
+        outputs.push(ran.stderr);
+    }
+    for misplaced in
+        [["key", "revoke", &key], ["whoami", "--api-key-file", &key], ["serve", "--join-token-file", &join_token]]
+    {
+        let ran = run_by(&cluster, &key, &misplaced).await?;
+        ran.assert_refused(&["was given on the command line"]);
+        outputs.push(ran.stderr);
+    }
+    let whole = v1::RevokeApiKeyRequest { id: key.clone(), ..<_>::default() };
+    outputs.push(format!("{:?}", root.revoke_api_key(whole).await.unwrap_err()));
+    for id in cluster.up() {
+        outputs.push(std::fs::read_to_string(format!("/proc/{}/cmdline", cluster.node(id).pid().unwrap_or_default()))?);
+        outputs.push(metrics(&cluster, id, &key).await?);
+        assert!(cluster.node(id).log().contains("TRACE"));
+    }
+
+    // The secret number of a private key is in the second line of its text.
+    let private_key = &private_key.lines().nth(2).unwrap_or_default()[..MARKER_LETTERS * 2];
+    for secret in [&key, &join_token, &signs, &token, &expired, private_key] {
+        let marker = &secret[secret.len() - MARKER_LETTERS * 2..][..MARKER_LETTERS];
+        assert_eq!(outputs.iter().find(|output| output.contains(marker)), None, "{secret}");
+        assert_on_no_disk(&cluster, marker.as_bytes())?;
+    }
+    cluster.finish()
+}
+
+/// The certificate and the private key of an operator's own authority, in PEM.
+fn authority() -> anyhow::Result<(String, String)> {
+    let (mut params, key) = (CertificateParams::new(Vec::new())?, KeyPair::generate()?);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.distinguished_name.push(DnType::CommonName, "the operator");
+    Ok((params.self_signed(&key)?.pem(), key.serialize_pem()))
+}
+
+async fn metrics(cluster: &Cluster, id: u64, key: &str) -> anyhow::Result<String> {
+    let mut stream = connect_to(cluster, &cluster.node(id).http_address, &rustls::version::TLS13, b"http/1.1").await?;
+    stream.write_all(format!("GET /metrics HTTP/1.0\r\nauthorization: Bearer {key}\r\n\r\n").as_bytes()).await?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await?;
+    assert!(answer.contains("portcullis_certificate_ends_timestamp_seconds"), "{answer}");
+    Ok(answer)
+}

@@ -1,0 +1,107 @@
+//! Messages of any type, drawn by dice, in which every name is made of one word.
+
+use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value};
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+
+/// What a message is about.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct About<'a> {
+    pub(super) tenant: &'a str,
+    /// The id of whatever has one.
+    pub(super) word: &'a str,
+    /// The id of an API key.
+    pub(super) key: &'a str,
+}
+
+/// Fields that most messages are refused without.
+const NEEDED: [&str; 12] = [
+    "item",
+    "items",
+    "filter",
+    "updates",
+    "entitlement",
+    "separation",
+    "until",
+    "due",
+    "max_duration",
+    "first",
+    "last",
+    "seconds",
+];
+/// What might lead out of a tenant, if names were put together without care.
+const HOSTILE: [&str; 6] = ["", "*", "../other/@", "other\0@", "other/@", "@\u{ff}"];
+
+/// The same seed gives the same message, but for what it is about.
+pub(super) fn draw(descriptor: &MessageDescriptor, about: About<'_>, seed: u64) -> DynamicMessage {
+    message(descriptor, about, &mut StdRng::seed_from_u64(seed))
+}
+
+fn message(descriptor: &MessageDescriptor, about: About<'_>, dice: &mut StdRng) -> DynamicMessage {
+    let mut message = DynamicMessage::new(descriptor.clone());
+    for field in descriptor.fields() {
+        let Some(value) = value(&field, about, dice) else { continue };
+        let value = match field.name() {
+            "roles" => Value::List(vec![value, Value::String("second".to_owned())]),
+            _ if field.is_list() => Value::List(vec![value]),
+            _ => value,
+        };
+        message.set_field(&field, value);
+    }
+    message
+}
+
+fn value(field: &FieldDescriptor, about: About<'_>, dice: &mut StdRng) -> Option<Value> {
+    let chance = match (field.name(), field.kind()) {
+        (name, _) if NEEDED.contains(&name) => 1.0,
+        ("options" | "preconditions" | "validate_only", _) => 0.6,
+        ("ack" | "beneficiary" | "inherits", _) => 0.2,
+        (_, Kind::String) if field.containing_oneof().is_some() => 0.6,
+        (_, Kind::String | Kind::Enum(_)) => 1.0,
+        _ => 0.15,
+    };
+    if !dice.random_bool(chance) {
+        return None;
+    }
+    Some(match field.kind() {
+        Kind::String => Value::String(text(field, about, dice)?),
+        Kind::Bool => Value::Bool(true),
+        Kind::Uint32 => Value::U32(1),
+        Kind::Uint64 => Value::U64(1),
+        Kind::Int64 if field.parent_message().name() == "Timestamp" => Value::I64(4_000_000_000),
+        Kind::Int64 => Value::I64(3_600),
+        Kind::Enum(values) => {
+            Value::EnumNumber(values.values().nth(dice.random_range(1..values.values().len()))?.number())
+        }
+        Kind::Message(inner) => Value::Message(message(&inner, about, dice)),
+        _ => return None,
+    })
+}
+
+fn text(field: &FieldDescriptor, about: About<'_>, dice: &mut StdRng) -> Option<String> {
+    let within = field.parent_message().name();
+    // The word stands where `@` does.
+    let form = match field.name() {
+        "tenant" => about.tenant,
+        "id" if within.contains("Tenant") => about.tenant,
+        "id" if within.contains("ApiKey") => about.key,
+        _ if dice.random_bool(0.02) => HOSTILE.choose(dice)?,
+        "id" | "ids" | "role" | "roles" | "inherits" | "grant" | "grants" | "entitlement" | "resource_id"
+        | "subject_id" => "@",
+        "idempotency_key" if dice.random_bool(0.3) => "@",
+        "subject" | "who" | "reviewers" | "beneficiary" | "target" => "user:@",
+        "sponsor" => "user:sponsor",
+        "scope" | "resource" => "document:@",
+        "permission" => "view",
+        "permissions" => "document#view",
+        "resource_type" | "object_types" => "document",
+        "subject_type" => "user",
+        "relationship" | "relationships" => return Some(format!("document:{0}#parent@folder:{0}", about.word)),
+        "schema" => super::SCHEMA,
+        "url" => "https://127.0.0.1:1/",
+        "reason" => "because",
+        _ => return None,
+    };
+    Some(form.replace('@', about.word))
+}
