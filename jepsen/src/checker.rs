@@ -8,6 +8,7 @@
 
 pub mod agreement;
 pub mod append;
+pub mod audit;
 pub mod by_revision;
 pub mod elevation;
 pub mod exact;
@@ -124,6 +125,8 @@ pub enum Rule {
     WatchGap,
     /// A watch tells what was done, and the same to everybody.
     WatchDiffers,
+    /// A change log tells of each change once, in order.
+    Leaves,
     /// An answer is that of its revision.
     AnswerOfRevision,
     /// Revisions never go back.
@@ -136,7 +139,7 @@ pub enum Rule {
 
 impl Rule {
     /// All of them.
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 31] = [
         Self::AllowAfterRevoke,
         Self::AllowAfterDeny,
         Self::AllowBeforeGrant,
@@ -163,6 +166,7 @@ impl Rule {
         Self::WatchOrder,
         Self::WatchGap,
         Self::WatchDiffers,
+        Self::Leaves,
         Self::AnswerOfRevision,
         Self::RevisionOrder,
         Self::Agreement,
@@ -199,6 +203,7 @@ impl fmt::Display for Rule {
             Self::WatchOrder => "a watch that told out of order, or twice",
             Self::WatchGap => "a watch that left something out",
             Self::WatchDiffers => "a watch that told otherwise than it was done, or than others",
+            Self::Leaves => "a change log that does not tell of each change once",
             Self::AnswerOfRevision => "an answer that is not that of its revision",
             Self::RevisionOrder => "a revision that was overtaken before the call began",
             Self::Agreement => "nodes that differ at the same revision",

@@ -17,6 +17,7 @@ pub mod rig;
 mod shell;
 pub mod shim;
 pub mod switch;
+pub mod tripwires;
 pub mod wait;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -162,7 +163,7 @@ impl Cluster {
     pub fn restart(&mut self, id: u64) -> anyhow::Result<()> {
         let join = (id > 1).then(|| self.introducers(id));
         let command = self.network.command(id);
-        let (variables, mut arguments) = (self.rig.dress(id)?, self.rig.arguments());
+        let (variables, mut arguments) = (self.rig.dress(id)?, self.rig.arguments(id));
         arguments.extend(self.identity_arguments(id));
         let pid = self.node_mut(id).start(command, join, variables, arguments)?;
         self.rig.adopt(id, pid)

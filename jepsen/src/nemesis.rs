@@ -9,9 +9,11 @@
 //!
 //! INVARIANT: a fault that did nothing says so ([`Bite::Nothing`]), and is not counted as one.
 
+mod aimed;
 mod bandwidth;
 mod clock;
 mod clock_rate;
+mod clock_wild;
 mod corrupt;
 mod cpu;
 mod disk_full;
@@ -23,9 +25,11 @@ mod kill;
 mod leases;
 mod loss;
 mod membership;
+mod outage;
 mod partition;
 mod pause;
 mod power;
+mod region;
 mod restart;
 mod slow;
 mod snapshot;
@@ -90,11 +94,17 @@ pub enum Nemesis {
     Slow,
     /// Freezes nodes, for moments or for long.
     Stall,
+    /// Meets nodes where something is half done.
+    Aimed,
+    /// Takes a whole region away.
+    Region,
+    /// Lets clocks drift further apart than leases reckon with.
+    ClockWild,
 }
 
 impl Nemesis {
     /// All of them.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 25] = [
         Self::Partition,
         Self::Kill,
         Self::Pause,
@@ -117,6 +127,9 @@ impl Nemesis {
         Self::Bandwidth,
         Self::Slow,
         Self::Stall,
+        Self::Aimed,
+        Self::Region,
+        Self::ClockWild,
     ];
 
     /// What it is.
@@ -144,6 +157,9 @@ impl Nemesis {
             Self::Bandwidth => &bandwidth::Bandwidth,
             Self::Slow => &slow::Slow,
             Self::Stall => &pause::Stall,
+            Self::Aimed => &aimed::Aimed,
+            Self::Region => &region::Region,
+            Self::ClockWild => &clock_wild::ClockWild,
         }
     }
 

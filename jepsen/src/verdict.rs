@@ -4,9 +4,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::checker::{Violation, agreement};
+use crate::checker::{Findings, Judge, Violation, agreement};
 use crate::coverage::{Coverage, Shortfall};
-use crate::history::{History, Phase};
+use crate::history::{Action, History, Phase};
+use crate::nemesis::Nemesis;
 use crate::workload;
 
 /// How many violations are told in full.
@@ -61,7 +62,7 @@ pub fn judge(history: &History) -> Judgement {
     let mut shortfalls = coverage.shortfalls(history);
     let (mut violations, mut facts, mut margin_us) = (Vec::new(), Vec::new(), None);
     for judge in judges.unwrap_or_default().iter().chain([&agreement::JUDGE]) {
-        let findings = (judge.judge)(history);
+        let findings = as_promised(judge, history);
         violations.extend(findings.violations);
         doubts.extend(findings.doubts);
         shortfalls.extend(findings.untried.into_iter().map(Shortfall::Untried));
@@ -78,6 +79,22 @@ pub fn judge(history: &History) -> Judgement {
         Verdict::Pass
     };
     Judgement { verdict, violations, doubts, shortfalls, coverage, margin_us, facts }
+}
+
+/// What a judge finds. Where clocks ran further apart than leases reckon with, only writes and final reads have to be right.
+fn as_promised(judge: &Judge, history: &History) -> Findings {
+    let mut findings = (judge.judge)(history);
+    let is_wild = history.run.nemeses.iter().any(|nemesis| nemesis == Nemesis::ClockWild.name());
+    if is_wild && !findings.violations.is_empty() {
+        let finally_us = history.phases.get(&Phase::FinalReads).copied().unwrap_or(u64::MAX);
+        let mut promised = history.clone();
+        promised.operations.retain(|call| call.action != Action::Check || call.invoked_us >= finally_us);
+        let Findings { violations, doubts, .. } = (judge.judge)(&promised);
+        let excused = findings.violations.len().saturating_sub(violations.len());
+        findings.facts.push(format!("{}: {excused} findings are of checks under wild clocks, and excused", judge.name));
+        findings = Findings { violations, doubts, ..findings };
+    }
+    findings
 }
 
 impl fmt::Display for Verdict {
@@ -118,7 +135,7 @@ mod tests {
     use super::*;
     use crate::checker::Rule;
     use crate::history::samples::{check, done, history};
-    use crate::history::{Action, Answer, Operation, StateHash};
+    use crate::history::{Answer, Operation, StateHash};
 
     /// A run without faults that covers what it has to.
     fn sound() -> History {
@@ -146,6 +163,19 @@ mod tests {
         assert_eq!(judgement.verdict, Verdict::Fail);
         let rules: Vec<Rule> = judgement.violations.iter().map(|violation| violation.rule).collect();
         assert_eq!(rules, [Rule::AllowAfterRevoke, Rule::Linearizable, Rule::RevisionOrder]);
+    }
+
+    #[test]
+    fn wild_clocks_excuse_a_stale_allow_but_no_final_read() {
+        let fails = |nemesis: Nemesis, at_us| {
+            let mut history = sound();
+            history.run.nemeses = vec![nemesis.name().to_owned()];
+            history.operations.push(check(Answer::Allow, at_us, at_us + 1, 6));
+            history.operations.sort_by_key(|call| call.invoked_us);
+            judge(&history).verdict == Verdict::Fail
+        };
+        assert!(!fails(Nemesis::ClockWild, 80));
+        assert!(fails(Nemesis::ClockWild, 103) && fails(Nemesis::ClockRate, 80));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! functions of the history; and a [`Kind`] that names all of it, in the list here. `new_enemy` is the one to begin from.
 
 pub mod append;
+pub mod audit;
 pub mod elevation;
 pub mod exact;
 pub mod expiry;
@@ -48,6 +49,11 @@ impl Kind {
                 "its clocks were moved into the future to see that they move, where whatever begins and ends by itself is over",
             );
         }
+        if nemesis == Nemesis::ClockWild && self.name != revocation::NAME {
+            return Some(
+                "answers may be too old under it, which only the judges of `revocation` tell from other faults",
+            );
+        }
         let lets_in = matches!(nemesis, Nemesis::Membership | Nemesis::Corrupt);
         (lets_in && self.callers() == Callers::Proven)
             .then_some("it lets new nodes in, which takes a token each where nodes prove who they are")
@@ -70,6 +76,7 @@ pub const ALL: &[Kind] = &[
     retry::KIND,
     elevation::KIND,
     keys::KIND,
+    audit::KIND,
 ];
 
 /// What clients do in one run.

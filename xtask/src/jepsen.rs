@@ -20,9 +20,12 @@ const SHORT_TIME_S: &str = "20";
 pub(crate) fn run(cargo: &Cargo, root: &Path, args: &[&str]) -> Result<ExitStatus> {
     // The whole workspace, for the reason that `demo` gives.
     cargo.run(["build", "--profile", "verify", "--workspace", "--bins", "--locked"])?;
-    let binary = match args {
-        ["mutants", ..] => planted(cargo, root)?,
-        _ => cargo.binaries("verify").join("portcullis"),
+    // The nemesis `aimed`, which is a part of the matrix, needs nodes that stop at points.
+    let aims = args.iter().flat_map(|arg| arg.split([',', '='])).any(|word| word == "aimed");
+    let binary = if aims || matches!(args, ["mutants" | "matrix", ..]) {
+        planted(cargo, root)?
+    } else {
+        cargo.binaries("verify").join("portcullis")
     };
     start(cargo, &binary, args)
 }

@@ -112,7 +112,7 @@ impl RaftNetworkV2<Types> for Connection {
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         if self.leases.faults().has(Fault::ReadIndexOfRaft) {
-            let answers = raft_read::pipelined(self, input, option);
+            let answers = raft_read::pipelined(self, input);
             return future::ready(Ok(answers)).boxed();
         }
         stream_append_sequential(self, input, option)

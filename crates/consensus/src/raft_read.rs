@@ -5,6 +5,8 @@
 //! later, too, if that ends at the same entry. Our network sends one request at a time, over which no such execution is known, so
 //! with that rule broken it does not.
 
+use std::time::Duration;
+
 use futures::StreamExt;
 use futures::stream::{BoxStream, Stream};
 use openraft::ReadPolicy;
@@ -22,6 +24,8 @@ pub(crate) type Answers<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RP
 
 /// How many requests are under way to a peer at once.
 const UNDER_WAY_MAX: usize = 8;
+/// How long an answer is waited for: as in a stream, whose messages have no deadlines of their own.
+const STREAM_PATIENCE: Duration = Duration::from_secs(10);
 
 /// By which of them the leader reads; none in a sound node.
 pub(crate) fn policy(faults: Faults) -> Option<ReadPolicy> {
@@ -39,12 +43,12 @@ pub(crate) async fn read_index(raft: &Raft, policy: ReadPolicy) -> Result<u64, R
 }
 
 /// Sends requests to a peer before those before them are answered, until one of them fails.
-pub(crate) fn pipelined<S>(connection: &Connection, requests: S, option: RPCOption) -> Answers<'_>
+pub(crate) fn pipelined<S>(connection: &Connection, requests: S) -> Answers<'_>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
 {
     let answers = requests.map(move |request| {
-        let option = option.clone();
+        let option = RPCOption::new(STREAM_PATIENCE);
         let previous = request.prev_log_id;
         let last = request.entries.last().map_or(previous, |entry| Some(entry.log_id));
         async move { Ok(connection.append(request, option).await?.into_stream_result(previous, last)) }

@@ -156,6 +156,8 @@ faults! {
     HashByBatch,
     /// A node says that a grant has ended as soon as its own wall clock does, whether that is visible or not.
     GrantEndsByLocalClock,
+    /// The leaf of a change is not in its batch: it waits in memory for the next one.
+    LeafOutsideBatch,
 }
 
 /// The rules that are broken in one value: none, outside of checks.

@@ -5,8 +5,8 @@
 
 use portcullis_fault::Points;
 
-/// The environment variable that says what happens where, such as `vote.saved=exit:1%`. It is no setting: no build for users knows
-/// a value of it.
+/// The environment variable that says what happens where, such as `vote.saved=exit:1%`, or gives the absolute path of a folder of
+/// tripwires. It is no setting: no build for users knows a value of it.
 const VARIABLE: &str = "PORTCULLIS_FAILPOINTS";
 
 /// Who is told of points: nobody, unless the environment says what is to happen.
@@ -19,10 +19,11 @@ pub(crate) fn points() -> anyhow::Result<Points> {
 
 #[cfg(feature = "planted-faults")]
 mod told {
+    use std::path::{Path, PathBuf};
     use std::sync::Arc;
 
     use anyhow::Context;
-    use nix::sys::signal::{Signal, kill};
+    use nix::sys::signal::{Signal, kill, raise};
     use nix::unistd::Pid;
     use portcullis_fault::{Act, Deed, Hook, Kind, Plan, Point, Points};
     use portcullis_node::{Entropy, SystemEntropy};
@@ -31,10 +32,27 @@ mod told {
 
     struct Plans(Vec<Plan>);
 
+    /// A folder in which a file with the name of a point has the node freeze there, once. So whoever is outside can aim at a moment.
+    struct Tripwires(PathBuf);
+
     pub(super) fn points(text: &str) -> anyhow::Result<Points> {
-        let plans = Plan::list(text).context(VARIABLE)?;
+        let hook: Arc<dyn Hook> = if Path::new(text).is_absolute() {
+            Arc::new(Tripwires(text.into()))
+        } else {
+            Arc::new(Plans(Plan::list(text).context(VARIABLE)?))
+        };
         tracing::warn!(plans = text, "things happen to this node on purpose");
-        Ok(Points::told(Arc::new(Plans(plans))))
+        Ok(Points::told(hook))
+    }
+
+    impl Hook for Tripwires {
+        fn pass(&self, point: Point) -> Deed {
+            if std::fs::remove_file(self.0.join(point.name())).is_ok() {
+                // Sent to the process, the signal could let this thread go on for a moment.
+                raise(Signal::SIGSTOP).expect("INVARIANT: a process may stop itself");
+            }
+            Deed::Nothing
+        }
     }
 
     impl Hook for Plans {

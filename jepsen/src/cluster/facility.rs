@@ -8,7 +8,7 @@ use super::clocks::{self, Which};
 use super::disks;
 use super::leftovers::Mark;
 use super::network::Network;
-use super::shim;
+use super::{shim, tripwires};
 
 /// Something that faults are made with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -39,6 +39,10 @@ pub enum Facility {
     Bandwidth,
     /// What nodes send each other can be late, overtaken, or come twice.
     Switch,
+    /// A node can be frozen at a point.
+    Tripwires,
+    /// Nodes can be in several regions.
+    Regions,
 }
 
 /// Where facilities are tried.
@@ -47,11 +51,12 @@ pub struct Lab<'a> {
     lesser: Option<&'a str>,
     mark: Mark,
     folder: &'a Path,
+    binary: Option<&'a Path>,
 }
 
 impl Facility {
     /// All of them.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 15] = [
         Self::Namespaces,
         Self::Loss,
         Self::Cpu,
@@ -65,6 +70,8 @@ impl Facility {
         Self::ShortLogs,
         Self::Bandwidth,
         Self::Switch,
+        Self::Tripwires,
+        Self::Regions,
     ];
 
     /// Its name.
@@ -83,6 +90,8 @@ impl Facility {
             Self::ShortLogs => "short logs",
             Self::Bandwidth => "bandwidth",
             Self::Switch => "switch",
+            Self::Tripwires => "tripwires",
+            Self::Regions => "regions",
         }
     }
 
@@ -100,7 +109,8 @@ impl Facility {
                 "that of a process was moved; those of nodes are before they have a part in anything"
             }
             Self::Fsync => "that of a process failed, and lied",
-            Self::ShortLogs => "nodes take it as a setting",
+            Self::Tripwires => "the binary says that it has them; a fault counts once its node has come to one",
+            Self::ShortLogs | Self::Regions => "nodes take it as a setting",
             Self::Bandwidth => "what was sent from one to the other took the longer",
             Self::Switch => "what was sent one way was late, or came twice, and the other way it did not",
         }
@@ -108,9 +118,16 @@ impl Facility {
 }
 
 impl<'a> Lab<'a> {
-    /// Facilities are tried with this network, which is not the better one for this reason, and with files in this folder.
-    pub fn new(network: &'a Network, lesser: Option<&'a str>, mark: Mark, folder: &'a Path) -> Self {
-        Self { network, lesser, mark, folder }
+    /// Facilities are tried with this network, which is not the better one for this reason, with files in this folder, and with
+    /// this binary of the nodes.
+    pub fn new(
+        network: &'a Network,
+        lesser: Option<&'a str>,
+        mark: Mark,
+        folder: &'a Path,
+        binary: Option<&'a Path>,
+    ) -> Self {
+        Self { network, lesser, mark, folder, binary }
     }
 
     /// Tries whether a facility works here, and says why it does not.
@@ -126,7 +143,8 @@ impl<'a> Lab<'a> {
             Facility::WallClocks => told(clocks::try_clocks(Which::Wall, self.mark, self.folder)),
             Facility::Clocks => told(clocks::try_clocks(Which::All, self.mark, self.folder)),
             Facility::Fsync => told(shim::try_shim(self.mark, &self.folder.join("trial-shim"))),
-            Facility::ShortLogs => Ok(()),
+            Facility::ShortLogs | Facility::Regions => Ok(()),
+            Facility::Tripwires => told(tripwires::try_tripwires(self.binary)),
             Facility::Switch => told(self.network.try_slow()),
             Facility::Bandwidth => told(self.network.try_limit()),
             Facility::HungDisk => told(disks::try_hangs(self.mark, self.folder)),

@@ -11,6 +11,7 @@ use super::disks::Disks;
 use super::facility::Facility;
 use super::leftovers::Mark;
 use super::shim::Shim;
+use super::tripwires::Tripwires;
 
 /// What stands between nodes and the machine.
 #[derive(Debug, Default)]
@@ -20,6 +21,8 @@ pub struct Rig {
     disks: Option<Disks>,
     clocks: Option<Clocks>,
     shim: Option<Shim>,
+    tripwires: Option<Tripwires>,
+    has_regions: bool,
     /// After how many entries a node makes a snapshot and cuts its log off, if not by default.
     snapshot_every: Option<u32>,
     /// What is to happen at points that a node passes.
@@ -31,6 +34,15 @@ const FAILPOINTS: &str = "PORTCULLIS_FAILPOINTS";
 
 /// After how many entries a node does so whose log is to be short.
 pub const SNAPSHOT_EVERY: u32 = 200;
+
+/// The region of a node, where nodes have one.
+pub fn region_of(node: u64) -> &'static str {
+    match node % 3 {
+        1 => "west",
+        2 => "east",
+        _ => "south",
+    }
+}
 
 impl Rig {
     /// Makes what these facilities take, with files in a folder.
@@ -49,6 +61,8 @@ impl Rig {
                 Facility::ShortLogs => rig.snapshot_every = Some(SNAPSHOT_EVERY),
                 Facility::WallClocks => rig.clocks = Some(Clocks::make(Which::Wall, folder)?),
                 Facility::Clocks => rig.clocks = Some(Clocks::make(Which::All, folder)?),
+                Facility::Tripwires => rig.tripwires = Some(Tripwires::new(folder)),
+                Facility::Regions => rig.has_regions = true,
                 Facility::Fsync => rig.shim = Some(Shim::make(folder)?),
                 Facility::SlowDisk => rig.io = Some(Cgroups::find(Controller::Io, mark)?),
             }
@@ -86,6 +100,11 @@ impl Rig {
         self.shim.as_mut().context("nothing stands before `fsync`")
     }
 
+    /// What has nodes freeze at points.
+    pub fn tripwires(&self) -> anyhow::Result<&Tripwires> {
+        self.tripwires.as_ref().context("nodes look for no tripwires")
+    }
+
     /// Whether `fsync` lies at a node now.
     pub fn lies(&self, node: u64) -> bool {
         self.shim.as_ref().is_some_and(|shim| shim.lies(node))
@@ -118,6 +137,7 @@ impl Rig {
             variables.extend(shim.variables(node));
         }
         variables.extend(self.plans.get(&node).map(|plans| (FAILPOINTS, (*plans).to_owned())));
+        variables.extend(self.tripwires.as_ref().map(|wires| (FAILPOINTS, wires.folder(node).display().to_string())));
         if !libraries.is_empty() {
             variables.push(("LD_PRELOAD", libraries.join(":")));
         }
@@ -125,8 +145,10 @@ impl Rig {
     }
 
     /// What a node has to be told that is about to start.
-    pub(super) fn arguments(&self) -> Vec<String> {
-        self.snapshot_every.map_or_else(Vec::new, |entries| vec!["--snapshot-every".to_owned(), entries.to_string()])
+    pub(super) fn arguments(&self, node: u64) -> Vec<String> {
+        let snapshots = self.snapshot_every.map(|entries| format!("--snapshot-every={entries}"));
+        let region = self.has_regions.then(|| format!("--region={}", region_of(node)));
+        snapshots.into_iter().chain(region).collect()
     }
 
     /// Takes in a node that has just started.

@@ -21,7 +21,8 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
     row("ip", machine.ip, "");
     let cutter = machine.cutter.map_or_else(|| "neither nft nor iptables".to_owned(), |cutter| format!("{cutter:?}"));
     row("packet filter", machine.cutter.is_some(), &cutter.to_lowercase());
-    match binary::find(None) {
+    let binary = binary::find(None);
+    match &binary {
         Ok(path) => row("portcullis", true, &path.display().to_string()),
         Err(error) => row("portcullis", false, &format!("{error:#}")),
     }
@@ -33,7 +34,7 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
     };
     let folder = std::env::temp_dir().join(format!("jepsen-{mark}-doctor"));
     std::fs::create_dir_all(&folder)?;
-    let lab = Lab::new(&network, lesser.as_deref(), mark, &folder);
+    let lab = Lab::new(&network, lesser.as_deref(), mark, &folder, binary.as_deref().ok());
     let tried: BTreeMap<Facility, Result<(), String>> =
         Facility::ALL.into_iter().map(|facility| (facility, lab.try_out(facility))).collect();
     std::fs::remove_dir_all(&folder)?;

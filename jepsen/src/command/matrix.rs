@@ -150,12 +150,14 @@ mod tests {
     #[test]
     fn every_workload_meets_every_nemesis_alone_and_some_together() {
         let only = |names: &[&str]| pairs(&names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>());
-        let impossible = [
+        let mut impossible = vec![
             ("expiry", Nemesis::ClockRate),
             ("elevation", Nemesis::ClockRate),
             ("keys", Nemesis::Membership),
             ("keys", Nemesis::Corrupt),
         ];
+        let others = workload::ALL.iter().filter(|kind| kind.name != "revocation");
+        impossible.extend(others.map(|kind| (kind.name, Nemesis::ClockWild)));
         assert_eq!(only(&[]).len() + impossible.len(), workload::ALL.len() * (Nemesis::ALL.len() + TOGETHER.len()));
         for kind in workload::ALL {
             for nemesis in Nemesis::ALL {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use clap::Args;
 use portcullis_jepsen::cluster::leftovers::Mark;
-use portcullis_jepsen::cluster::network::{Network, Wanted, Wires};
+use portcullis_jepsen::cluster::network::{Network, Wanted};
 use portcullis_jepsen::cluster::{binary, make_folder};
 use portcullis_jepsen::mutants::scene::Scene;
 use portcullis_jepsen::mutants::{ALL, Hunt, Mutant, Runs, VARIABLE, noticed};
@@ -160,7 +160,7 @@ fn in_scene(
 /// Plays a scene here. What it sees that is wrong is its last line.
 fn play(flags: &Flags, binary: &Path, scene: Scene) -> anyhow::Result<ExitCode> {
     let folder = flags.dir.canonicalize()?;
-    let (network, _) = Network::make(Wanted::Namespaces, Wires::Kernel, scene.nodes(), Mark::own()?)?;
+    let (network, _) = Network::make(Wanted::Namespaces, scene.wires(), scene.nodes(), Mark::own()?)?;
     network.enter()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let wrong = runtime.block_on(scene.play(network, binary, &folder));

@@ -125,7 +125,7 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
         Wires::Kernel => Err(error),
     })?;
     let (nemeses, skipped) =
-        choose(flags.workload, &flags.nemesis, &Lab::new(&network, lesser.as_deref(), mark, &folder));
+        choose(flags.workload, &flags.nemesis, &Lab::new(&network, lesser.as_deref(), mark, &folder, Some(&binary)));
     for skipped in &skipped {
         eprintln!("SKIPPED: {skipped}");
     }
@@ -211,7 +211,7 @@ mod tests {
     fn on_loopback_only_processes_are_tormented() {
         let (network, lesser) = Network::make(Wanted::Loopback, Wires::Kernel, 3, Mark::own().unwrap()).unwrap();
         let folder = tempfile::tempdir().unwrap();
-        let lab = Lab::new(&network, lesser.as_deref(), Mark::own().unwrap(), folder.path());
+        let lab = Lab::new(&network, lesser.as_deref(), Mark::own().unwrap(), folder.path(), None);
         let asked = [Nemesis::Partition, Nemesis::Kill, Nemesis::Pause, Nemesis::Restart, Nemesis::Loss];
         let (acting, skipped) = choose(revocation::KIND, &asked.map(Asked::Somebody), &lab);
         assert_eq!(acting, [Nemesis::Kill, Nemesis::Pause, Nemesis::Restart]);

@@ -145,6 +145,18 @@ pub const ALL: &[Mutant] = &[
         hunt: Hunt::Scene(Scene::Damaged),
     },
     Mutant {
+        name: "leaf",
+        fault: "LeafOutsideBatch",
+        what: "the leaf of a change is written with the next change, and not in its own batch",
+        hunt: runs("audit", &[Nemesis::Kill]),
+    },
+    Mutant {
+        name: "read-index",
+        fault: "ReadIndexOfRaft",
+        what: "the leader's word is openraft's read index, and entries are sent as a stream",
+        hunt: Hunt::Scene(Scene::Stalled),
+    },
+    Mutant {
         name: "lease-read",
         fault: "LeaseReadOfRaft",
         what: "the leader's word is openraft's lease, and a node that has started votes at once",

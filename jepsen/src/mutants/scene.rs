@@ -11,13 +11,15 @@ mod listed;
 mod overwritten;
 mod restarted;
 mod retried;
+mod stalled;
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use crate::cluster::network::Network;
+use crate::cluster::facility::Facility;
+use crate::cluster::leftovers::Mark;
+use crate::cluster::network::{Network, Wires};
+use crate::cluster::rig::Rig;
 
 use super::stage::{Access, Stage};
 
@@ -42,11 +44,13 @@ pub enum Scene {
     LateGrant,
     /// A node whose log goes on with entries that never were committed is granted a lease before they are cut off.
     Overwritten,
+    /// Acknowledgements reach a leader only after another has taken its place.
+    Stalled,
 }
 
 impl Scene {
     /// All of them.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Frozen,
         Self::Restarted,
         Self::Retried,
@@ -56,6 +60,7 @@ impl Scene {
         Self::Listed,
         Self::LateGrant,
         Self::Overwritten,
+        Self::Stalled,
     ];
 
     /// Its name.
@@ -70,6 +75,7 @@ impl Scene {
             Self::Listed => "listed",
             Self::LateGrant => "late-grant",
             Self::Overwritten => "overwritten",
+            Self::Stalled => "stalled",
         }
     }
 
@@ -85,8 +91,14 @@ impl Scene {
             | Self::Damaged
             | Self::Forgetful
             | Self::Listed
-            | Self::LateGrant => 3,
+            | Self::LateGrant
+            | Self::Stalled => 3,
         }
+    }
+
+    /// What its nodes are joined by.
+    pub fn wires(self) -> Wires {
+        if self == Self::Stalled { Wires::Switch } else { Wires::Kernel }
     }
 
     /// Whether leases are refused to who makes no progress, as they are by sound nodes.
@@ -106,7 +118,8 @@ impl Scene {
             | Self::Damaged
             | Self::Listed
             | Self::LateGrant
-            | Self::Overwritten => &[],
+            | Self::Overwritten
+            | Self::Stalled => &[],
         }
     }
 
@@ -115,6 +128,7 @@ impl Scene {
         match self {
             Self::Restarted | Self::Retried | Self::LateGrant => Some(Duration::from_secs(8)),
             Self::Forgetful => Some(Duration::from_millis(40)),
+            Self::Stalled => Some(Duration::from_millis(400)),
             // Clients take a node for dead that has been silent for longer.
             Self::Frozen => Some(Duration::from_millis(500)),
             Self::LeftBehind | Self::Damaged | Self::Listed | Self::Overwritten => None,
@@ -128,14 +142,15 @@ impl Scene {
             Self::Frozen | Self::Restarted | Self::Retried | Self::LeftBehind | Self::Forgetful | Self::Overwritten => {
                 4
             }
-            Self::Damaged | Self::Listed | Self::LateGrant => 1,
+            Self::Damaged | Self::Listed | Self::LateGrant | Self::Stalled => 1,
         }
     }
 
     /// Plays it with one cluster, until something is wrong, and says what that is.
     pub async fn play(self, network: Network, binary: &Path, folder: &Path) -> anyhow::Result<Option<String>> {
-        let by_region = (self == Self::Listed).then(|| by_region(binary, folder)).transpose()?;
-        let mut stage = Stage::set(network, self.nodes(), by_region.as_deref().unwrap_or(binary), folder).await?;
+        let regions = (self == Self::Listed).then_some(Facility::Regions);
+        let rig = Rig::make(&regions.into_iter().collect(), Mark::own()?, folder)?;
+        let mut stage = Stage::set(network, rig, self.nodes(), binary, folder).await?;
         if let Some(length) = self.leases() {
             stage.set_leases(length).await?;
         }
@@ -152,6 +167,7 @@ impl Scene {
                 Self::Listed => listed::play(&mut stage, access).await?,
                 Self::LateGrant => late_grant::play(&mut stage, access).await?,
                 Self::Overwritten => overwritten::play(&mut stage, access).await?,
+                Self::Stalled => stalled::play(&stage, access).await?,
             };
             if wrong.is_some() {
                 return Ok(wrong);
@@ -159,17 +175,4 @@ impl Scene {
         }
         Ok(None)
     }
-}
-
-/// Writes a program that is the binary, in a region of each node's own.
-fn by_region(binary: &Path, folder: &Path) -> anyhow::Result<PathBuf> {
-    let path = folder.join("portcullis-by-region");
-    let script = format!(
-        "#!/bin/sh\nfor word; do [ \"$last\" = --node-id ] && node=$word; last=$word; done\n\
-         PORTCULLIS_REGION=region-$node exec '{}' \"$@\"\n",
-        binary.display()
-    );
-    fs::write(&path, script)?;
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
-    Ok(path)
 }

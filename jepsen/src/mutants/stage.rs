@@ -46,8 +46,8 @@ pub struct Cast {
 
 impl Stage {
     /// Starts so many nodes.
-    pub async fn set(network: Network, nodes: u64, binary: &Path, folder: &Path) -> anyhow::Result<Self> {
-        let cluster = Cluster::start(network, Rig::default(), Callers::Believed, nodes, binary, folder).await?;
+    pub async fn set(network: Network, rig: Rig, nodes: u64, binary: &Path, folder: &Path) -> anyhow::Result<Self> {
+        let cluster = Cluster::start(network, rig, Callers::Believed, nodes, binary, folder).await?;
         let stage = Self { cluster, folder: folder.to_path_buf(), began: Instant::now() };
         let (id, permissions) = ("viewer".to_owned(), vec!["document#view".to_owned()]);
         let role = v1::CreateRoleRequest { id, permissions, ..<_>::default() };

@@ -2,7 +2,7 @@
 //!
 //! Leases rest on clocks that run alike, and on nothing else about clocks. Any two machines may differ by one hundredth, and a
 //! node here is off by less than half of that, so everything that is promised has to hold. Clocks that run further apart are
-//! outside of what is promised: an answer that is too old then would be no failure of a node, so there is no nemesis for it.
+//! for `clock-wild`.
 
 use std::sync::Arc;
 

@@ -3,6 +3,9 @@
 //! The node has to find out, and either repair what it can without forgetting what it acknowledged, or refuse to start and say why.
 //! Then it is out of the cluster for good, as an operator would have it, and a new node under a new id takes its place. One node
 //! is damaged at a time, and no other one before its place is taken: what is left is a majority of undamaged nodes.
+//!
+//! Clients know only the nodes that were there at the beginning. Most of these have to stay, or nothing would be asked any more, so
+//! later on the newest node is damaged in their place.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -82,13 +85,15 @@ impl Fault for Spoil {
         let Self(whom, damage) = *self;
         let node = chooser.one(whom);
         let dice = chooser.dice.random();
-        let act = Spoiling { node, damage, dice, stage: Stage::Over(None) };
-        Blow { victims: vec![node], what: format!("damage a file of node {node}"), act: Box::new(act) }
+        let act = Spoiling { node, founders: chooser.all(), damage, dice, stage: Stage::Over(None) };
+        Blow { victims: vec![node], what: "damage a file".to_owned(), act: Box::new(act) }
     }
 }
 
 struct Spoiling {
     node: u64,
+    /// The nodes that clients know.
+    founders: Vec<u64>,
     damage: Damage,
     dice: u64,
     stage: Stage,
@@ -107,6 +112,11 @@ enum Stage {
 
 impl Act for Spoiling {
     fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+        let lost = self.founders.iter().filter(|node| field.cluster.is_retired(**node)).count();
+        if lost >= self.founders.len() / 2 || field.cluster.is_retired(self.node) {
+            self.node = field.cluster.ids().filter(|node| field.cluster.runs(*node)).last().unwrap_or(self.node);
+            *victims = vec![self.node];
+        }
         let node = self.node;
         if !field.cluster.runs(node) {
             victims.clear();

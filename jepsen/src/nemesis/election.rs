@@ -5,11 +5,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind, Progress, between, ways};
+use super::outage::Outage;
+use super::{Act, Bite, Blow, Facility, Fault, Kind, Progress};
 use crate::schedule::{Chooser, Whom};
 use crate::torment::Field;
 
@@ -20,17 +20,9 @@ const FAILS: Duration = Duration::from_secs(3);
 
 pub(super) struct Election;
 
-/// How leaders fail.
-#[derive(Clone, Copy, Debug)]
-enum How {
-    Killed,
-    Frozen,
-    CutOff,
-}
-
 /// The leader fails so, and the next one so.
 #[derive(Clone, Copy, Debug)]
-struct Again(How, How);
+struct Again(Outage, Outage);
 
 impl Kind for Election {
     fn name(&self) -> &'static str {
@@ -51,12 +43,7 @@ impl Kind for Election {
     }
 
     fn draw(&self, _whom: Whom, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
-        let mut how = || match dice.random_range(0..3) {
-            0 => How::Killed,
-            1 => How::Frozen,
-            _ => How::CutOff,
-        };
-        Arc::new(Again(how(), how()))
+        Arc::new(Again(Outage::draw(dice), Outage::draw(dice)))
     }
 }
 
@@ -65,16 +52,15 @@ impl Fault for Again {
         let Self(first, next) = *self;
         let node = chooser.one(Whom::Leader);
         let what = format!("{} node {node}, and who leads next", first.verb());
-        let act = Failing { node, all: chooser.all(), first, next, stage: Stage::Over(None) };
+        let act = Failing { node, first, next, stage: Stage::Over(None) };
         Blow { victims: vec![node], what, act: Box::new(act) }
     }
 }
 
 struct Failing {
     node: u64,
-    all: Vec<u64>,
-    first: How,
-    next: How,
+    first: Outage,
+    next: Outage,
     stage: Stage,
 }
 
@@ -95,7 +81,7 @@ impl Act for Failing {
             return Ok(());
         }
         self.stage = Stage::Electing { term: field.observer.term(), since: Instant::now() };
-        self.first.fail(self.node, &self.all, field)
+        self.first.begin(&[self.node], field)
     }
 
     fn go_on(&mut self, field: &mut Field<'_>) -> anyhow::Result<Progress> {
@@ -104,8 +90,8 @@ impl Act for Failing {
                 let leader = field.observer.situation().leader.filter(|leader| *leader != self.node);
                 if let Some(node) = leader.filter(|node| field.observer.term() > term && field.cluster.runs(*node)) {
                     // One at a time, or there would be no majority.
-                    self.first.recover(self.node, field)?;
-                    self.next.fail(node, &self.all, field)?;
+                    self.first.end(&[self.node], field)?;
+                    self.next.begin(&[node], field)?;
                     self.stage = Stage::Again { node, since: Instant::now() };
                     return Ok(Progress::Struck {
                         node,
@@ -113,13 +99,13 @@ impl Act for Failing {
                     });
                 }
                 if since.elapsed() >= ELECTION_PATIENCE {
-                    self.first.recover(self.node, field)?;
+                    self.first.end(&[self.node], field)?;
                     self.stage = Stage::Over(Some(format!("nobody else was seen to lead for {ELECTION_PATIENCE:?}")));
                 }
             }
             Stage::Again { node, since } => {
                 if since.elapsed() >= FAILS {
-                    self.next.recover(node, field)?;
+                    self.next.end(&[node], field)?;
                     self.stage = Stage::Over(None);
                 }
             }
@@ -132,32 +118,6 @@ impl Act for Failing {
         match &self.stage {
             Stage::Over(Some(why)) => Ok(Bite::Nothing(why.clone())),
             Stage::Over(None) | Stage::Electing { .. } | Stage::Again { .. } => Ok(Bite::Bit),
-        }
-    }
-}
-
-impl How {
-    fn verb(self) -> &'static str {
-        match self {
-            Self::Killed => "kill",
-            Self::Frozen => "freeze",
-            Self::CutOff => "isolate",
-        }
-    }
-
-    fn fail(self, node: u64, all: &[u64], field: &mut Field<'_>) -> anyhow::Result<()> {
-        match self {
-            Self::Killed => field.kill(node),
-            Self::Frozen => field.freeze(node),
-            Self::CutOff => field.cut(&ways(between(&[node], all))),
-        }
-    }
-
-    fn recover(self, node: u64, field: &mut Field<'_>) -> anyhow::Result<()> {
-        match self {
-            Self::Killed => field.revive(node),
-            Self::Frozen => field.thaw(node),
-            Self::CutOff => field.join_again(),
         }
     }
 }

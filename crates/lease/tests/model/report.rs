@@ -160,6 +160,7 @@ fn noticed_in(fault: Fault) -> Option<&'static str> {
         | Fault::LeaseReadOfRaft
         | Fault::LeaseByWallClock
         | Fault::HashByBatch
+        | Fault::LeafOutsideBatch
         | Fault::GrantEndsByLocalClock => return None,
     })
 }

@@ -144,6 +144,7 @@ impl Store {
         Ok(Self {
             reads: owned,
             whole: true,
+            leafless: None,
             changes: 0,
             applied,
             membership,

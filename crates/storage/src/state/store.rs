@@ -71,6 +71,8 @@ pub struct Store {
     pub(super) reads: Reads,
     /// Whether what is pending holds whole entries only. It does not after a failure.
     pub(super) whole: bool,
+    /// The change whose leaf is not written yet: none, unless that rule is broken on purpose.
+    pub(super) leafless: Option<Box<Change>>,
     /// How many changes came since a version was kept.
     pub(super) changes: u64,
     pub(super) applied: Option<LogId>,
@@ -300,7 +302,11 @@ impl Store {
         let mut batch = Batch::new(&mut self.reads, Revision(id.index), self.sum);
         if let Some((change, version)) = change {
             batch.change(change)?;
-            if version >= since::AUDIT {
+            if self.options.faults.has(Broken::LeafOutsideBatch) {
+                if let Some(before) = self.leafless.replace(Box::new(change.clone())) {
+                    batch.evidence(&before, version)?;
+                }
+            } else if version >= since::AUDIT {
                 batch.evidence(change, version)?;
             }
         }

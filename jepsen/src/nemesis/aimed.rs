@@ -1,0 +1,134 @@
+//! `aimed`: a node is gone at the very moment at which a step of the lease protocol is half done.
+//!
+//! Such moments last microseconds, so the node has to help: it freezes itself at a [tripwire](crate::cluster::tripwires). There it
+//! is killed, left frozen until leases have run out, or cut off and let go on with what it was about to say.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use portcullis_fault::Point;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use tokio::time::Instant;
+
+use super::outage::Outage;
+use super::{Act, Bite, Blow, Facility, Fault, Kind, Progress};
+use crate::schedule::{Chooser, Whom};
+use crate::torment::Field;
+
+/// Between a commit and the declaration that it is visible, and while a grant of a lease leaves.
+const OF_LEADER: &[Point] =
+    &[Point::LeaseCommitNoted, Point::LeaseVisibleDeclared, Point::LeaseGrantBuilt, Point::LeaseGrantSent];
+/// Between the registration of an entry and its acknowledgement, and while a grant of a lease or a declaration comes in.
+const OF_HOLDER: &[Point] = &[
+    Point::LogAppendRegistered,
+    Point::LeaseRegistrationBeforeSend,
+    Point::LeaseGrantReceived,
+    Point::LeaseVisibleReceived,
+];
+/// How long a node may take to come to a point.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// How long it is gone: longer than a lease and an election.
+const GONE: Duration = Duration::from_millis(3_500);
+
+pub(super) struct Aimed;
+
+#[derive(Clone, Copy, Debug)]
+struct At(Whom, Point, Outage);
+
+impl Kind for Aimed {
+    fn name(&self) -> &'static str {
+        "aimed"
+    }
+
+    fn describe(&self) -> &'static str {
+        "a node is killed, frozen or cut off between registration and acknowledgement, between commit and declaration, or while a \
+         grant of a lease is in flight"
+    }
+
+    fn needs(&self) -> &'static [Facility] {
+        &[Facility::Namespaces, Facility::Tripwires]
+    }
+
+    fn lasts_ms(&self) -> (u64, u64) {
+        (4_000, 5_000)
+    }
+
+    fn draw(&self, whom: Whom, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+        let (whom, points) = if whom == Whom::Leader { (whom, OF_LEADER) } else { (Whom::Holder, OF_HOLDER) };
+        let point = *points.choose(dice).expect("INVARIANT: there are points");
+        Arc::new(At(whom, point, Outage::draw(dice)))
+    }
+}
+
+impl Fault for At {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+        let Self(whom, point, outage) = *self;
+        let act = Ambush { node: chooser.one(whom), point, outage, stage: Stage::Missed };
+        Blow { victims: vec![act.node], what: act.what(), act: Box::new(act) }
+    }
+}
+
+struct Ambush {
+    node: u64,
+    point: Point,
+    outage: Outage,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy)]
+enum Stage {
+    Waiting { since: Instant },
+    Struck { since: Instant },
+    Missed,
+}
+
+impl Act for Ambush {
+    fn strike(&mut self, _victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+        self.stage = Stage::Waiting { since: Instant::now() };
+        field.cluster.rig.tripwires()?.lay(self.node, self.point)
+    }
+
+    fn strikes_at_once(&self) -> bool {
+        false
+    }
+
+    fn go_on(&mut self, field: &mut Field<'_>) -> anyhow::Result<Progress> {
+        let Self { node, point, outage, stage } = *self;
+        let wires = field.cluster.rig.tripwires()?;
+        match stage {
+            Stage::Waiting { since } if since.elapsed() < PATIENCE && wires.lies(node, point) => Ok(Progress::UnderWay),
+            Stage::Waiting { .. } => {
+                if wires.take_back(node, point)? || !field.cluster.runs(node) {
+                    self.stage = Stage::Missed;
+                    return Ok(Progress::Over);
+                }
+                outage.begin(&[node], field)?;
+                if outage == Outage::CutOff {
+                    field.thaw(node)?;
+                }
+                self.stage = Stage::Struck { since: Instant::now() };
+                Ok(Progress::Struck { node, what: self.what() })
+            }
+            Stage::Struck { since } if since.elapsed() < GONE => Ok(Progress::UnderWay),
+            Stage::Struck { .. } | Stage::Missed => Ok(Progress::Over),
+        }
+    }
+
+    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+        match self.stage {
+            Stage::Struck { .. } => {
+                // One that was let go on at once may have frozen itself only behind that.
+                field.thaw(self.node)?;
+                self.outage.end(victims, field).map(|()| Bite::Bit)
+            }
+            Stage::Waiting { .. } | Stage::Missed => Ok(Bite::Nothing("the node did not come there".to_owned())),
+        }
+    }
+}
+
+impl Ambush {
+    fn what(&self) -> String {
+        format!("{} node {} at `{}`", self.outage.verb(), self.node, self.point)
+    }
+}

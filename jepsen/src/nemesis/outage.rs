@@ -1,0 +1,53 @@
+//! The ways in which nodes are gone for a while, for nemeses that are about whom that meets, and when.
+
+use rand::Rng;
+use rand::rngs::StdRng;
+
+use super::{between, ways};
+use crate::torment::Field;
+
+/// How nodes are gone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outage {
+    Killed,
+    Frozen,
+    /// From all others, and not from each other.
+    CutOff,
+}
+
+impl Outage {
+    pub(super) fn draw(dice: &mut StdRng) -> Self {
+        match dice.random_range(0..3) {
+            0 => Self::Killed,
+            1 => Self::Frozen,
+            _ => Self::CutOff,
+        }
+    }
+
+    pub(super) fn verb(self) -> &'static str {
+        match self {
+            Self::Killed => "kill",
+            Self::Frozen => "freeze",
+            Self::CutOff => "isolate",
+        }
+    }
+
+    pub(super) fn begin(self, nodes: &[u64], field: &mut Field<'_>) -> anyhow::Result<()> {
+        match self {
+            Self::Killed => nodes.iter().try_for_each(|node| field.kill(*node)),
+            Self::Frozen => nodes.iter().try_for_each(|node| field.freeze(*node)),
+            Self::CutOff => {
+                let others: Vec<u64> = field.cluster.ids().filter(|node| !nodes.contains(node)).collect();
+                field.cut(&ways(between(nodes, &others)))
+            }
+        }
+    }
+
+    pub(super) fn end(self, nodes: &[u64], field: &mut Field<'_>) -> anyhow::Result<()> {
+        match self {
+            Self::Killed => nodes.iter().try_for_each(|node| field.revive(*node)),
+            Self::Frozen => nodes.iter().try_for_each(|node| field.thaw(*node)),
+            Self::CutOff => field.join_again(),
+        }
+    }
+}
