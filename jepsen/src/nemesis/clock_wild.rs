@@ -17,7 +17,7 @@ use crate::torment::Field;
 /// How much faster or slower clocks run, in hundredths. Leases reckon with one.
 const OFF_PERCENT: (i32, i32) = (3, 30);
 /// For how long they do, and then as much the other way round: they must not jump, and are to be about right afterwards.
-const HALF: Duration = Duration::from_secs(3);
+const STRETCH: Duration = Duration::from_secs(3);
 
 pub(super) struct ClockWild;
 
@@ -38,7 +38,7 @@ impl Kind for ClockWild {
     }
 
     fn lasts_ms(&self) -> (u64, u64) {
-        (6_500, 7_000)
+        (9_000, 9_500)
     }
 
     fn draw(&self, whom: Whom, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
@@ -52,7 +52,7 @@ impl Fault for Swing {
         let Self(whom, percent) = *self;
         let node = chooser.one(whom);
         let what = format!("let the clocks of node {node} run faster by {percent} %, and then by {} %", -percent);
-        let act = Swinging { node, percents: [percent, -percent].into_iter(), due: None };
+        let act = Swinging { node, percents: [percent, -percent, 0].into_iter(), due: None };
         Blow { victims: vec![node], what, act: Box::new(act) }
     }
 }
@@ -60,12 +60,14 @@ impl Fault for Swing {
 struct Swinging {
     node: u64,
     /// How much faster they are still to run.
-    percents: std::array::IntoIter<i32, 2>,
+    percents: std::array::IntoIter<i32, 3>,
     due: Option<Instant>,
 }
 
 impl Act for Swinging {
     fn strike(&mut self, _victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+        // It may notice, and say why it gives up its lease, also a moment after they run rightly again.
+        field.excuse(self.node)?;
         self.go_on(field).map(drop)
     }
 
@@ -73,12 +75,12 @@ impl Act for Swinging {
         if self.due.is_none_or(|due| due <= Instant::now()) {
             let Some(percent) = self.percents.next() else { return Ok(Progress::Over) };
             field.cluster.rig.clocks()?.run_at(self.node, 1.0 + f64::from(percent) / 100.0)?;
-            self.due = Some(Instant::now() + HALF);
+            self.due = Some(Instant::now() + STRETCH);
         }
         Ok(Progress::UnderWay)
     }
 
     fn end(&mut self, _victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
-        field.cluster.rig.clocks()?.run_at(self.node, 1.0).map(|()| Bite::Bit)
+        field.excuse_no_more(self.node).map(|()| Bite::Bit)
     }
 }

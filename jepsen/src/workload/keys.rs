@@ -320,7 +320,10 @@ impl Workload for Keys {
                 return;
             }
             if let Some(pass) = self.choose(&mut worker.dice) {
-                let (own, errand) = (worker.own(), Errand::ALL[worker.dice.random_range(0..Errand::ALL.len())]);
+                // Their writes alone would be more than most shares, and leave none for keys.
+                let errands =
+                    Errand::ALL.into_iter().filter(|errand| self.desk.writes.is_none() || *errand != Errand::Write);
+                let (own, errand) = (worker.own(), errands.choose(&mut worker.dice).unwrap_or(Errand::Check));
                 self.call(worker.id, own.node, &own.check, &pass, errand).await;
             }
             worker.pause(CALLER_PAUSE_MS).await;
