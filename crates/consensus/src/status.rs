@@ -4,6 +4,7 @@ use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use portcullis_model::NodeId;
 
+use crate::convert::position;
 use crate::types::{Peer, Raft};
 
 /// What a node is to the group.
@@ -24,6 +25,8 @@ pub struct Status {
     pub me: NodeId,
     /// Whether this node itself leads, or thinks so.
     pub leads: bool,
+    /// Whether it has applied an entry of the present term, and so all that leaders before have committed.
+    pub has_applied_term: bool,
     /// The term.
     pub term: u64,
     /// Who leads, if that is known.
@@ -78,6 +81,7 @@ pub(crate) fn status(raft: &Raft) -> Status {
     Status {
         me: NodeId(metrics.id),
         leads: metrics.state == ServerState::Leader,
+        has_applied_term: metrics.last_applied.is_some_and(|id| position(&id).term == metrics.current_term),
         term: metrics.current_term,
         leader: metrics.current_leader.map(NodeId),
         last_log: metrics.last_log_index,

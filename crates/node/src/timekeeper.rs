@@ -75,7 +75,7 @@ fn waits(node: &Node, due: &DueRelationship, clock: Clock) -> bool {
 
 /// Has the cluster carry out a command of its own, and returns whether it was carried out.
 pub(crate) async fn propose(node: &Arc<Node>, clock: Clock, command: Command) -> bool {
-    let Ok(version) = node.reader.active_version() else { return false };
+    let Ok(Some(version)) = node.version_to_propose() else { return false };
     let caller: Subject = format!("node:{}", node.id()).parse().expect("INVARIANT: a node id is a subject");
     let envelope = Envelope {
         version,

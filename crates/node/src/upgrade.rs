@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use portcullis_machine::{VERSION_SUPPORTED, since};
+use portcullis_machine::{Unreadable, VERSION_SUPPORTED, since};
 use portcullis_model::{BuiltInRole, NodeId, TenantId};
 use tokio::time::Instant;
 
@@ -22,6 +22,16 @@ impl Node {
     /// The version of commands that the cluster is at, as far as this node has heard; `None` if its state cannot be read.
     pub fn active_version(&self) -> Option<u32> {
         self.reader.active_version().ok()
+    }
+
+    /// The version that this leader gives to commands; `None` while it cannot know. The state of a new leader may be far behind its log,
+    /// after a power loss most of all, and a command of an older version is carried out by older rules: it may leave no leaf.
+    pub(crate) fn version_to_propose(&self) -> Result<Option<u32>, Unreadable> {
+        if self.reader.active_version()? == VERSION_SUPPORTED {
+            return Ok(Some(VERSION_SUPPORTED));
+        }
+        let status = self.group_status();
+        (status.leads && status.has_applied_term).then(|| self.reader.active_version()).transpose()
     }
 
     /// Raises the active version as far as this leader and all other members can follow, and as it is allowed to; `None` is a

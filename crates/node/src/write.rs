@@ -246,8 +246,9 @@ impl Node {
         if pending > PENDING_MAX && adds {
             return Answer::TooManyPending(pending);
         }
-        let version = match self.reader.active_version() {
-            Ok(version) => version,
+        let version = match self.version_to_propose() {
+            Ok(Some(version)) => version,
+            Ok(None) => return Answer::NotLeader,
             Err(error) => return Answer::Failed(error.to_string()),
         };
         let needed = draft.since();

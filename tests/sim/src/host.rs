@@ -138,6 +138,11 @@ impl Host {
         self.disk.lose_power(&self.folder.join("state"))
     }
 
+    /// All of its state is gone, which is the most that a power loss can take before the first snapshot. Nothing may run on it.
+    pub fn lose_state(&self) -> std::io::Result<()> {
+        std::fs::remove_dir_all(self.folder.join("state"))
+    }
+
     /// How many snapshots it has installed.
     pub fn snapshots(&self) -> u64 {
         let generation = std::fs::read_to_string(self.folder.join("state").join("GENERATION"));

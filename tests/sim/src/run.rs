@@ -1,6 +1,6 @@
 //! One run: a cluster is formed, asked without pause while faults happen, healed, and looked at.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -220,7 +220,7 @@ impl Run {
         })
     }
 
-    /// Once nobody asks: all nodes must come to show the same. Returns what.
+    /// Once nobody asks: all nodes must come to show the same, with a leaf of every write that was acknowledged. Returns what.
     pub fn agree(&mut self) -> Result<(u64, String)> {
         let mut agreed = None;
         self.until("all nodes to show the same", HEALING_MAX, |world| {
@@ -237,6 +237,9 @@ impl Run {
             bail!("the states differ at revision {revision}: {hashes:?}");
         }
         let hash = first.map(|sum| format!("{sum:?}")).unwrap_or_default();
+        let node = self.world.hosts[&members[0]].node().context("it has just told its hash")?;
+        let leafless = leafless(&node, self.world.written())?;
+        ensure!(leafless.is_empty(), "the change log has no leaf of the writes at the revisions {leafless:?}");
         Ok((revision, hash))
     }
 }
@@ -264,6 +267,16 @@ pub fn run(seed: u64, chaos: Duration, faults: Faults) -> Result<Report> {
     run.world.hosts.values().for_each(|host| passed += host.trap.counts());
     let (shape, lasted) = (run.world.shape.clone(), run.sim.elapsed());
     Ok(Report { seed, shape, history, violations, margin, coverage, passed, agreed, lasted })
+}
+
+/// Those of some revisions of which the change log of a node does not tell.
+fn leafless(node: &Node, mut revisions: Vec<u64>) -> Result<Vec<u64>> {
+    let evidence = node.evidence()?;
+    let leaves = evidence.leaves(0, usize::try_from(evidence.size_of(None)?)?)?;
+    let revision = |leaf: &Vec<u8>| serde_json::from_slice::<serde_json::Value>(leaf).ok()?["revision"].as_u64();
+    let told: BTreeSet<u64> = leaves.iter().filter_map(revision).collect();
+    revisions.retain(|revision| !told.contains(revision));
+    Ok(revisions)
 }
 
 /// The revision that all nodes show, if it is the same at all.

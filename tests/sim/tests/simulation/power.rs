@@ -39,6 +39,23 @@ fn a_state_that_lost_its_end_is_made_anew_from_the_log() -> Result<()> {
     Ok(())
 }
 
+/// Whoever leads then has a state from before the version was raised, and commands of the first version leave no leaves.
+#[test]
+fn a_write_right_after_all_have_lost_their_states_has_its_leaf() -> Result<()> {
+    let mut run = Run::new(4_001, Shape::plain())?;
+    run.form()?;
+    for node in 1..=3 {
+        run.begin(Fault::Crash(node));
+        run.world.hosts[&node].lose_state()?;
+    }
+    // Without the third, the new leader has to wait for leases before it applies anything.
+    (1..=2).for_each(|node| run.end(Fault::Crash(node)));
+    run.until("one to start", Duration::from_secs(20), |world| world.hosts[&1].node().is_some())?;
+    write(&mut run, 1, 1)?;
+    run.end(Fault::Crash(3));
+    run.agree().map(drop)
+}
+
 #[test]
 fn a_node_that_was_away_for_too_long_is_sent_a_snapshot_and_answers_by_it() -> Result<()> {
     let mut run = Run::new(31, Shape { snapshot_every: 10, ..Shape::plain() })?;
