@@ -113,7 +113,7 @@ impl Cluster {
 
     /// A client of every node that belongs to the cluster, as far as is known.
     pub fn client_of_all(&self, timeout: Duration) -> anyhow::Result<Client> {
-        let members = self.nodes.iter().filter(|node| node.retired.is_none());
+        let members = self.nodes.iter().filter(|node| node.retired.get().is_none());
         Ok(Client::new(Options { timeout, ..self.identities.options(members.map(Node::client_address)) })?)
     }
 
@@ -134,7 +134,7 @@ impl Cluster {
 
     /// Whether a node is out of the cluster for good.
     pub fn is_retired(&self, id: u64) -> bool {
-        self.node(id).retired.is_some()
+        self.node(id).retired.get().is_some()
     }
 
     /// Kills a node, as a crash would.
@@ -288,7 +288,7 @@ impl Cluster {
 
     /// Where the others are that belong to the cluster.
     fn addresses_but(&self, id: u64) -> Vec<String> {
-        let others = self.nodes.iter().filter(|node| node.id != id && node.retired.is_none());
+        let others = self.nodes.iter().filter(|node| node.id != id && node.retired.get().is_none());
         others.map(Node::client_address).collect()
     }
 

@@ -134,7 +134,7 @@ fn connections(cluster: &Cluster) -> anyhow::Result<Vec<Connections>> {
         let client = |timeout| cluster.client(node, timeout);
         let (check, last) = (client(CHECK_TIMEOUT)?, client(FINAL_TIMEOUT)?);
         let (write, hasty) = (client(WRITE_TIMEOUT)?, client(HASTY_TIMEOUT)?);
-        Ok(Connections { node, check, write, hasty, last })
+        Ok(Connections { node, check, write, hasty, last, retired: cluster.retirement(node) })
     };
     cluster.ids().map(of).collect()
 }

@@ -1,7 +1,7 @@
 //! Clients at work, spread over all nodes: each does turn after turn of a [`Workload`] until it is told to stop.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use portcullis_client::Client;
@@ -38,6 +38,8 @@ pub struct Connections {
     pub hasty: Client,
     /// For final reads.
     pub last: Client,
+    /// Set once the node is out of the cluster for good.
+    pub retired: Arc<OnceLock<String>>,
 }
 
 /// What all clients share.
@@ -116,6 +118,12 @@ impl Desk {
         came
     }
 
+    /// This place among the nodes, or that of the next which is still in the cluster: clients would spend a run waiting for one that is not.
+    pub fn member_from(&self, place: usize) -> usize {
+        let is_member = |place: &usize| self.nodes.get(*place).is_some_and(|at| at.retired.get().is_none());
+        (place..self.nodes.len()).chain(0..place).find(is_member).unwrap_or(place)
+    }
+
     /// Counts a call.
     pub fn count(&self, writes: bool) {
         self.made.fetch_add(1, Ordering::Relaxed);
@@ -150,12 +158,12 @@ impl Worker {
     /// Any node.
     pub fn any(&mut self) -> Connections {
         let place = self.dice.random_range(0..self.desk.nodes.len());
-        self.desk.nodes[place].clone()
+        self.desk.nodes[self.desk.member_from(place)].clone()
     }
 
     /// The node of this client: each node has as many.
     pub fn own(&self) -> Connections {
-        self.desk.nodes[self.id as usize % self.desk.nodes.len()].clone()
+        self.desk.nodes[self.desk.member_from(self.id as usize % self.desk.nodes.len())].clone()
     }
 
     /// Waits for a random time, at most so many milliseconds, or until the run ends.

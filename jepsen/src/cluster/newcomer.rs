@@ -1,5 +1,6 @@
 //! Nodes that come while the cluster runs, and nodes that go. An id is never used again.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use portcullis_client::{Client, v1};
@@ -23,12 +24,17 @@ impl Cluster {
 
     /// Takes a node for one that is out of the cluster, or about to be: it is never started again, and asked nothing.
     pub fn retire(&mut self, id: u64, why: &str) {
-        self.node_mut(id).retired = Some(why.to_owned());
+        self.node(id).retired.get_or_init(|| why.to_owned());
+    }
+
+    /// Comes to say why a node is out of the cluster, once it is.
+    pub fn retirement(&self, id: u64) -> Arc<OnceLock<String>> {
+        Arc::clone(&self.node(id).retired)
     }
 
     /// Why nodes are out of the cluster.
     pub fn retired(&self) -> Vec<(u64, String)> {
-        self.nodes.iter().filter_map(|node| Some((node.id, node.retired.clone()?))).collect()
+        self.nodes.iter().filter_map(|node| Some((node.id, node.retired.get()?.clone()))).collect()
     }
 
     /// Notes that a node did what it must not.

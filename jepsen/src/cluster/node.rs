@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, bail, ensure};
 use nix::sys::signal::{Signal, kill};
@@ -27,7 +28,7 @@ pub(super) struct Node {
     /// Whether its process was told to stop.
     told_to_stop: bool,
     /// Why it never starts again.
-    pub(super) retired: Option<String>,
+    pub(super) retired: Arc<OnceLock<String>>,
     /// Where in its log errors are expected, in bytes. The last one may have no end yet.
     excused: Vec<Range<u64>>,
 }
@@ -38,7 +39,7 @@ const NOT_YET: u64 = u64::MAX;
 impl Node {
     pub(super) fn new(id: u64, host: String, binary: &Path, data_dir: PathBuf, folder: &Path) -> Self {
         let (log_path, binary) = (folder.join(format!("node-{id}.log")), binary.to_path_buf());
-        let (process, told_to_stop, retired, excused) = (None, false, None, Vec::new());
+        let (process, told_to_stop, retired, excused) = (None, false, Arc::default(), Vec::new());
         Self { id, data_dir, host, binary, log_path, process, told_to_stop, retired, excused }
     }
 

@@ -164,9 +164,9 @@ async fn grants(client: &Client) -> Result<Changes, Error> {
         let page = client.list_grants(v1::ListGrantsRequest { page_token, ..<_>::default() }).await?;
         for grant in page.grants {
             let Ok(key) = grant.id.trim_start_matches('g').parse() else { continue };
-            let (made, changed) = (grant.created_revision, grant.modified_revision);
+            let (made, last) = (grant.created_revision, grant.modified_revision);
             changes.push((made, Change::Grant(key)));
-            changes.extend((changed != made).then_some((changed, Change::Revoke(key))));
+            changes.extend((last != made).then_some((last, Change::Revoke(key))));
         }
         if page.next_page_token.is_empty() {
             return Ok(changes);

@@ -109,7 +109,7 @@ impl Revocation {
     async fn read(&self, worker: &mut Worker) {
         // Readers alone are numbered here, so that every node has as many of each half.
         let number = (worker.id - worker.id.div_ceil(WRITERS_SHARE)) as usize;
-        let own = &self.nodes[number % self.nodes.len()];
+        let own = &self.nodes[self.desk.member_from(number % self.nodes.len())];
         let hot = (number / self.nodes.len()).is_multiple_of(2);
         let dice = &mut worker.dice;
         let chosen = if hot { self.board.choose_hot(dice) } else { self.board.choose_settled(dice) };
@@ -172,7 +172,7 @@ impl Revocation {
     }
 
     fn any(&self, worker: &mut Worker) -> &Lines {
-        &self.nodes[worker.dice.random_range(0..self.nodes.len())]
+        &self.nodes[self.desk.member_from(worker.dice.random_range(0..self.nodes.len()))]
     }
 }
 
