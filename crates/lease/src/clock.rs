@@ -101,7 +101,6 @@ impl Wait {
     }
 
     /// Returns whether the wait is over by the faster clock, which is too early.
-    #[cfg(feature = "planted-faults")]
     pub(crate) fn is_over_by_either(&self, now: &Reading) -> bool {
         now.monotonic >= self.monotonic || now.raw >= self.raw
     }

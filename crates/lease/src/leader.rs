@@ -287,7 +287,6 @@ impl Leader {
     }
 
     fn end_sessions(&mut self, now: &Reading) {
-        #[cfg(feature = "planted-faults")]
         if self.faults.has(Fault::SessionByEitherClock) {
             return self.sessions.retain(|_, session| !session.expires.is_over_by_either(now));
         }
