@@ -34,11 +34,11 @@ role create hidden --permission document#edit
 relationship create document:vault#parent@folder:vault document:vault#parent@folder:hidden
 entitlement create vault --role vault --scope document:vault --who user:vault --max 2h
 --as user:vault request create vault --id vault --reason hidden --idempotency-key vault
-access-review create vault --role vault --reviewer user:hidden --due 14d --unanswered revoke
+access-review create vault --role vault --reviewer user:hidden --due 14d --unanswered revoke --reason hidden
 sod create vault --roles vault,hidden --static
-external add user:vault --sponsor user:hidden --until 2100-01-01T00:00:00Z
-risk set user:vault 20
-lock add user:hidden --id vault
+external add user:vault --sponsor user:hidden --until 2100-01-01T00:00:00Z --reason hidden
+risk set user:vault 20 --reason hidden
+lock add user:hidden --id vault --reason hidden
 webhook create vault --url https://127.0.0.1:1/hidden";
 
 struct World {
