@@ -43,7 +43,7 @@ fn message(descriptor: &MessageDescriptor, about: About<'_>, dice: &mut StdRng) 
     for field in descriptor.fields() {
         let Some(value) = value(&field, about, dice) else { continue };
         let value = match field.name() {
-            "roles" => Value::List(vec![value, Value::String("second".to_owned())]),
+            "roles" => Value::List(vec![value, Value::String("another".to_owned())]),
             _ if field.is_list() => Value::List(vec![value]),
             _ => value,
         };
