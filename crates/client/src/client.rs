@@ -281,11 +281,6 @@ impl Client {
     /// Outside a tokio runtime.
     #[must_use]
     pub fn anew(&self) -> Self {
-        Self::new((*self.options).clone()).expect("INVARIANT: there is a client with these options")
-    }
-
-    /// A client with connections of its own.
-    pub(crate) fn apart(&self) -> Self {
         Self { nodes: Arc::new(self.nodes.iter().map(Node::apart).collect()), ..self.clone() }
     }
 

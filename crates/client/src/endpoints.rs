@@ -57,9 +57,10 @@ impl Node {
         self.troubles.newest()
     }
 
-    /// The same node over a connection of its own.
+    /// The same node over a connection of its own, with a whole handshake.
     pub(crate) fn apart(&self) -> Self {
-        let node = Self::new(&self.address, self.connector.clone()).expect("INVARIANT: the address was one before");
+        let connector = self.connector.as_ref().map(tls::without_sessions);
+        let node = Self::new(&self.address, connector).expect("INVARIANT: the address was one before");
         node.distance_us.store(self.distance_us.load(Ordering::Relaxed), Ordering::Relaxed);
         node
     }

@@ -8,12 +8,14 @@ use http::Uri;
 use hyper_util::rt::TokioIo;
 use portcullis_model::Fingerprint;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, CipherSuite, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+};
 use sha2::{Digest, Sha256};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -98,6 +100,13 @@ impl Trust {
     }
 }
 
+/// A connector that trusts and shows the same, and resumes no session.
+pub(crate) fn without_sessions(connector: &TlsConnector) -> TlsConnector {
+    let mut config = ClientConfig::clone(connector.config());
+    config.resumption = Resumption::disabled();
+    Arc::new(config).into()
+}
+
 /// A channel whose connections are made by a connector.
 pub(crate) fn channel(endpoint: &Endpoint, connector: TlsConnector, troubles: &Arc<Troubles>) -> Channel {
     let troubles = Arc::clone(troubles);
@@ -168,7 +177,10 @@ impl ServerCertVerifier for Pinned {
 
 /// The one implementation of cryptography.
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    let mut provider = ring::default_provider();
+    // As strong as the curves of the handshake, and processors have instructions for its hash, which they lack for SHA-384.
+    provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    Arc::new(provider)
 }
 
 #[cfg(test)]

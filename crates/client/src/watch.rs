@@ -41,7 +41,7 @@ impl Client {
         if message.tenant.is_empty() {
             message.tenant.clone_from(&self.options.tenant);
         }
-        Watch { client: self.apart(), request: message, stream: None }
+        Watch { client: self.anew(), request: message, stream: None }
     }
 }
 
