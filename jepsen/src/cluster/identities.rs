@@ -90,7 +90,7 @@ impl Cluster {
     /// Makes a cluster of the first node.
     pub(super) async fn initialise(&mut self) -> anyhow::Result<()> {
         if self.identities.callers == Callers::Believed {
-            self.client(1, LOOK_TIMEOUT)?.init(v1::InitRequest::default()).await?;
+            self.client(1, PATIENCE)?.init(v1::InitRequest::default()).await?;
             return Ok(());
         }
         // Nobody can prove anything yet, so a node listens only to who is on its own machine.
