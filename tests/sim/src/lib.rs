@@ -18,6 +18,7 @@ pub mod fault;
 mod formation;
 pub mod history;
 pub mod host;
+mod late;
 mod links;
 pub mod nemesis;
 mod network;

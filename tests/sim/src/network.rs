@@ -1,11 +1,11 @@
 //! The network between nodes: the server's own connections, over turmoil's sockets, with what is sent counted. Of a machine that has
 //! died nothing is heard any more, and it hears nothing.
 
-use std::io;
+use std::io::{self, Read as _};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -17,6 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
 use crate::host::Host;
+use crate::late::Sieve;
 use crate::trap::Trap;
 
 /// Where a node listens for others.
@@ -55,7 +56,7 @@ pub(crate) fn dial(trap: &Arc<Trap>) -> Dial {
             let place = address.rsplit_once(':').and_then(|(host, port)| Some((host.to_owned(), port.parse().ok()?)));
             let place: (String, u16) = place.ok_or_else(|| io::Error::other("it is no `host:port`"))?;
             let stream = TcpStream::connect(place).await?;
-            Ok(Box::new(Wire { stream, trap }) as Box<dyn Connection>)
+            Ok(Box::new(Wire { stream, trap, sieve: None }) as Box<dyn Connection>)
         }
         .boxed()
     })
@@ -68,7 +69,8 @@ pub(crate) async fn listen(
 ) -> io::Result<impl Stream<Item = io::Result<Wire>> + Send + use<>> {
     let listener = TcpListener::bind(("0.0.0.0", port)).await?;
     Ok(stream::unfold((listener, Arc::clone(trap)), async |(listener, trap)| {
-        let accepted = listener.accept().await.map(|(stream, _)| Wire { stream, trap: Arc::clone(&trap) });
+        let serving = |(stream, _)| Wire { stream, trap: Arc::clone(&trap), sieve: Some(Sieve::new()) };
+        let accepted = listener.accept().await.map(serving);
         Some((accepted, (listener, trap)))
     }))
 }
@@ -77,6 +79,8 @@ pub(crate) async fn listen(
 pub(crate) struct Wire {
     stream: TcpStream,
     trap: Arc<Trap>,
+    /// At the end that serves.
+    sieve: Option<Sieve>,
 }
 
 impl Wire {
@@ -88,21 +92,39 @@ impl Wire {
 }
 
 impl AsyncRead for Wire {
-    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        std::task::ready!(self.alive()).poll_read(context, bytes)
+    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        ready!(self.as_mut().alive());
+        let Self { stream, sieve, .. } = self.get_mut();
+        let Some(sieve) = sieve else { return Pin::new(stream).poll_read(context, bytes) };
+        while sieve.sifted.is_empty() {
+            let mut arrived = bytes.take(bytes.remaining());
+            ready!(Pin::new(&mut *stream).poll_read(context, &mut arrived))?;
+            if arrived.filled().is_empty() {
+                break;
+            }
+            sieve.arrived(arrived.filled());
+        }
+        let read = sieve.sifted.len().min(bytes.remaining());
+        sieve.sifted.read_exact(bytes.initialize_unfilled_to(read))?;
+        bytes.advance(read);
+        Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncWrite for Wire {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        std::task::ready!(self.alive()).poll_write(context, bytes)
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = ready!(ready!(self.as_mut().alive()).poll_write(context, bytes))?;
+        if let Some(sieve) = &mut self.sieve {
+            sieve.sent(&bytes[..written]);
+        }
+        Poll::Ready(Ok(written))
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        std::task::ready!(self.alive()).poll_flush(context)
+        ready!(self.alive()).poll_flush(context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        std::task::ready!(self.alive()).poll_shutdown(context)
+        ready!(self.alive()).poll_shutdown(context)
     }
 }
