@@ -14,13 +14,14 @@ use anyhow::{Context, Result, bail};
 use cargo_metadata::Message;
 
 use super::recipe::Recipe;
+use super::unity;
 use crate::toolchain;
 
 const REPORT_EVERY_ON_TERMINAL: Duration = Duration::from_secs(1);
 const REPORT_EVERY_ELSEWHERE: Duration = Duration::from_secs(30);
 
-/// RocksDB 11 has about this many source files; librocksdb-sys's own list is used where it can be found.
-const SOURCES_GUESS: usize = 343;
+/// The folder beside the made-up crate that librocksdb-sys is copied to.
+const COPY: &str = "librocksdb-sys";
 
 /// Compiles the recipe and puts the result into `home` in one step.
 pub(super) fn compile(root: &Path, recipe: &Recipe, home: &Path) -> Result<()> {
@@ -28,11 +29,10 @@ pub(super) fn compile(root: &Path, recipe: &Recipe, home: &Path) -> Result<()> {
     clear(&work)?;
     let (krate, ready) = (work.join("crate"), work.join("ready"));
     write_crate(root, recipe, &krate)?;
-    eprintln!(
-        "xtask: compiling RocksDB, once for every checkout and profile; this takes 20 to 30 minutes on two cores"
-    );
+    let files = unity::copy(&recipe.folder, &work.join(COPY))?;
+    eprintln!("xtask: compiling RocksDB, once for every checkout and profile; this takes 5 to 10 minutes on two cores");
     eprintln!("xtask: it goes to {}", home.display());
-    let out_dir = run(recipe, &krate)?;
+    let out_dir = run(recipe, &krate, files)?;
 
     let lib = ready.join("lib");
     fs::create_dir_all(&lib).with_context(|| format!("cannot create `{}`", lib.display()))?;
@@ -69,6 +69,7 @@ fn manifest(recipe: &Recipe) -> String {
     format!(
         "[package]\nname = \"portcullis-rocksdb-cache\"\nversion = \"0.0.0\"\nedition = \"2024\"\n\n[workspace]\n\n\
          [dependencies]\nlibrocksdb-sys = {{ version = \"={}\", default-features = false, features = [{features}] }}\n\n\
+         [patch.crates-io]\nlibrocksdb-sys = {{ path = \"../{COPY}\" }}\n\n\
          [profile.release]\nopt-level = 3\ndebug = false\n",
         // A version requirement takes no build metadata.
         recipe.version.split('+').next().unwrap_or_default(),
@@ -76,7 +77,7 @@ fn manifest(recipe: &Recipe) -> String {
 }
 
 /// Runs cargo and returns the output folder of librocksdb-sys's build script.
-fn run(recipe: &Recipe, krate: &Path) -> Result<PathBuf> {
+fn run(recipe: &Recipe, krate: &Path, files: usize) -> Result<PathBuf> {
     let mut child = Command::new(toolchain::cargo())
         .args(["check", "--release", "--quiet", "--message-format=json-render-diagnostics"])
         .current_dir(krate)
@@ -91,7 +92,7 @@ fn run(recipe: &Recipe, krate: &Path) -> Result<PathBuf> {
         .stdout(Stdio::piped())
         .spawn()
         .context("cannot start cargo")?;
-    let out_dir = follow(&mut child, krate);
+    let out_dir = follow(&mut child, &Progress::start(krate.join("target"), files));
     let status = child.wait().context("cannot wait for cargo")?;
     if !status.success() {
         bail!(
@@ -102,7 +103,7 @@ fn run(recipe: &Recipe, krate: &Path) -> Result<PathBuf> {
 }
 
 /// Reads cargo's messages to the end, reporting progress meanwhile.
-fn follow(child: &mut Child, krate: &Path) -> Result<Option<PathBuf>> {
+fn follow(child: &mut Child, progress: &Progress) -> Result<Option<PathBuf>> {
     // INVARIANT: `run` asked for the pipe.
     let stdout = child.stdout.take().expect("stdout is piped");
     let (sender, receiver) = mpsc::channel();
@@ -113,15 +114,11 @@ fn follow(child: &mut Child, krate: &Path) -> Result<Option<PathBuf>> {
             }
         }
     });
-    let mut progress = Progress::start(krate.join("target"));
     let mut out_dir = None;
     loop {
         match receiver.recv_timeout(progress.pause()) {
             Ok(Ok(Message::BuildScriptExecuted(script))) if script.package_id.repr.contains("librocksdb-sys") => {
                 out_dir = Some(script.out_dir.into_std_path_buf());
-            }
-            Ok(Ok(Message::CompilerArtifact(artefact))) if artefact.target.is_custom_build() => {
-                progress.learn_total(artefact.manifest_path.as_std_path());
             }
             Ok(Ok(_)) => {}
             Ok(Err(error)) => return Err(error).context("cannot read cargo's messages"),
@@ -144,20 +141,13 @@ struct Progress {
 }
 
 impl Progress {
-    fn start(target: PathBuf) -> Self {
+    fn start(target: PathBuf, total: usize) -> Self {
         let terminal = std::io::stderr().is_terminal();
-        Self { target, total: SOURCES_GUESS, started: Instant::now(), terminal }
+        Self { target, total, started: Instant::now(), terminal }
     }
 
     fn pause(&self) -> Duration {
         if self.terminal { REPORT_EVERY_ON_TERMINAL } else { REPORT_EVERY_ELSEWHERE }
-    }
-
-    fn learn_total(&mut self, manifest: &Path) {
-        let list = manifest.with_file_name("rocksdb_lib_sources.txt");
-        if let Ok(text) = fs::read_to_string(list) {
-            self.total = text.lines().filter(|line| !line.trim().is_empty()).count();
-        }
     }
 
     fn report(&self) {
@@ -224,6 +214,7 @@ mod tests {
     fn the_made_up_crate_pins_version_and_features() {
         let recipe = Recipe {
             version: "0.19.0+11.8.1".into(),
+            folder: PathBuf::new(),
             features: ["lz4".to_owned(), "zstd".to_owned()].into(),
             headers: [].into(),
             compiler: String::new(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use cargo_metadata::{Metadata, Package};
@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 use crate::toolchain;
 
 /// Raised when the way of compiling changes while its inputs stay the same.
-const METHOD: u32 = 1;
+const METHOD: u32 = 2;
 
 /// 64 bits tell apart the handful of builds a machine ever keeps.
 const KEY_HEX_DIGITS: usize = 16;
@@ -21,6 +21,8 @@ const KEY_HEX_DIGITS: usize = 16;
 pub(crate) struct Recipe {
     /// The version of librocksdb-sys, which carries RocksDB's source.
     pub(crate) version: String,
+    /// Where cargo has unpacked it. No part of the key.
+    pub(crate) folder: PathBuf,
     pub(crate) features: BTreeSet<String>,
     /// The `-sys` crates that librocksdb-sys may take headers from, as `name version`, used or not.
     pub(crate) headers: BTreeSet<String>,
@@ -42,6 +44,7 @@ impl Recipe {
         let headers = node.dependencies.iter().filter_map(|id| metadata.packages.iter().find(|other| other.id == *id));
         Ok(Self {
             version: package.version.to_string(),
+            folder: package.manifest_path.with_file_name("").into(),
             features: node.features.iter().map(ToString::to_string).collect(),
             headers: headers
                 .filter(|other| other.links.is_some())
@@ -92,6 +95,7 @@ mod tests {
     fn recipe() -> Recipe {
         Recipe {
             version: "0.19.0".into(),
+            folder: PathBuf::new(),
             features: ["lz4".to_owned(), "zstd".to_owned()].into(),
             headers: ["lz4-sys 1.11.1".to_owned()].into(),
             compiler: "c++ (Debian 12.2.0) 12.2.0".into(),
