@@ -36,6 +36,8 @@ pub(crate) async fn run(flags: Flags, clients: &Handle, long: &Handle) -> anyhow
     logging::start(&settings.log_level.value);
     confine(&settings)?;
     let (callers, webhooks) = (callers::get(&settings)?, webhooks(&settings)?);
+    // This measures the processor's clock for up to 0.2 s. A node that had asked for its lease already would hold up writes meanwhile.
+    let metrics = PrometheusBuilder::new().install_recorder().context("metrics do not start")?;
     let listeners = open_listeners(&settings).await?;
     let config = config(&settings, &listeners)?;
     let recorded = decisions::options(&settings, &config)?;
@@ -48,9 +50,11 @@ pub(crate) async fn run(flags: Flags, clients: &Handle, long: &Handle) -> anyhow
     let faults = planted::faults()?;
     let points = failpoints::points()?;
     let seams = Seams { faults, points, long: Some(long.clone()), ..Seams::system(Arc::clone(&transport) as Arc<_>) };
+    // From here on it may have a lease, which writes would wait out if a signal ended the process.
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     let node = Node::start(config.clone(), seams).await.context("the node does not start")?;
     transport.identify(&node);
-    let metrics = PrometheusBuilder::new().install_recorder().context("metrics do not start")?;
     if let (Some(credentials), Some(papers)) = (&credentials, &papers) {
         if papers.founding.is_none() {
             node.adopt(papers.name.cluster).map_err(|why| anyhow!(why))?;
@@ -72,8 +76,6 @@ pub(crate) async fn run(flags: Flags, clients: &Handle, long: &Handle) -> anyhow
     let running = listeners.serve(&node, metrics, clients, &serving)?;
     tracing::info!(node = config.id.0, client = %config.client, peer = %config.peer, "serving");
 
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
     let code = tokio::select! {
         _ = terminate.recv() => ExitCode::SUCCESS,
         _ = interrupt.recv() => ExitCode::SUCCESS,

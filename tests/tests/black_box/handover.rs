@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use portcullis_client::v1;
-use portcullis_tests::Cluster;
+use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::{Cluster, wait};
 
 use crate::asking::make_viewer;
 use crate::writers::Writers;
@@ -59,5 +60,17 @@ async fn a_leader_that_is_told_to_stop_hands_over_first() -> anyhow::Result<()> 
     }
     writers.stop().await.assert_all_there(&cluster).await?;
     cluster.agreed_hash().await?;
+    cluster.finish()
+}
+
+/// A node asks for a lease as soon as its log is open. Ended by the signal itself, it would leave writes to wait that lease out.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_still_starting_stops_in_order() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    cluster.launch_flagged(2, None, &[])?;
+    let log = cluster.node(2).data_dir.join("log");
+    wait::until_true("node 2 to open its log", PATIENCE, async || Ok(log.exists())).await?;
+    let ended = cluster.terminate(2).await?;
+    assert!(ended.success(), "{ended}");
     cluster.finish()
 }
