@@ -18,6 +18,7 @@ mod shell;
 pub mod shim;
 pub mod switch;
 pub mod tripwires;
+mod upgrade;
 pub mod wait;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -165,7 +166,8 @@ impl Cluster {
         let command = self.network.command(id);
         let (variables, mut arguments) = (self.rig.dress(id)?, self.rig.arguments(id));
         arguments.extend(self.identity_arguments(id));
-        let pid = self.node_mut(id).start(command, join, variables, arguments)?;
+        let binary = self.binary.clone();
+        let pid = self.node_mut(id).start(binary, command, join, variables, arguments)?;
         self.rig.adopt(id, pid)
     }
 

@@ -71,6 +71,7 @@ fn described(plan: &Plan, nodes: u64) -> Run {
         network: "as it is".to_owned(),
         version: plan.system.clone(),
         revokes_min: plan.revokes_min,
+        upgrade_from: None,
         planted: None,
     }
 }

@@ -278,6 +278,9 @@ pub struct Run {
     /// How many calls of a hundred were to write, if that was asked for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writes: Option<u8>,
+    /// The binary that nodes began as, in a rolling upgrade.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrade_from: Option<String>,
     /// The rule that nodes were told to break.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planted: Option<String>,
@@ -491,6 +494,7 @@ pub(crate) mod samples {
             version: "0.1.0".to_owned(),
             revokes_min: 1,
             writes: None,
+            upgrade_from: None,
             planted: None,
         }
     }

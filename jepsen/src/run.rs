@@ -65,6 +65,8 @@ pub struct Plan {
     pub revokes_min: u64,
     /// The binary of the nodes.
     pub binary: PathBuf,
+    /// An older binary that they begin as, in a rolling upgrade.
+    pub upgrade_from: Option<PathBuf>,
     /// The folder of the run, which is empty.
     pub folder: PathBuf,
 }
@@ -76,12 +78,18 @@ pub async fn run(plan: &Plan, network: Network) -> anyhow::Result<Judgement> {
     eprintln!("starting {} nodes, joined by {}", plan.nodes, network.name());
     let rig = Rig::make(&plan.needs, Mark::own()?, &plan.folder)?;
     let callers = plan.workload.callers();
-    let mut cluster = Cluster::start(network, rig, callers, plan.nodes, &plan.binary, &plan.folder).await?;
+    let first = plan.upgrade_from.as_ref().unwrap_or(&plan.binary);
+    let mut cluster = Cluster::start(network, rig, callers, plan.nodes, first, &plan.folder).await?;
     let recorder = Recorder::create(&plan.folder.join(HISTORY), described(plan, &cluster).await?)?;
     let desk = Desk::new(Arc::clone(&recorder), connections(&cluster)?, plan.writes);
     let workload = (plan.workload.make)(Arc::clone(&desk));
     workload.set_up().await?;
+    let before = cluster.active_version().await?;
+    cluster.begin_upgrade(&plan.binary);
     torment(plan, schedule, &mut cluster, (&workload, &desk)).await?;
+    if plan.upgrade_from.is_some() {
+        eprintln!("all nodes are upgraded; the active version was {before} and is {}", cluster.active_version().await?);
+    }
     for alarm in cluster.alarms()? {
         recorder.record(&Record::Alarm(alarm));
     }
@@ -113,6 +121,7 @@ async fn torment(
     recorder.phase(Phase::Traffic);
     let traffic = Traffic::start(workload, desk, plan.clients, plan.seed);
     Torment::new(cluster, recorder, &observer).run(schedule, plan.time).await?;
+    cluster.finish_upgrade().await?;
     recorder.phase(Phase::Healed);
     tokio::time::sleep(AFTERMATH).await;
     traffic.stop().await?;
@@ -154,6 +163,7 @@ async fn described(plan: &Plan, cluster: &Cluster) -> anyhow::Result<Run> {
         network: cluster.network().name().to_owned(),
         version: cluster.version().await?,
         revokes_min: plan.revokes_min,
+        upgrade_from: plan.upgrade_from.as_ref().map(|binary| binary.display().to_string()),
         planted: std::env::var(mutants::VARIABLE).ok(),
     })
 }

@@ -32,6 +32,7 @@ fn records(last: Answer) -> Vec<Record> {
         version: "0.1.0".to_owned(),
         revokes_min: 1,
         writes: None,
+        upgrade_from: None,
         planted: None,
     };
     let call = |action, invoked_us, answer, revision| {
@@ -150,5 +151,15 @@ fn everything_there_is_is_listed() {
         "fence",
     ] {
         assert!(listed.contains(name), "{name}: {listed}");
+    }
+}
+
+#[test]
+fn an_upgrade_takes_two_binaries() {
+    let new = env!("CARGO_BIN_EXE_jepsen");
+    for old in ["nowhere", new] {
+        let refused = jepsen(&["run", "--binary", new, "--upgrade-from", old, "--dir", "unmade"]);
+        assert_eq!(refused.status.code(), Some(2));
+        assert!(printed(&refused).contains("name an older build"), "{}", printed(&refused));
     }
 }

@@ -22,7 +22,8 @@ pub(super) struct Node {
     pub(super) id: u64,
     pub(super) data_dir: PathBuf,
     host: String,
-    binary: PathBuf,
+    /// What it was last started as.
+    pub(super) binary: PathBuf,
     log_path: PathBuf,
     process: Option<Child>,
     /// Whether its process was told to stop.
@@ -64,6 +65,7 @@ impl Node {
     /// Returns its process id.
     pub(super) fn start(
         &mut self,
+        binary: PathBuf,
         place: Option<Command>,
         join: Option<String>,
         variables: Vec<(&'static str, String)>,
@@ -71,6 +73,7 @@ impl Node {
     ) -> anyhow::Result<u32> {
         ensure!(self.process.is_none(), "node {} runs already", self.id);
         let log = File::options().create(true).append(true).open(&self.log_path)?;
+        self.binary = binary;
         let mut command = program(place, &self.binary);
         let at = |port: u16| format!("{}:{port}", self.host);
         command.arg("serve").args(["--node-id", &self.id.to_string()]).arg("--data-dir").arg(&self.data_dir);

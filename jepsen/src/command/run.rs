@@ -53,6 +53,9 @@ pub(crate) struct Flags {
     /// The binary `portcullis`; else that of `PORTCULLIS_BIN`, else the one beside this program
     #[arg(long)]
     binary: Option<PathBuf>,
+    /// An older binary that nodes begin as; each that starts again is upgraded, and the rest in turn at the end
+    #[arg(long, value_name = "BINARY", value_parser = older, conflicts_with = "address")]
+    upgrade_from: Option<PathBuf>,
     /// How nodes are joined
     #[arg(long, value_enum, default_value = "any")]
     network: Joined,
@@ -62,6 +65,11 @@ pub(crate) struct Flags {
 
 pub(super) fn known(name: &str) -> Result<Kind, String> {
     workload::find(name).copied().ok_or_else(|| "no such workload: see `jepsen list`".to_owned())
+}
+
+fn older(path: &str) -> Result<PathBuf, &'static str> {
+    let found = std::fs::canonicalize(path).ok().filter(|path| path.is_file());
+    found.ok_or("there is no such file: name an older build of `portcullis`")
 }
 
 /// A nemesis, or none.
@@ -109,6 +117,11 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
         eprintln!("removed what a harness that died had left: {removed}");
     }
     let binary = binary::find(flags.binary.as_deref())?;
+    anyhow::ensure!(
+        flags.upgrade_from.as_ref() != Some(&binary),
+        "`{}` is what nodes are upgraded to: name an older build with --upgrade-from",
+        binary.display()
+    );
     make_folder(&flags.dir)?;
     let folder = flags.dir.canonicalize()?;
     let wanted = match flags.network {
@@ -141,6 +154,7 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
         time: Duration::from_secs(flags.time),
         revokes_min: flags.revokes_min,
         binary,
+        upgrade_from: flags.upgrade_from.clone(),
         folder,
     };
     // Before there is any other thread, since a thread is where the one was that started it.
