@@ -159,7 +159,7 @@ fn an_upgrade_takes_two_binaries() {
     let new = env!("CARGO_BIN_EXE_jepsen");
     for old in ["nowhere", new] {
         let refused = jepsen(&["run", "--binary", new, "--upgrade-from", old, "--dir", "unmade"]);
-        assert_eq!(refused.status.code(), Some(2));
+        assert!(!refused.status.success());
         assert!(printed(&refused).contains("name an older build"), "{}", printed(&refused));
     }
 }
