@@ -224,7 +224,8 @@ impl Run {
     pub fn agree(&mut self) -> Result<(u64, String)> {
         let mut agreed = None;
         self.until("all nodes to show the same", HEALING_MAX, |world| {
-            agreed = same_revision(world);
+            // A write may be acknowledged a moment before any node shows it: reads wait for it meanwhile, and so does this.
+            agreed = same_revision(world).filter(|shown| world.written().iter().all(|written| written <= shown));
             agreed.is_some()
         })?;
         let revision = agreed.context("it was waited for")?;
