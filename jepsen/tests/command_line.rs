@@ -157,9 +157,9 @@ fn everything_there_is_is_listed() {
 #[test]
 fn an_upgrade_takes_two_binaries() {
     let new = env!("CARGO_BIN_EXE_jepsen");
-    for old in ["nowhere", new] {
+    for (old, status) in [("nowhere", 2), (new, 1)] {
         let refused = jepsen(&["run", "--binary", new, "--upgrade-from", old, "--dir", "unmade"]);
-        assert!(!refused.status.success());
+        assert_eq!(refused.status.code(), Some(status));
         assert!(printed(&refused).contains("name an older build"), "{}", printed(&refused));
     }
 }

@@ -30,7 +30,9 @@ pub(super) fn compile(root: &Path, recipe: &Recipe, home: &Path) -> Result<()> {
     let (krate, ready) = (work.join("crate"), work.join("ready"));
     write_crate(root, recipe, &krate)?;
     let files = unity::copy(&recipe.folder, &work.join(COPY))?;
-    eprintln!("xtask: compiling RocksDB, once for every checkout and profile; this takes 5 to 10 minutes on two cores");
+    eprintln!(
+        "xtask: compiling RocksDB, once for every checkout and profile; this takes about ten minutes on two cores"
+    );
     eprintln!("xtask: it goes to {}", home.display());
     let out_dir = run(recipe, &krate, files)?;
 
