@@ -256,10 +256,17 @@ pub fn run(seed: u64, chaos: Duration, faults: Faults) -> Result<Report> {
         run.step()?;
     }
     nemesis.heal(&mut run);
-    let agreed = run.converge()?;
-    run.until("all watchers to be told", HEALING_MAX, |world| world.watchers.have_reached(agreed.0))?;
+    let converged = run.converge().and_then(|agreed| {
+        run.until("all watchers to be told", HEALING_MAX, |world| world.watchers.have_reached(agreed.0))?;
+        Ok(agreed)
+    });
     let history = run.world.history();
     let (mut violations, margin) = check(&history);
+    // A wrong answer is worse than a cluster that stands still, and must not be hidden by it.
+    let agreed = converged.with_context(|| {
+        let wrong: Vec<&str> = violations.iter().map(|violation| violation.what.as_str()).collect();
+        format!("the cluster did not heal, and {} answers were wrong: {wrong:?}", wrong.len())
+    })?;
     let wrong = watcher::check(&run.world.watchers.told(), &run.world.written());
     violations.extend(wrong.into_iter().map(|what| Violation { what, calls: Vec::new() }));
     let snapshots = run.world.hosts.values().map(|host| host.snapshots()).sum();
