@@ -408,7 +408,7 @@ impl Group {
 
     /// The group as this node sees it.
     pub fn status(&self) -> Status {
-        status::status(&self.raft)
+        status::status(&self.raft, &self.published)
     }
 
     /// Whether a node is no member, and that is decided.

@@ -1,5 +1,13 @@
 //! openraft's state machine over the state store.
+//!
+//! An entry is applied once it is visible, and `apply` waits for that. But openraft asks for snapshots in the same task, and a new
+//! leader may have to send one before it can commit, and so declare, anything. There `apply` puts entries off and returns. The
+//! commit that ends this brings another `apply`, which begins with them.
+//!
+//! INVARIANT: while consensus runs, only entries of earlier terms are put off. openraft takes them for applied; it purges by what a
+//! snapshot holds, so they stay in the log.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +42,8 @@ pub(crate) struct StateMachine {
     membership: StoredMembership,
     /// The last snapshot that was made, until the next one. None survives a restart: the state does.
     current: Option<Snapshot>,
+    /// Entries that openraft has handed over and that are not applied, oldest first. No more than are pending in the leases.
+    unapplied: VecDeque<EntryResponder<Types>>,
     /// The index up to which readers see the state.
     published: watch::Sender<u64>,
     leases: Arc<Leases>,
@@ -51,7 +61,7 @@ impl StateMachine {
             Some(bytes) => snapshot::stored_membership(bytes)?,
             None => StoredMembership::default(),
         };
-        Ok(Self { store, membership, current: None, published, leases, configured: false })
+        Ok(Self { store, membership, current: None, unapplied: VecDeque::new(), published, leases, configured: false })
     }
 
     fn apply_one(&mut self, entry: Entry) -> io::Result<Option<Proposed>> {
@@ -88,32 +98,10 @@ impl RaftStateMachine<Types> for StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let mut upto = 0;
-        let freezes_early = self.leases.faults().has(Broken::SnapshotAboveVisible);
-        let mut replies = Vec::new();
+        let (mut upto, mut replies) = (0, Vec::new());
         while let Some(entry) = entries.next().await {
-            let (entry, responder) = entry?;
-            let index = entry.log_id.index;
-            if index > upto && !freezes_early {
-                // What is visible already need not wait for what is not yet.
-                self.show(&mut replies)?;
-                let Some(visible) = self.leases.until_visible(index).await else {
-                    // Consensus has ended. What is left is applied after the next start.
-                    while entries.next().await.is_some() {}
-                    return Ok(());
-                };
-                upto = visible;
-            }
-            if is_long(&entry) {
-                self.show(&mut replies)?;
-            }
-            self.leases.points.wait(Point::StateEntryBeforeApply).await;
-            let reply = self.apply_one(entry)?;
-            self.leases.points.wait(Point::StateEntryApplied).await;
-            replies.extend(responder.map(|responder| Answered { index, responder, proposed: reply }));
-            if freezes_early {
-                self.freeze_held_up(index).await?;
-            }
+            self.unapplied.push_back(entry?);
+            upto = self.apply_visible(upto, &mut replies).await?;
         }
         self.show(&mut replies)
     }
@@ -128,6 +116,11 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
+        // The snapshot proves that what was put off is visible, and its writers may still wait.
+        let mut replies = Vec::new();
+        self.apply_visible(0, &mut replies).await?;
+        self.show(&mut replies)?;
+        self.unapplied.clear();
         let received = match snapshot {
             SnapshotData::Received(received) => received,
             SnapshotData::Built(built) => self.receive(&built)?,
@@ -154,6 +147,35 @@ struct Answered {
 }
 
 impl StateMachine {
+    /// Applies entries as they become visible, until none is left or the next must not be waited for. Takes and returns up to
+    /// where they are known to be visible.
+    async fn apply_visible(&mut self, mut upto: u64, replies: &mut Vec<Answered>) -> io::Result<u64> {
+        let freezes_early = self.leases.faults().has(Broken::SnapshotAboveVisible);
+        while let Some((entry, responder)) = self.unapplied.pop_front() {
+            let index = entry.log_id.index;
+            if index > upto && !freezes_early {
+                // What is visible already need not wait for what is not yet.
+                self.show(replies)?;
+                let Some(visible) = self.leases.until_applicable(index).await else {
+                    self.unapplied.push_front((entry, responder));
+                    break;
+                };
+                upto = visible;
+            }
+            if is_long(&entry) {
+                self.show(replies)?;
+            }
+            self.leases.points.wait(Point::StateEntryBeforeApply).await;
+            let proposed = self.apply_one(entry)?;
+            self.leases.points.wait(Point::StateEntryApplied).await;
+            replies.extend(responder.map(|responder| Answered { index, responder, proposed }));
+            if freezes_early {
+                self.freeze_held_up(index).await?;
+            }
+        }
+        Ok(upto)
+    }
+
     /// Lets readers see what was applied, and answers its writers after them.
     fn show(&mut self, replies: &mut Vec<Answered>) -> io::Result<()> {
         let Some(applied) = self.store.applied().filter(|applied| applied.index > *self.published.borrow()) else {

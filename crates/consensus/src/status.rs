@@ -3,6 +3,7 @@
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use portcullis_model::NodeId;
+use tokio::sync::watch;
 
 use crate::convert::position;
 use crate::types::{Peer, Raft};
@@ -54,14 +55,14 @@ pub struct NodeStatus {
     pub matched: Option<u64>,
 }
 
-/// Whether a node is no member by what this one has applied. What is only in its log may still come to nothing.
+/// Whether a node is no member by what is committed. What is only in its log may still come to nothing.
 pub(crate) fn has_left(raft: &Raft, node: NodeId) -> bool {
     let metrics = raft.metrics().borrow_watched().clone();
     let decided = metrics.membership_config.log_id().as_ref().map(|id| id.index);
     decided <= metrics.last_applied.map(|id| id.index) && metrics.membership_config.nodes().all(|(id, _)| *id != node.0)
 }
 
-pub(crate) fn status(raft: &Raft) -> Status {
+pub(crate) fn status(raft: &Raft, published: &watch::Receiver<u64>) -> Status {
     let metrics = raft.metrics().borrow_watched().clone();
     let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
     let node = |(id, peer): (&u64, &Peer)| NodeStatus {
@@ -85,7 +86,8 @@ pub(crate) fn status(raft: &Raft) -> Status {
         term: metrics.current_term,
         leader: metrics.current_leader.map(NodeId),
         last_log: metrics.last_log_index,
-        applied: metrics.last_applied.map(|id| id.index),
+        // openraft counts entries that the state machine has put off.
+        applied: metrics.last_applied.map(|id| id.index.min(*published.borrow())),
         purged: metrics.purged.map(|id| id.index),
         nodes: metrics.membership_config.nodes().map(node).collect(),
     }

@@ -34,6 +34,7 @@ impl Leases {
             return false;
         }
         core.led = term;
+        self.note_awaited_commit(&core);
         let me = self.me;
         let outlook = core.outlook();
         let (terms, parameters) = (outlook.terms(), core.configuration.parameters());

@@ -14,6 +14,7 @@ mod note;
 mod pending;
 mod shown;
 mod status;
+mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -67,6 +68,8 @@ pub(crate) struct Leases {
     /// The highest index that this node knows to be visible.
     visible: watch::Sender<u64>,
     stopped: watch::Sender<bool>,
+    /// Whether nothing is committed yet of the last term that this node led, or of a later one.
+    awaits_commit: watch::Sender<bool>,
     members: ArcSwap<Members>,
     /// Tells the driver to ask for a lease at once.
     ask_now: Notify,
@@ -208,6 +211,7 @@ impl Leases {
             core: Mutex::new(core),
             visible,
             stopped,
+            awaits_commit: watch::Sender::new(false),
             members: ArcSwap::default(),
             ask_now: Notify::new(),
             held_up: Notify::new(),
@@ -260,25 +264,6 @@ impl Leases {
         let known = entries.iter().take_while(|entry| entry.position().index <= last).filter(|entry| entry.is_known());
         let known: Vec<_> = known.map(|entry| (entry.position(), entry.command())).collect();
         (known.len() as u64 == (last + 1).saturating_sub(first)).then_some(known)
-    }
-
-    /// Waits until an entry is visible, and returns up to where everything is. `None` once the node stops.
-    pub(crate) async fn until_visible(&self, index: u64) -> Option<u64> {
-        if self.faults.has(Fault::PublishAtApplied) {
-            return Some(index);
-        }
-        let (mut visible, mut stopped) = (self.visible.subscribe(), self.stopped.subscribe());
-        tokio::select! {
-            // Once one entry was given up, no later one may be applied: it would leave a gap.
-            biased;
-            _ = stopped.wait_for(|stopped| *stopped) => None,
-            visible = visible.wait_for(|visible| *visible >= index) => visible.ok().map(|visible| *visible),
-        }
-    }
-
-    /// Lets nobody wait any more.
-    pub(crate) fn stop(&self) {
-        self.stopped.send_replace(true);
     }
 
     /// Registers entries that are being appended (R1). Nothing has acknowledged them yet. `leader` proposed them, if the
@@ -369,6 +354,7 @@ impl Leases {
         let mut core = self.core();
         if committed > core.committed {
             core.committed = committed;
+            self.note_awaited_commit(&core);
             let now = self.clock.read();
             if core.commits.len() < COMMITS_MAX {
                 core.commits.push_back((committed.index, now));

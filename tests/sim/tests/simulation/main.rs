@@ -5,6 +5,7 @@ mod messages;
 mod power;
 mod regions;
 mod replay;
+mod succession;
 
 use anyhow::Result;
 use portcullis_sim::history::{Asked, Key, Outcome};
@@ -31,6 +32,15 @@ fn granted(seed: u64) -> Result<Run> {
 fn follower(run: &Run) -> u64 {
     let leader = leader(&run.world);
     run.world.shape.nodes().find(|node| Some(*node) != leader).expect("INVARIANT: only one of three leads")
+}
+
+/// Writes at a node until so many are done.
+fn write(run: &mut Run, node: u64, count: usize) -> Result<()> {
+    for _ in 0..count {
+        let key = run.world.new_grant();
+        assert_eq!(run.ask(node, key, Asked::Grant)?.outcome, Outcome::Done);
+    }
+    Ok(())
 }
 
 /// Asks `node` again and again for some simulated seconds; it must not allow, and the history must be possible.

@@ -8,16 +8,7 @@ use portcullis_sim::history::{Asked, Outcome};
 use portcullis_sim::run::Run;
 use portcullis_sim::world::Shape;
 
-use crate::follower;
-
-/// Writes at another node until so many are done.
-fn write(run: &mut Run, node: u64, count: usize) -> Result<()> {
-    for _ in 0..count {
-        let key = run.world.new_grant();
-        assert_eq!(run.ask(node, key, Asked::Grant)?.outcome, Outcome::Done);
-    }
-    Ok(())
-}
+use crate::{follower, write};
 
 #[test]
 fn a_state_that_lost_its_end_is_made_anew_from_the_log() -> Result<()> {

@@ -23,8 +23,8 @@ fn a_seed_replays_a_run() -> Result<()> {
 }
 
 #[test]
-fn a_write_that_is_acknowledged_as_a_run_ends_is_waited_for() -> Result<()> {
-    for seed in ["4134", "8794"] {
+fn seeds_that_once_failed_pass() -> Result<()> {
+    for seed in ["4134", "7884", "8794"] {
         let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(["--seed", seed, "--seconds", "15"]).output()?;
         ensure!(output.status.success(), "seed {seed} failed: {}", String::from_utf8_lossy(&output.stderr));
     }
