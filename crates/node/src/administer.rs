@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use portcullis_consensus::{Ack, MembershipError, NodeRole, NodeStatus, Peer};
+use portcullis_consensus::{Ack, MembershipError, NodeRole, Peer};
 use portcullis_fault::Point;
 use portcullis_machine::command::{AdmitByToken, End};
 use portcullis_model::{
@@ -19,14 +19,8 @@ use crate::view::{Freshness, ViewError};
 use crate::write::WriteError;
 
 /// How long a change waits before it looks for a leader again.
-const LEADER_PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const LEADER_PAUSE: Duration = Duration::from_millis(50);
 
-/// How long a voter may take to lead before it is asked again.
-const TRANSFER_PAUSE: Duration = Duration::from_millis(250);
-/// How long leadership waits for a voter that may take it.
-const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a voter may take to say whether it may lead.
-const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a node that is let in waits for another change of the membership to be done.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -186,32 +180,7 @@ impl Node {
         self.administer(Change::Remove { id }, deadline).await.map(|_| ())
     }
 
-    /// Hands leadership to another voter, and returns who leads then. Asks again while nothing happens: a voter that was
-    /// restarted a moment ago takes no part in elections yet, and lets the request fall.
-    pub async fn transfer_leader(&self, to: Option<NodeId>, deadline: Instant) -> Result<NodeId, AdministerError> {
-        let before = self.leader();
-        let asked = self.administer(Change::TransferLeader { to }, deadline).await?;
-        let mut ask_again = Instant::now() + TRANSFER_PAUSE;
-        loop {
-            let leader = self.leader();
-            match leader {
-                Some(leader) if leader == asked => return Ok(leader),
-                // Whoever it was handed to, the leader that is to go has gone.
-                Some(leader) if to.is_none() && before.is_some_and(|before| before != leader) => return Ok(leader),
-                Some(_) | None => {}
-            }
-            if Instant::now() >= deadline {
-                return Err(AdministerError::Unknown(format!("node {asked} does not lead yet")));
-            }
-            if leader.is_some() && Instant::now() >= ask_again {
-                self.administer(Change::TransferLeader { to: Some(asked) }, deadline).await?;
-                ask_again = Instant::now() + TRANSFER_PAUSE;
-            }
-            tokio::time::sleep(LEADER_PAUSE).await;
-        }
-    }
-
-    async fn administer(&self, change: Change, deadline: Instant) -> Result<NodeId, AdministerError> {
+    pub(crate) async fn administer(&self, change: Change, deadline: Instant) -> Result<NodeId, AdministerError> {
         loop {
             let answer = match self.group.leader() {
                 None => Answer::NotLeader,
@@ -334,6 +303,9 @@ impl Node {
         if !self.group.status().nodes.iter().any(|node| node.id == id) {
             return Answer::Failed(MembershipError::NotMember(id).to_string());
         }
+        if id == self.id() {
+            return self.make_way().await;
+        }
         match self.write_as_leader(self.own_draft(Action::RetireNode(id)), None).await {
             // A removal that died half-way has used the id up already.
             Answer::Wrote(_) => {
@@ -348,57 +320,24 @@ impl Node {
         }
     }
 
+    /// Leaves the removal of this node to the next leader. Where there can be none, its id is not used up.
+    async fn make_way(&self) -> Answer {
+        let status = self.group.status();
+        if !status.leads {
+            return Answer::NotLeader;
+        }
+        if !status.nodes.iter().any(|node| node.role == NodeRole::Follower) {
+            return Answer::Failed(MembershipError::OnlyVoter(self.id()).to_string());
+        }
+        let handed = self.transfer_as_leader(None).await;
+        if matches!(handed, Answer::Administered(_)) { Answer::NotLeader } else { handed }
+    }
+
     /// A node that is no member cannot be asked to give back its lease, so it goes only once it has none (R10). Its id is
     /// used up, so it gets no other.
     async fn wait_for_lease_end(&self, id: NodeId) {
         while self.group.status().leads && self.group.may_hold_lease(id) {
             tokio::time::sleep(LEADER_PAUSE).await;
-        }
-    }
-
-    async fn transfer_as_leader(&self, to: Option<NodeId>) -> Answer {
-        if to == Some(self.id()) {
-            return Answer::Administered(self.id());
-        }
-        let deadline = Instant::now() + CANDIDATE_TIMEOUT;
-        loop {
-            let mut voters = self.group.status().nodes;
-            voters.retain(|node| node.role == NodeRole::Follower && to.is_none_or(|to| to == node.id));
-            voters.sort_by_key(|node| std::cmp::Reverse(node.matched));
-            if voters.is_empty() {
-                return Answer::Failed("there is no such voter to lead: see `cluster status`".to_owned());
-            }
-            let mut able = None;
-            for voter in voters {
-                if self.may_lead(&voter).await {
-                    able = Some(voter.id);
-                    break;
-                }
-            }
-            match able {
-                Some(to) => {
-                    return match self.group.transfer_leader(to).await {
-                        Ok(()) => Answer::Administered(to),
-                        Err(error) => Answer::Failed(error.to_string()),
-                    };
-                }
-                None if Instant::now() >= deadline => {
-                    return Answer::Failed("no voter that could lead takes part in elections now".to_owned());
-                }
-                None => tokio::time::sleep(LEADER_PAUSE).await,
-            }
-        }
-    }
-
-    /// Asks a voter whether it may lead. Once leadership is on its way no write is taken, so it is not sent to one that was
-    /// started a moment ago and cannot take it. A node that does not know the question is taken to be able.
-    async fn may_lead(&self, voter: &NodeStatus) -> bool {
-        let message = codec::encode(&Message::MayLead);
-        let answer = self.group.call(voter.id, &voter.peer, message, ASK_TIMEOUT).await.ok();
-        match answer.and_then(|answer| codec::decode(&answer).ok()) {
-            Some(Answer::MayLead(may)) => may,
-            Some(_) => true,
-            None => false,
         }
     }
 

@@ -17,6 +17,7 @@ mod entropy;
 mod erasure;
 mod evidence;
 mod expand;
+mod handover;
 mod health;
 mod identity;
 mod internal;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{join, join_all};
 use portcullis_consensus::clock::{Clock, Reading};
-use portcullis_consensus::{AnswerError, Group, LeaseStatus, NodeStatus, Status};
+use portcullis_consensus::{AnswerError, Group, LeaseStatus, NodeRole, NodeStatus, Status};
 use portcullis_fault::Points;
 use portcullis_lease::Faults;
 use portcullis_model::{Clock as WallClock, ClusterId, GroupId, IdempotencyKey, NodeId, Timestamp};
@@ -144,7 +144,14 @@ impl Node {
         self.reader.is_retired(node)
     }
 
-    /// Whether a node is out of the group, as far as this one has applied the log.
+    /// Whether a node is talked to no more: its id is used up, and it does not vote. One whose removal was broken off still does,
+    /// and may be the only one that can be elected.
+    pub fn is_shut_out(&self, node: NodeId) -> portcullis_machine::Read<bool> {
+        let votes = |member: &NodeStatus| member.id == node && member.role != NodeRole::Learner;
+        Ok(self.is_retired(node)? && !self.group.status().nodes.iter().any(votes))
+    }
+
+    /// Whether a node is out of the group, and that is committed.
     pub fn has_left(&self, node: NodeId) -> bool {
         self.group.has_left(node)
     }

@@ -154,20 +154,6 @@ impl Node {
         .boxed()
     }
 
-    /// Gives up the lease, and hands leadership to another voter, if this node leads and there is one.
-    pub fn drain(&self, timeout: Duration) -> BoxFuture<'_, ()> {
-        async move {
-            self.group.release_lease();
-            if self.leader() != Some(self.id()) {
-                return;
-            }
-            if let Err(error) = self.transfer_leader(None, Instant::now() + timeout).await {
-                tracing::warn!(%error, "leadership was not handed over before stopping");
-            }
-        }
-        .boxed()
-    }
-
     /// Stops taking part.
     pub fn stop(&self) -> BoxFuture<'_, ()> {
         async move {

@@ -223,7 +223,7 @@ fn secured(node: &Arc<Node>, serving: &Serving) -> std::io::Result<Option<[Arc<S
     let node = Arc::downgrade(node);
     // Whoever was not removed: one that this node has not heard of yet proves by its certificate that it was let in.
     let members: Members =
-        Arc::new(move |id| node.upgrade().is_some_and(|node| node.is_retired(id).is_ok_and(|is| !is)));
+        Arc::new(move |id| node.upgrade().is_some_and(|node| node.is_shut_out(id).is_ok_and(|is| !is)));
     let configs = [
         credentials.accept_peers(members),
         credentials.accept_clients(serving.callers.authorities()),

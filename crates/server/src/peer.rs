@@ -120,10 +120,10 @@ impl Service {
         }
     }
 
-    /// Refuses calls of nodes whose id is used up.
+    /// Refuses calls of nodes whose id is used up, once they vote no more.
     fn check_sender(&self, from: u64) -> Result<(), Status> {
         let from = NodeId(from);
-        match self.node.is_retired(from) {
+        match self.node.is_shut_out(from) {
             Ok(false) => Ok(()),
             Ok(true) => {
                 let why =

@@ -63,6 +63,30 @@ async fn a_node_that_is_removed_while_it_runs_ends() -> anyhow::Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_voter_is_not_removed_and_keeps_its_id() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    let refused = cluster.client(1).remove_node(v1::RemoveNodeRequest { id: 1 }).await.unwrap_err();
+    assert!(refused.to_string().contains("node 1 is the only voter: promote another node first"), "{refused}");
+    let again = v1::AddNodeRequest {
+        id: 1,
+        peer: "127.0.0.1:1".to_owned(),
+        client: "127.0.0.1:2".to_owned(),
+        ..v1::AddNodeRequest::default()
+    };
+    let refused = cluster.client(1).add_node(again).await.unwrap_err();
+    assert!(refused.to_string().contains("node 1 is a member already"), "{refused}");
+
+    // The remedy works.
+    cluster.add_node(2, 1).await?;
+    cluster.until_ready(2).await?;
+    cluster.promote(2).await?;
+    cluster.client(2).remove_node(v1::RemoveNodeRequest { id: 1 }).await?;
+    make_viewer(cluster.client(2)).await?;
+    cluster.dismiss();
+    Ok(())
+}
+
 async fn role_of(cluster: &Cluster, id: u64) -> anyhow::Result<Option<v1::NodeRole>> {
     let status = cluster.client(1).status(v1::StatusRequest {}).await?;
     Ok(status.nodes.iter().find(|node| node.id == id).map(v1::Node::role))

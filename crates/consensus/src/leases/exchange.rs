@@ -9,11 +9,14 @@ use super::note::Note;
 use super::{Core, Leases};
 
 impl Leases {
-    /// Asks the leader for a lease (R4).
+    /// Asks the leader for a lease (R4). A node that wants none says that it holds none of leaders before (R8).
     pub(super) fn ask(&self) {
         let mut core = self.core();
         let now = self.clock.read();
         if core.is_leaving || core.disagreement.is_some() {
+            // Others say so again whenever a request is answered. Said once, it may be lost, or come before the leader has begun.
+            let newest = core.holder.registration().entry.epoch;
+            self.drop_older(&mut core, newest, self.members.load().leader);
             return;
         }
         let request = core.holder.request(now);

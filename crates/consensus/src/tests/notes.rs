@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use portcullis_lease::Release;
+use portcullis_machine::Command;
+use portcullis_machine::command::ConfigureLeases;
 use portcullis_model::NodeId;
 use portcullis_storage::codec;
 
-use super::wires::{Cluster, until};
+use super::wires::{Cluster, PATIENCE, until};
 use crate::leases::Note;
 
 /// The first start of a node's process.
@@ -33,4 +35,22 @@ async fn what_is_no_note_is_refused() {
     let cluster = Cluster::start().await;
     let refused = cluster.nodes[&1].receive(NodeId(2), b"no note");
     assert!(refused.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_asks_for_no_lease_says_again_that_it_holds_none() {
+    let cluster = Cluster::start().await;
+    cluster.until_everybody_holds_a_lease().await;
+    // A fence that has to run out is longer than the test waits.
+    let long = ConfigureLeases { length: Some(2 * PATIENCE), ..ConfigureLeases::default() };
+    let last = cluster.write(&[1], Command::ConfigureLeases(long)).await;
+    let (next, leaving) = (&cluster.nodes[&2], &cluster.nodes[&3]);
+    until("the next leader has caught up", || next.status().applied >= Some(last)).await;
+    leaving.release_lease();
+    cluster.wires.cut(3, 2);
+    cluster.nodes[&1].transfer_leader(NodeId(2)).await.unwrap();
+    until("its word is lost", || leaving.lease_status().registered > last).await;
+    until("there is a fence", || next.lease_status().fenced_for > PATIENCE).await;
+    cluster.wires.mend(3, 2);
+    until("the fence falls", || next.status().has_applied_term).await;
 }

@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use portcullis_fault::Point;
+use portcullis_model::NodeId;
 use portcullis_sim::fault::Fault;
-use portcullis_sim::history::Asked;
+use portcullis_sim::history::{Asked, Outcome};
 use portcullis_sim::host::Order;
 use portcullis_sim::nemesis::leader;
 use portcullis_sim::run::Run;
+use portcullis_sim::trap::Deed;
 use portcullis_sim::world::{Shape, World};
 
 use crate::{KEY, never_allows, write};
@@ -63,5 +66,41 @@ fn a_leader_is_removed_by_one_request() -> Result<()> {
         run.until("it to be gone", PATIENCE, |world| !members(world, 2).contains(&1))?;
         write(&mut run, 2, 1)?;
     }
+    Ok(())
+}
+
+/// It has the longest log, so nobody else can be elected.
+#[test]
+fn a_voter_whose_removal_was_broken_off_can_lead() -> Result<()> {
+    let mut run = formed(42, Shape::plain())?;
+    let dies = Fault::At(1, Point::MembershipBeforeRemoval, Deed::Die, 0);
+    run.begin(dies);
+    run.world.remove(3);
+    run.world.hosts[&1].order(Order::Remove(3));
+    let is_retired =
+        |world: &World| world.hosts[&2].node().is_some_and(|node| node.is_retired(NodeId(3)).is_ok_and(|is| is));
+    run.until("its id to be used up", PATIENCE, |world| is_retired(world))?;
+    run.begin(Fault::Split(1, 2));
+    let key = run.world.new_grant();
+    run.world.hosts[&1].order(Order::Ask(key, Asked::Grant));
+    run.until("the leader to die", PATIENCE, |world| world.hosts[&1].trap.is_dead())?;
+    run.until("node 3 to lead", PATIENCE, |world| leader(world) == Some(3))?;
+    write(&mut run, 2, 1)?;
+    assert!(matches!(run.ask(2, key, Asked::Check)?.outcome, Outcome::Allow(_)));
+    Ok(())
+}
+
+#[test]
+fn leadership_is_handed_over_once_a_majority_votes() -> Result<()> {
+    let mut run = formed(43, Shape { voters: 5, ..Shape::plain() })?;
+    let term = |world: &World| world.hosts[&2].node().map(|node| node.group_status().term);
+    let before = term(&run.world);
+    for node in 3..=5 {
+        run.begin(Fault::Crash(node));
+        run.end(Fault::Crash(node));
+    }
+    run.world.hosts[&1].order(Order::Transfer(Some(2)));
+    run.until("node 2 to lead", PATIENCE, |world| leader(world) == Some(2))?;
+    assert_eq!(term(&run.world), before.map(|term| term + 1), "no election is lost");
     Ok(())
 }
