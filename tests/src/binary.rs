@@ -4,21 +4,25 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 
-/// Where the binary is, set by `cargo xtask test` and `cargo xtask demo`.
+/// Names the binary. `cargo xtask test` sets it.
 const VARIABLE: &str = "PORTCULLIS_BIN";
 
-/// The path of `portcullis`: what the environment says, else what the last build of this checkout left.
+/// Returns the path of `portcullis`: the one in the environment, or else the one that cargo built with the tests.
 pub fn portcullis() -> anyhow::Result<PathBuf> {
     if let Some(path) = std::env::var_os(VARIABLE).map(PathBuf::from) {
         if !path.is_file() {
             bail!("{VARIABLE}: `{}` is not a file: name the binary `portcullis`, or unset it", path.display());
         }
-        return Ok(path);
+        return Ok(std::path::absolute(path)?);
     }
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("the package has no folder above it")?;
-    let path = root.join("target/verify/portcullis");
-    if !path.is_file() {
-        bail!("there is no `{}` yet: run `cargo xtask test`, which builds it, or set {VARIABLE}", path.display());
-    }
-    Ok(path)
+    // A test executable is `PROFILE/deps/NAME`. With a separate build folder, the binary is in the target folder instead.
+    let test = std::env::current_exe()?;
+    let profile = test.ancestors().nth(2).context("the test executable is not in a profile's folder")?;
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("the package has no parent folder")?;
+    let target = root.join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()));
+    let candidates =
+        [profile.join("portcullis"), target.join(profile.file_name().unwrap_or_default()).join("portcullis")];
+    candidates.into_iter().find(|path| path.is_file()).with_context(|| {
+        format!("`portcullis` is not built: run `cargo test` or `cargo xtask test --black-box`, or set {VARIABLE}")
+    })
 }

@@ -1,6 +1,6 @@
 //! What it costs to find out who a caller is. Prints the median of many rounds, and the quickest.
 //!
-//! `cargo bench -p portcullis-identity`, or with `--profile verify` while developing.
+//! `cargo bench -p portcullis-identity`, or with `--profile dev` while developing.
 
 #[path = "../tests/identity/keys.rs"]
 mod keys;

@@ -13,6 +13,7 @@ use crate::command::{
     access_review, audit, cluster, entitlement, external, grants, held, key, lock, relationship, report, request, risk,
     role, schema, sod, tenant, webhook, who,
 };
+use crate::demo;
 use crate::dev;
 use crate::settings;
 
@@ -119,6 +120,8 @@ pub(crate) enum Ack {
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Start a temporary cluster and show that revocations take effect on every node, even while nodes fail.
+    Demo(demo::Flags),
     /// Run a local cluster for development; Ctrl-C stops it.
     Dev(dev::Flags),
     /// Run a node.
@@ -213,7 +216,13 @@ pub(crate) enum Command {
         /// The shell.
         shell: clap_complete::Shell,
     },
-    /// Print the version.
+    /// Write a man page for every command.
+    Man {
+        /// The folder for the pages, such as `~/.local/share/man/man1`; it is created if necessary.
+        #[arg(value_name = "DIR")]
+        folder: PathBuf,
+    },
+    /// Print the version, the commit and the supported cluster versions.
     Version,
     /// Manage API keys, by which callers prove who they are.
     #[command(subcommand)]

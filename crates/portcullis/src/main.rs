@@ -6,6 +6,7 @@ mod callers;
 mod command;
 mod confined;
 mod decisions;
+mod demo;
 mod dev;
 mod failpoints;
 mod logging;
@@ -15,6 +16,7 @@ mod planted;
 mod secret;
 mod serve;
 mod settings;
+mod version;
 
 use std::process::ExitCode;
 
@@ -87,6 +89,7 @@ fn long_runtime() -> anyhow::Result<Runtime> {
 async fn do_command(global: Global, command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Serve(_) => unreachable!("INVARIANT: it has runtimes of its own"),
+        Command::Demo(flags) => demo::run(&flags).await,
         Command::Dev(flags) => dev::run(&flags).await,
         Command::Config(flags) => settings::print(flags, global.output),
         Command::Completion { shell } => {
@@ -95,9 +98,14 @@ async fn do_command(global: Global, command: Command) -> anyhow::Result<ExitCode
             output::line(String::from_utf8(script)?);
             Ok(ExitCode::SUCCESS)
         }
+        Command::Man { folder } => {
+            std::fs::create_dir_all(&folder)
+                .and_then(|()| clap_mangen::generate_to(Cli::command(), &folder))
+                .with_context(|| format!("cannot write man pages to `{}`: give a writable folder", folder.display()))?;
+            Ok(ExitCode::SUCCESS)
+        }
         Command::Version => {
-            let planted = if cfg!(feature = "planted-faults") { " with planted faults" } else { "" };
-            output::line(format_args!("portcullis {}{planted}", env!("CARGO_PKG_VERSION")));
+            version::print(global.output)?;
             Ok(ExitCode::SUCCESS)
         }
         Command::Bench(flags) => bench::run(&global, flags).await,

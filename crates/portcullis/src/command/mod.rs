@@ -95,7 +95,9 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         Command::Key(command) => key::run(&client, output, command).await?,
         Command::NotBefore(command) => key::set_not_before(&client, output, command).await?,
         Command::Whoami => key::who_am_i(&client, output).await?,
-        Command::Dev(_)
+        Command::Demo(_)
+        | Command::Dev(_)
+        | Command::Man { .. }
         | Command::Serve(_)
         | Command::Config(_)
         | Command::Bench(_)

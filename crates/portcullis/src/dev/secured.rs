@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use portcullis_client::{Client, Credential, Options, Trust, v1};
 
-use super::Place;
+use super::cluster::NodeInfo;
 
 /// Who administers a local cluster.
 pub(super) const ADMIN: &str = "user:admin";
@@ -51,12 +51,12 @@ impl Secured {
     }
 
     /// The flags with which a node is started: one that was never let in gets a token of the `first` node.
-    pub(super) async fn flags(&self, place: &Place, first: Option<&str>) -> anyhow::Result<Vec<String>> {
+    pub(super) async fn flags(&self, node: &NodeInfo, first: Option<&str>) -> anyhow::Result<Vec<String>> {
         let mut flags = vec!["--tls".to_owned()];
-        if let Some(first) = first.filter(|_| !place.data_dir.join("tls/papers.json").exists()) {
+        if let Some(first) = first.filter(|_| !node.data_dir.join("tls/papers.json").exists()) {
             let client = Client::new(self.options(Options::new([first]))?)?;
             let token = client.create_join_token(v1::CreateJoinTokenRequest::default()).await?.token;
-            let file = self.folder.join(format!("node-{}.token", place.id));
+            let file = self.folder.join(format!("node-{}.token", node.id));
             write_secret(&file, &token)?;
             flags.extend(["--join-token-file".to_owned(), file.display().to_string()]);
         }

@@ -1,0 +1,113 @@
+//! `portcullis demo`: shows that no node allows access after its revocation is acknowledged, even while nodes are killed.
+//!
+//! Three real nodes hold a set of grants, and checkers query all of them continuously. Grants are revoked one at a time through
+//! different nodes, and after each acknowledgement all nodes are queried at once. Meanwhile a follower that holds a read lease
+//! is killed, and then the leader. An ALLOW for a check that was sent after the acknowledgement is stale, and a single one fails
+//! the demo. Errors and timeouts are counted separately.
+//!
+//! The demo then shows just-in-time elevation and verifies the audit log.
+
+/// Like `println!`, but ignores a closed pipe, so that the demo still stops its nodes.
+macro_rules! say {
+    ($($format:tt)*) => {{
+        use std::io::Write as _;
+        let _ = writeln!(std::io::stdout(), $($format)*);
+    }};
+}
+
+mod checkers;
+mod dataset;
+mod read_paths;
+mod revocations;
+mod summary;
+mod transcript;
+
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use anyhow::Context;
+use clap::Args;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::confined;
+use crate::dev::cluster::{Cluster, Plan};
+use checkers::Checkers;
+use dataset::Dataset;
+
+const NODES: u16 = 3;
+
+/// `portcullis demo`.
+#[derive(Args, Debug)]
+pub(crate) struct Flags {
+    /// How many grants to create.
+    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1_000..=1_000_000))]
+    grants: u32,
+    /// How many of them to revoke.
+    #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u32).range(10..=1_000))]
+    revocations: u32,
+    /// Leave the cluster running at the end, until Ctrl-C.
+    #[arg(long)]
+    keep: bool,
+}
+
+/// Runs the demo. The exit status is 1 if a node gave a wrong answer.
+pub(crate) async fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
+    confined::confine_files();
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut hangup = signal(SignalKind::hangup())?;
+    let folder = tempfile::Builder::new().prefix("portcullis-demo-").tempdir();
+    let folder = folder.context("cannot create a temporary folder: set TMPDIR to a writable one")?;
+    let plan = Plan { nodes: NODES, base_port: 0, secure: false, authzed_key: None, inherit_settings: false };
+    let mut cluster = Cluster::new(plan, folder.path());
+    let dataset = Arc::new(Dataset::new(flags.grants));
+
+    let mut passed = Ok(true);
+    let demo = async {
+        passed = show(flags, &mut cluster, &dataset).await;
+        if flags.keep && passed.is_ok() {
+            suggest_commands(&cluster, &dataset);
+            std::future::pending::<()>().await;
+        }
+    };
+    tokio::select! {
+        () = demo => {}
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
+        _ = hangup.recv() => {}
+    }
+    cluster.stop().await;
+    if matches!(passed, Ok(true)) {
+        return Ok(ExitCode::SUCCESS);
+    }
+    eprintln!("The data and logs of the nodes are kept in `{}`.", folder.keep().display());
+    passed.map(|_| ExitCode::FAILURE)
+}
+
+/// Runs every part, and returns whether all answers were correct.
+async fn show(flags: &Flags, cluster: &mut Cluster, dataset: &Arc<Dataset>) -> anyhow::Result<bool> {
+    say!("Starting {NODES} nodes on this machine.");
+    cluster.start().await?;
+    cluster.wait_for_leases().await?;
+    dataset.load(cluster).await?;
+    say!("Checking at every node while {} grants are revoked, one at a time, through all nodes.", flags.revocations);
+    let checkers = Checkers::start(dataset, cluster)?;
+    let revoked = revocations::run(dataset, cluster, flags.revocations).await?;
+    let checked = checkers.stop().await;
+    let fresh = summary::print(&revoked, &checked, &read_paths::count(cluster).await?);
+    let elevated = transcript::elevation(cluster).await?;
+    let audited = transcript::audit(cluster).await?;
+    Ok(fresh && elevated && audited)
+}
+
+fn suggest_commands(cluster: &Cluster, dataset: &Dataset) {
+    let last = dataset.len() - 1;
+    let item = dataset::item(last);
+    let check = format!("portcullis check {} {} {}", item.subject, item.permission, item.resource);
+    say!("\nThe cluster runs until Ctrl-C. In another terminal, try:");
+    say!("  export PORTCULLIS_ENDPOINT={}", cluster.endpoints().join(","));
+    say!("  portcullis cluster status");
+    say!("  {check} --explain");
+    say!("  portcullis revoke {}", dataset::grant_id(last));
+    say!("  {check}");
+}

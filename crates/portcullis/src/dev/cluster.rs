@@ -1,0 +1,331 @@
+//! A cluster of child processes on this machine, for `dev` and `demo`.
+
+use std::collections::BTreeMap;
+use std::os::unix::process::ExitStatusExt;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use portcullis_client::{Client, Kind, Options, v1};
+use serde::Serialize;
+use tokio::process::{Child, Command};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::Instant;
+
+use super::ports;
+use super::secured::{ADMIN, Secured};
+use crate::secret::Secret;
+
+/// How long to wait for the cluster to reach a state.
+const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What to start.
+pub(crate) struct Plan {
+    pub nodes: u16,
+    /// The first port, or 0 for free ports.
+    pub base_port: u16,
+    /// Whether nodes and callers authenticate, over TLS.
+    pub secure: bool,
+    pub authzed_key: Option<Secret>,
+    /// Whether the nodes read settings from this process's environment.
+    pub inherit_settings: bool,
+}
+
+/// The cluster. Dropping it kills the nodes; [`Cluster::stop`] shuts them down cleanly.
+pub(crate) struct Cluster {
+    plan: Plan,
+    folder: PathBuf,
+    /// INVARIANT: node `id` is at index `id - 1`.
+    nodes: Vec<Node>,
+    secured: Option<Secured>,
+}
+
+/// The addresses and files of a node. The ready file of `dev` contains these fields.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct NodeInfo {
+    pub id: u64,
+    pub client: String,
+    pub peer: String,
+    pub http: String,
+    pub pid: Option<u32>,
+    pub data_dir: PathBuf,
+}
+
+struct Node {
+    info: NodeInfo,
+    /// Arguments of `serve` in addition to those that follow from `info`.
+    flags: Vec<String>,
+    /// `None` once the process is known to have ended.
+    process: Option<Child>,
+}
+
+impl Cluster {
+    /// Prepares a cluster that keeps its data in `folder`, without starting it.
+    pub(crate) fn new(plan: Plan, folder: &Path) -> Self {
+        let secured = plan.secure.then(|| Secured::new(folder));
+        Self { plan, folder: folder.to_owned(), nodes: Vec::new(), secured }
+    }
+
+    /// Starts the nodes, forms the cluster unless the folder already holds one, and waits until every node serves reads.
+    pub(crate) async fn start(&mut self) -> anyhow::Result<()> {
+        // With TLS, the other nodes need join tokens, so the cluster must exist before they start.
+        let initialize_first = self.secured.as_ref().is_some_and(|secured| !secured.has_authority());
+        for (id, ports) in (1..).zip(ports::assign(self.plan.base_port, self.plan.nodes)?) {
+            self.add(id, ports).await?;
+            if initialize_first && id == 1 {
+                self.initialize().await?;
+            }
+        }
+        if !initialize_first {
+            self.initialize().await?;
+        }
+        let first = self.client(1, CALL_TIMEOUT)?;
+        for id in 2..=self.plan.nodes.into() {
+            self.wait(&format!("node {id} to vote"), async || promote(&first, id).await.then_some(())).await?;
+        }
+        for id in 1..=self.plan.nodes.into() {
+            self.wait_for_reads(id).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the nodes whose processes are running.
+    pub(crate) fn running(&self) -> impl Iterator<Item = &NodeInfo> {
+        self.nodes.iter().filter(|node| node.process.is_some()).map(|node| &node.info)
+    }
+
+    /// Returns the client addresses of the running nodes.
+    pub(crate) fn endpoints(&self) -> Vec<&str> {
+        self.running().map(|node| node.client.as_str()).collect()
+    }
+
+    /// Returns a separate client for each running node, by node id.
+    pub(crate) fn clients(&self, timeout: Duration) -> anyhow::Result<BTreeMap<u64, Client>> {
+        self.running().map(|node| Ok((node.id, self.client(node.id, timeout)?))).collect()
+    }
+
+    pub(super) fn secured(&self) -> Option<&Secured> {
+        self.secured.as_ref()
+    }
+
+    /// Waits until all running nodes agree on a running leader, and returns its id.
+    pub(crate) async fn leader(&mut self) -> anyhow::Result<u64> {
+        let clients = self.clients(CALL_TIMEOUT)?;
+        self.wait("the nodes to agree on a leader", async || {
+            let mut leaders = Vec::new();
+            for client in clients.values() {
+                leaders.push(client.status(v1::StatusRequest {}).await.ok()?.leader);
+            }
+            leaders.dedup();
+            leaders.pop().filter(|leader| leaders.is_empty() && clients.contains_key(leader))
+        })
+        .await
+    }
+
+    /// Waits until every node holds a read lease.
+    pub(crate) async fn wait_for_leases(&mut self) -> anyhow::Result<()> {
+        let first = self.client(1, CALL_TIMEOUT)?;
+        self.wait("every node to hold a lease", async || {
+            let status = first.status(v1::StatusRequest {}).await.ok()?;
+            status.nodes.iter().all(|node| node.lease.as_ref().is_some_and(|lease| lease.held)).then_some(())
+        })
+        .await
+    }
+
+    /// Kills a node with SIGKILL.
+    pub(crate) async fn kill(&mut self, id: u64) -> anyhow::Result<()> {
+        let mut process = self.nodes[index(id)].process.take().with_context(|| format!("node {id} is not running"))?;
+        process.kill().await.with_context(|| format!("cannot kill node {id}"))
+    }
+
+    /// Starts a node that was killed, and waits until it serves reads.
+    pub(crate) async fn restart(&mut self, id: u64) -> anyhow::Result<()> {
+        self.nodes[index(id)].spawn(&self.plan)?;
+        self.wait_for_reads(id).await
+    }
+
+    /// Reports each node that exits. Returns only on an error.
+    pub(super) async fn report_exits(&mut self) -> anyhow::Result<()> {
+        let mut child_ended = signal(SignalKind::child())?;
+        loop {
+            for node in &mut self.nodes {
+                if let Some(status) = node.exit_status()? {
+                    // A node that was killed had no time to log a reason.
+                    let reason =
+                        status.signal().map_or_else(|| format!(": {}", node.last_log_line()), |_| String::new());
+                    eprintln!("node {} ended with {status}, and is not started again{reason}", node.info.id);
+                }
+            }
+            child_ended.recv().await;
+        }
+    }
+
+    /// Asks all nodes to stop, and kills those that do not.
+    pub(crate) async fn stop(&mut self) {
+        for pid in self.nodes.iter().filter_map(|node| i32::try_from(node.process.as_ref()?.id()?).ok()) {
+            // A node that has just exited needs no signal.
+            let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
+        }
+        for node in &mut self.nodes {
+            let Some(mut process) = node.process.take() else { continue };
+            if tokio::time::timeout(STOP_TIMEOUT, process.wait()).await.is_err() {
+                eprintln!("node {} did not stop within {STOP_TIMEOUT:?} and is killed", node.info.id);
+                if let Err(error) = process.kill().await {
+                    eprintln!("cannot kill node {}: {error}", node.info.id);
+                }
+            }
+        }
+    }
+
+    async fn add(&mut self, id: u64, ports: [u16; 3]) -> anyhow::Result<()> {
+        let [client, peer, http] = ports.map(|port| format!("127.0.0.1:{port}"));
+        let info = NodeInfo { id, client, peer, http, pid: None, data_dir: self.folder.join(format!("node-{id}")) };
+        let first = self.nodes.first().map(|first| first.info.client.as_str());
+        let mut flags = match &self.secured {
+            Some(secured) => secured.flags(&info, first).await?,
+            None => Vec::new(),
+        };
+        flags.extend(first.map(|first| format!("--join={first}")));
+        let mut node = Node { info, flags, process: None };
+        node.spawn(&self.plan)?;
+        self.nodes.push(node);
+        Ok(())
+    }
+
+    /// Makes the first node a cluster, unless it already belongs to one.
+    async fn initialize(&mut self) -> anyhow::Result<()> {
+        if let Some(secured) = self.secured.clone() {
+            self.wait("node 1 to create a certificate authority", async || secured.has_authority().then_some(()))
+                .await?;
+        }
+        let first = self.client(1, CALL_TIMEOUT)?;
+        self.wait("node 1 to answer", async || answers(&first).await.then_some(())).await?;
+        let admin = if self.secured.is_some() { ADMIN.to_owned() } else { String::new() };
+        match first.init(v1::InitRequest { admin }).await {
+            Ok(created) => self.secured.as_ref().map_or(Ok(()), |secured| secured.keep(&created.api_key)),
+            Err(error) if error.kind() == Kind::AlreadyExists => Ok(()),
+            Err(error) => Err(error).context("the cluster cannot be initialised"),
+        }
+    }
+
+    async fn wait_for_reads(&mut self, id: u64) -> anyhow::Result<()> {
+        let client = self.client(id, CALL_TIMEOUT)?;
+        let read = async || client.list_tenants(v1::ListTenantsRequest::default()).await.ok().map(drop);
+        self.wait(&format!("node {id} to answer reads"), read).await
+    }
+
+    fn client(&self, id: u64, timeout: Duration) -> anyhow::Result<Client> {
+        let options = Options { timeout, ..Options::new([&self.nodes[index(id)].info.client]) };
+        Ok(Client::new(match &self.secured {
+            Some(secured) => secured.options(options)?,
+            None => options,
+        })?)
+    }
+
+    /// Polls until there is a result. Fails if a node exits or time runs out.
+    async fn wait<T>(&mut self, what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> anyhow::Result<T> {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        loop {
+            for node in &mut self.nodes {
+                if let Some(status) = node.exit_status()? {
+                    bail!(
+                        "node {} ended with {status} while waiting for {what}: {}",
+                        node.info.id,
+                        node.last_log_line()
+                    );
+                }
+            }
+            if let Some(result) = poll().await {
+                return Ok(result);
+            }
+            if Instant::now() >= deadline {
+                bail!("waited {WAIT_TIMEOUT:?} for {what}");
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+impl Node {
+    fn spawn(&mut self, plan: &Plan) -> anyhow::Result<()> {
+        let info = &self.info;
+        std::fs::create_dir_all(&info.data_dir)
+            .with_context(|| format!("cannot create `{}`", info.data_dir.display()))?;
+        let log = std::fs::File::options().create(true).append(true).open(self.log_path())?;
+        let mut command = Command::new(std::env::current_exe()?);
+        command.arg("serve").args(["--node-id", &info.id.to_string()]).arg("--data-dir").arg(&info.data_dir);
+        command.args(["--listen", &info.client, "--peer-listen", &info.peer, "--http-listen", &info.http]);
+        // All nodes share this machine's clock, whether or not it is synchronized.
+        command.args(["--clock-sync", "ignore"]).args(&self.flags);
+        // During development, webhook receivers run on this machine.
+        command.args(["--webhook-allow", "127.0.0.0/8,::1/128"]);
+        if !plan.inherit_settings {
+            remove_settings(&mut command);
+        }
+        if let Some(key) = &plan.authzed_key {
+            // Other users of the machine can read a process's arguments.
+            command.env("PORTCULLIS_AUTHZED_KEY", key.reveal());
+        }
+        // In its own process group the node does not receive Ctrl-C, so this process can stop the nodes cleanly.
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).process_group(0).kill_on_drop(true);
+        let process = command.spawn().with_context(|| format!("cannot start node {}", info.id))?;
+        self.info.pid = process.id();
+        self.process = Some(process);
+        Ok(())
+    }
+
+    /// Returns the exit status once, after the process has ended.
+    fn exit_status(&mut self) -> std::io::Result<Option<std::process::ExitStatus>> {
+        let status = self.process.as_mut().map(Child::try_wait).transpose()?.flatten();
+        if status.is_some() {
+            self.process = None;
+        }
+        Ok(status)
+    }
+
+    fn last_log_line(&self) -> String {
+        let log = std::fs::read_to_string(self.log_path()).unwrap_or_default();
+        log.lines().last().unwrap_or("its log is empty").to_owned()
+    }
+
+    fn log_path(&self) -> PathBuf {
+        self.info.data_dir.join("node.log")
+    }
+}
+
+/// Keeps the `PORTCULLIS_*` variables of this process, which may describe a real cluster, from reaching a child.
+pub(crate) fn remove_settings(command: &mut Command) {
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"PORTCULLIS_")) {
+        command.env_remove(name);
+    }
+}
+
+fn index(id: u64) -> usize {
+    usize::try_from(id - 1).expect("INVARIANT: a local cluster has few nodes")
+}
+
+/// Returns whether a node responds, even if only to demand a credential.
+async fn answers(client: &Client) -> bool {
+    match client.status(v1::StatusRequest {}).await {
+        Ok(_) => true,
+        Err(error) => error.reason() == "UNAUTHENTICATED",
+    }
+}
+
+/// Returns whether a node is a voter, and tries to promote it if it is a learner.
+async fn promote(first: &Client, id: u64) -> bool {
+    let Ok(status) = first.status(v1::StatusRequest {}).await else { return false };
+    let Some(node) = status.nodes.iter().find(|node| node.id == id) else { return false };
+    if node.role() != v1::NodeRole::Learner {
+        return true;
+    }
+    // The cluster refuses while another membership change is in progress; the caller tries again.
+    let _ = first.promote_node(v1::PromoteNodeRequest { id }).await;
+    false
+}

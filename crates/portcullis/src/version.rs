@@ -1,0 +1,43 @@
+//! `portcullis version`.
+
+use portcullis_machine::VERSION_SUPPORTED;
+use serde::Serialize;
+
+use crate::args::Output;
+use crate::output;
+
+/// Every build can replay the commands of all earlier cluster versions.
+const CLUSTER_VERSION_MIN: u32 = 1;
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Build {
+    version: &'static str,
+    /// Set by `build.rs`.
+    commit: &'static str,
+    cluster_version_min: u32,
+    cluster_version_max: u32,
+    planted_faults: bool,
+}
+
+const CURRENT: Build = Build {
+    version: env!("CARGO_PKG_VERSION"),
+    commit: env!("PORTCULLIS_BUILD_COMMIT"),
+    cluster_version_min: CLUSTER_VERSION_MIN,
+    cluster_version_max: VERSION_SUPPORTED,
+    planted_faults: cfg!(feature = "planted-faults"),
+};
+
+pub(crate) fn print(format: Output) -> anyhow::Result<()> {
+    match format {
+        Output::Json => output::line(serde_json::to_string(&CURRENT)?),
+        Output::Table | Output::Csv => {
+            // The fault-injection harness looks for these words.
+            let hooks = if CURRENT.planted_faults { " with planted faults" } else { "" };
+            output::line(format_args!("portcullis {}{hooks}", CURRENT.version));
+            output::line(format_args!("commit: {}", CURRENT.commit));
+            output::line(format_args!("cluster versions: {CLUSTER_VERSION_MIN} to {VERSION_SUPPORTED}"));
+        }
+    }
+    Ok(())
+}
