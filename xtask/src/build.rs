@@ -1,21 +1,91 @@
-//! `build`: the release binaries, in one folder.
+//! `build` and `install`: the release binary. `demo` and `dist` use the same compilation.
 
-use std::path::PathBuf;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result};
-use cargo_metadata::Metadata;
 
-use crate::cargo::Cargo;
-use crate::workspace;
+use crate::cargo::{self, Cargo};
+use crate::files;
 
-/// Builds the release binaries and returns the absolute path of `portcullis`.
-pub(crate) fn release(cargo: &Cargo, metadata: &Metadata) -> Result<PathBuf> {
-    let portcullis = workspace::owner_of_binary(metadata, "portcullis");
-    let portcullis = portcullis.context("no package of the workspace has a binary `portcullis`")?;
-    let mut args = vec!["build", "--release", "--locked", "--bins", "--package", portcullis.name.as_str()];
-    if let Some(jepsen) = workspace::owner_of_binary(metadata, "jepsen") {
-        args.extend(["--package", jepsen.name.as_str()]);
+/// The release profile plus debug symbols.
+const PROFILE: &str = "release-symbols";
+/// Every release build selects both packages. Cargo unifies the features of the selected packages, so a different selection
+/// would recompile dependencies.
+const PACKAGES: [&str; 4] = ["--package", "portcullis", "--package", "portcullis-jepsen"];
+
+/// Builds `portcullis` and returns the path of the stripped binary.
+pub(crate) fn portcullis(cargo: &Cargo) -> Result<PathBuf> {
+    binary(cargo, "portcullis")
+}
+
+/// Builds `portcullis` and the fault-injection harness, and returns the path of the former.
+pub(crate) fn all(cargo: &Cargo) -> Result<PathBuf> {
+    let portcullis = portcullis(cargo)?;
+    binary(cargo, "jepsen")?;
+    Ok(portcullis)
+}
+
+/// Builds `portcullis` and copies it to the folder that `cargo install` uses.
+pub(crate) fn install(cargo: &Cargo) -> Result<()> {
+    let folder = install_folder(|name| std::env::var_os(name).filter(|value| !value.is_empty()))?;
+    let installed = folder.join("portcullis");
+    files::replace(&portcullis(cargo)?, &installed)?;
+    println!("Installed {}", installed.display());
+    if !std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).any(|entry| entry == folder) {
+        println!("To put it on the path:\n  {}", crate::env::path_export(&folder));
     }
-    cargo.run(args)?;
-    Ok(cargo.binaries("release").join("portcullis"))
+    Ok(())
+}
+
+/// Returns the path of the separate debug symbols of a binary.
+pub(crate) fn symbols_of(binary: &Path) -> PathBuf {
+    binary.with_added_extension("debug")
+}
+
+/// Writes a stripped copy of a binary, and its debug symbols beside the copy, where debuggers look for them.
+pub(crate) fn split_symbols(binary: &Path, stripped: &Path) -> Result<()> {
+    let symbols = symbols_of(stripped);
+    let temporary = stripped.with_added_extension("partial");
+    // The copy creates the folder. Renaming it at the end leaves a running binary untouched.
+    files::copy(binary, &temporary)?;
+    let mut extract = Command::new("objcopy");
+    extract.args(["--only-keep-debug", "--compress-debug-sections"]).arg(binary).arg(&symbols);
+    cargo::finish(extract).context("cannot extract debug symbols; `objcopy` is in the package binutils")?;
+    let mut strip = Command::new("objcopy");
+    strip.args(["--strip-all", "--add-gnu-debuglink"]).arg(&symbols).arg(&temporary);
+    cargo::finish(strip)?;
+    std::fs::rename(&temporary, stripped).with_context(|| format!("cannot replace `{}`", stripped.display()))
+}
+
+fn binary(cargo: &Cargo, name: &str) -> Result<PathBuf> {
+    cargo.run(["build", "--locked", "--profile", PROFILE, "--bin", name].into_iter().chain(PACKAGES))?;
+    let stripped = cargo.target().join("release").join(name);
+    split_symbols(&cargo.target().join(PROFILE).join(name), &stripped)?;
+    Ok(stripped)
+}
+
+fn install_folder(variable: impl Fn(&str) -> Option<OsString>) -> Result<PathBuf> {
+    let root = variable("CARGO_INSTALL_ROOT").or_else(|| variable("CARGO_HOME")).map(PathBuf::from);
+    let root = root.or_else(|| variable("HOME").map(|home| Path::new(&home).join(".cargo")));
+    Ok(root.context("HOME is not set; set CARGO_INSTALL_ROOT to the folder above `bin`")?.join("bin"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(variables: &[(&str, &str)]) -> Option<String> {
+        let lookup = |name: &str| variables.iter().find(|(known, _)| *known == name).map(|(_, value)| value.into());
+        install_folder(lookup).ok().map(|folder| folder.display().to_string())
+    }
+
+    #[test]
+    fn the_install_folder_is_that_of_cargo_install() {
+        assert_eq!(check(&[("HOME", "/h")]).unwrap(), "/h/.cargo/bin");
+        assert_eq!(check(&[("HOME", "/h"), ("CARGO_HOME", "/c")]).unwrap(), "/c/bin");
+        assert_eq!(check(&[("CARGO_HOME", "/c"), ("CARGO_INSTALL_ROOT", "/i")]).unwrap(), "/i/bin");
+        assert_eq!(check(&[]), None);
+    }
 }

@@ -4,7 +4,11 @@
 //! ${PORTCULLIS_CACHE:-${XDG_CACHE_HOME:-~/.cache}/portcullis}
 //!   rocksdb/<key>/lib/librocksdb.a    compiled once, see `rocksdb`
 //!   rocksdb/<key>/key.txt             what it was compiled from, in words
-//!   spicedb/                          SpiceDB as packages, see `differential`
+//!   releases/<commit>/portcullis      see `previous_release`
+//!   mirror/                           see `mirror`
+//!   model/<hash>                      marks inputs with which the model check passed
+//!   spicedb/, authzed-python/         see `interop`
+//!   cargo-deb/                        see `dist`
 //!   build/                            cargo's intermediate artefacts, see `cargo`
 //! ```
 

@@ -5,12 +5,15 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, ExitStatus};
 
 use anyhow::{Context, Result, bail};
-use cargo_metadata::Metadata;
 
-use crate::{cache, rocksdb, setup, toolchain};
+use crate::{cache, rocksdb, setup, toolchain, workspace};
+
+/// Every development build selects the whole workspace and these features, which enable fault injection. Cargo unifies the
+/// features of what it builds together, so any other selection would compile the same crates again.
+const FEATURES: &str = "portcullis/planted-faults,portcullis-lease/planted-faults,portcullis-sim/mutants";
 
 /// Variables of the caller that would change what is built: they override `.cargo/config.toml`, move the results, or
 /// describe xtask's own package to build scripts that watch them.
@@ -34,11 +37,11 @@ pub(crate) struct Cargo {
 
 impl Cargo {
     /// Installs what is missing and compiles RocksDB if it is not cached.
-    pub(crate) fn prepare(root: &Path, metadata: &Metadata) -> Result<Self> {
+    pub(crate) fn prepare(root: &Path) -> Result<Self> {
         setup::ensure_tools()?;
         let exports = vec![
             ("CARGO_BUILD_BUILD_DIR", cache::root()?.join("build").into_os_string()),
-            ("ROCKSDB_LIB_DIR", rocksdb::ensure(root, metadata)?.into_os_string()),
+            ("ROCKSDB_LIB_DIR", rocksdb::ensure(root, &workspace::metadata(root)?)?.into_os_string()),
             ("ROCKSDB_STATIC", "1".into()),
         ];
         Ok(Self { root: root.to_path_buf(), exports })
@@ -49,9 +52,31 @@ impl Cargo {
         &self.exports
     }
 
-    /// The folder that a profile's final binaries land in.
-    pub(crate) fn binaries(&self, profile: &str) -> PathBuf {
-        self.root.join("target").join(profile)
+    /// The root of the workspace.
+    pub(crate) fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// The folder for final artefacts.
+    pub(crate) fn target(&self) -> PathBuf {
+        self.root.join("target")
+    }
+
+    /// The path of a binary of the development build.
+    pub(crate) fn binary(&self, name: &str) -> PathBuf {
+        self.target().join("debug").join(name)
+    }
+
+    /// Builds the development targets that these arguments select.
+    pub(crate) fn build(&self, targets: &[&str]) -> Result<()> {
+        let mut command = self.workspace_command("build");
+        command.args(targets);
+        finish(command)
+    }
+
+    /// Prepares a cargo subcommand with the packages and features of the development build.
+    pub(crate) fn workspace_command(&self, subcommand: &str) -> Command {
+        self.command([subcommand, "--locked", "--workspace", "--features", FEATURES])
     }
 
     /// Runs cargo and waits; an exit code other than zero is an error.
@@ -63,14 +88,19 @@ impl Cargo {
     pub(crate) fn command<'a>(&self, args: impl IntoIterator<Item = &'a str>) -> Command {
         let mut command = Command::new(toolchain::cargo());
         command.args(args).current_dir(&self.root);
-        for (name, _) in std::env::vars_os() {
-            if name.to_str().is_some_and(is_dropped) {
-                command.env_remove(name);
-            }
-        }
-        command.env("CARGO_TARGET_DIR", self.root.join("target"));
+        clean_environment(&mut command);
+        command.env("CARGO_TARGET_DIR", self.target());
         command.envs(self.exports.iter().map(|(name, value)| (name, value)));
         command
+    }
+}
+
+/// Removes the inherited variables that would change a build.
+pub(crate) fn clean_environment(command: &mut Command) {
+    for (name, _) in std::env::vars_os() {
+        if name.to_str().is_some_and(is_dropped) {
+            command.env_remove(name);
+        }
     }
 }
 
@@ -80,12 +110,16 @@ fn is_dropped(name: &str) -> bool {
 
 /// Runs a command and waits; an exit code other than zero is an error that shows the command line.
 pub(crate) fn finish(mut command: Command) -> Result<()> {
-    let line = line(&command);
-    let status = command.status().with_context(|| format!("cannot start `{line}`"))?;
+    let status = status(&mut command)?;
     if !status.success() {
-        bail!("`{line}` ends with {status}");
+        bail!("`{}` ended with {status}", line(&command));
     }
     Ok(())
+}
+
+/// Runs a command and returns its exit status.
+pub(crate) fn status(command: &mut Command) -> Result<ExitStatus> {
+    command.status().with_context(|| format!("cannot start `{}`", line(command)))
 }
 
 fn line(command: &Command) -> String {

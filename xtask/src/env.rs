@@ -1,6 +1,7 @@
 //! `env`: the environment for people who call cargo directly.
 
 use std::fmt::Write as _;
+use std::path::Path;
 
 use anyhow::{Context, Result};
 
@@ -16,6 +17,11 @@ pub(crate) fn exports(cargo: &Cargo) -> Result<String> {
         writeln!(lines, "export {name}={}", quoted(value)).expect("a String grows");
     }
     Ok(lines)
+}
+
+/// Returns the shell command that puts a folder first on the path.
+pub(crate) fn path_export(folder: &Path) -> String {
+    format!("export PATH={}:\"$PATH\"", quoted(&folder.to_string_lossy()))
 }
 
 fn quoted(value: &str) -> String {
@@ -36,5 +42,6 @@ mod tests {
         assert_eq!(quoted("/my cache"), "'/my cache'");
         assert_eq!(quoted("/it's"), r"'/it'\''s'");
         assert_eq!(quoted(""), "''");
+        assert_eq!(path_export(Path::new("/my bin")), "export PATH='/my bin':\"$PATH\"");
     }
 }

@@ -1,64 +1,46 @@
-//! `jepsen`: real nodes under faults, by the binary `jepsen` of the harness.
+//! `jepsen`: real nodes under faults, run by the binary `jepsen` of the harness.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, ExitStatus};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 
-use crate::cargo::Cargo;
-use crate::setup;
+use crate::cargo::{self, Cargo};
+use crate::{files, setup};
 
-/// What every test tries: nodes, nemeses and the seed of the faults. Longer runs are for a command of their own.
-const SHORT: &[(&str, &str, &str)] = &[("3", "partition,pause", "7"), ("5", "partition,kill", "8")];
-/// For how long, in seconds.
-const SHORT_TIME_S: &str = "20";
-
-/// Builds the harness and portcullis, runs the harness with these arguments, and returns how it ended.
-pub(crate) fn run(cargo: &Cargo, root: &Path, args: &[&str]) -> Result<ExitStatus> {
-    // The whole workspace, for the reason that `demo` gives.
-    cargo.run(["build", "--profile", "verify", "--workspace", "--bins", "--locked"])?;
-    // The nemesis `aimed`, which is a part of the matrix, needs nodes that stop at points.
-    let aims = args.iter().flat_map(|arg| arg.split([',', '='])).any(|word| word == "aimed");
-    let binary = if aims || matches!(args, ["mutants" | "matrix", ..]) {
-        planted(cargo, root)?
-    } else {
-        cargo.binaries("verify").join("portcullis")
-    };
-    start(cargo, &binary, args)
+/// A harness run that is part of `test`.
+pub(crate) struct Plan {
+    /// The run's folder in `target/jepsen`.
+    name: &'static str,
+    args: &'static str,
 }
 
-/// Builds a portcullis that can break rules, and returns its path, which is not that of the sound one.
-fn planted(cargo: &Cargo, root: &Path) -> Result<PathBuf> {
-    let folder = root.join("target/planted");
-    let target = folder.to_str().context("the path of the checkout is not UTF-8; move it")?;
-    let args = ["build", "--profile", "verify", "--workspace", "--bin", "portcullis", "--locked"];
-    cargo.run(args.into_iter().chain(["--features", "portcullis/planted-faults", "--target-dir", target]))?;
-    Ok(folder.join("verify/portcullis"))
+pub(crate) const DEFAULT: Plan =
+    Plan { name: "3-nodes", args: "--nodes 3 --nemesis partition,pause,kill --seed 7 --time 20" };
+pub(crate) const FIVE_NODES: Plan =
+    Plan { name: "5-nodes", args: "--nodes 5 --nemesis partition,kill --seed 8 --time 20" };
+pub(crate) const UPGRADE: Plan =
+    Plan { name: "upgrade", args: "--nodes 3 --nemesis restart,partition --seed 9 --time 40" };
+
+/// Builds the harness and `portcullis`, runs the harness with these arguments, and returns its exit status.
+pub(crate) fn run(cargo: &Cargo, args: &[&str]) -> Result<ExitStatus> {
+    cargo.build(&["--bin", "portcullis", "--bin", "jepsen"])?;
+    cargo::status(command(cargo)?.args(args))
 }
 
-/// Runs what was built for a short time, with the runs in a folder of the checkout that is made anew. Where network namespaces
-/// do not work, the harness torments processes only; returns which nemeses it skipped for that, and why.
-pub(crate) fn short(cargo: &Cargo, root: &Path) -> Result<BTreeSet<String>> {
-    let folder = root.join("target/jepsen");
-    if folder.exists() {
-        std::fs::remove_dir_all(&folder).with_context(|| format!("`{}` stays", folder.display()))?;
+/// Runs a plan with the binaries that are already built. Returns the faults that this machine cannot inject, with the reasons.
+pub(crate) fn run_plan(cargo: &Cargo, plan: &Plan, upgrade_from: Option<&Path>) -> Result<Vec<String>> {
+    let folder = cargo.target().join("jepsen").join(plan.name);
+    files::remove_dir(&folder)?;
+    let mut command = command(cargo)?;
+    command.arg("run").args(plan.args.split(' ')).arg("--dir").arg(&folder);
+    if let Some(binary) = upgrade_from {
+        command.arg("--upgrade-from").arg(binary);
     }
-    let mut skipped = BTreeSet::new();
-    for (nodes, nemeses, seed) in SHORT {
-        let path = folder.join(format!("{nodes}-nodes-seed-{seed}"));
-        let run = path.to_str().context("the path of the checkout is not UTF-8; move it")?;
-        let args =
-            ["run", "--nodes", nodes, "--nemesis", nemeses, "--seed", seed, "--time", SHORT_TIME_S, "--dir", run];
-        let ended = start(cargo, &cargo.binaries("verify").join("portcullis"), &args)?;
-        if !ended.success() {
-            bail!("`jepsen {}` ends with {ended}; its history, logs and page are in `{run}`", args.join(" "));
-        }
-        skipped.extend(skipped_in(&path)?);
-    }
-    Ok(skipped)
+    cargo::finish(command).with_context(|| format!("see the history, logs and report in `{}`", folder.display()))?;
+    skipped_in(&folder)
 }
 
 /// What a run skipped, by the first record of its history, which is about the run itself.
@@ -78,12 +60,11 @@ fn skipped(record: &str) -> Result<Vec<String>> {
     Ok(serde_json::from_str::<Run>(record)?.skipped)
 }
 
-fn start(cargo: &Cargo, binary: &Path, args: &[&str]) -> Result<ExitStatus> {
+fn command(cargo: &Cargo) -> Result<Command> {
     setup::offer_nftables()?;
-    let jepsen = cargo.binaries("verify").join("jepsen");
-    let mut command = Command::new(&jepsen);
-    command.args(args).env("PORTCULLIS_BIN", binary);
-    command.status().with_context(|| format!("cannot start `{}`", jepsen.display()))
+    let mut command = Command::new(cargo.binary("jepsen"));
+    command.env("PORTCULLIS_BIN", cargo.binary("portcullis"));
+    Ok(command)
 }
 
 #[cfg(test)]

@@ -1,17 +1,22 @@
-//! The one way in: everything a person or CI does to this repository is a command of xtask.
+//! Sets up, builds, tests and packages the repository.
 //!
-//! It is compiled before anything else, so it has few dependencies; and it starts every other build, so that RocksDB is
-//! compiled once (`rocksdb`) and everyone builds in the same environment (`cargo`).
+//! xtask is compiled before anything else, so it has few dependencies. It starts every other build, so that RocksDB is
+//! compiled once (`rocksdb`) and all builds share one environment and one feature set (`cargo`).
 
 mod build;
 mod cache;
 mod cargo;
 mod demo;
 mod differential;
+mod dist;
 mod env;
+mod files;
+mod interop;
 mod jepsen;
 mod layering;
+mod mirror;
 mod model;
+mod previous_release;
 mod rocksdb;
 mod setup;
 mod sim;
@@ -22,7 +27,8 @@ mod toolchain;
 mod tree;
 mod workspace;
 
-use std::process::ExitCode;
+use std::path::Path;
+use std::process::{ExitCode, ExitStatus};
 
 use anyhow::Result;
 use cargo::Cargo;
@@ -31,19 +37,28 @@ use tree::Tree;
 const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
-  setup             install what is missing and compile RocksDB, once per machine
+  demo [ARGS...]    build `portcullis`, run `portcullis demo ARGS...`, and print the line that puts it on the path
+  install           build `portcullis` and copy it to ~/.cargo/bin
   build             build the release binaries; the last line printed is the path of `portcullis`
-  demo [--keep]     show a cluster at work on this machine; --keep leaves it running
-  test [FILTER...]  everything that must hold before a commit; filters choose among the tests
+  dist [--binary FILE]
+                    write a tarball, a .deb, debug symbols and checksums to target/dist
+  test [--full] [--mirror] [FILTER...]
+                    run every check that must pass before a commit; filters select tests by name
+                    --full    add more simulation seeds, the mutants, a rolling upgrade and the packaged release binary
+                    --mirror  build in a cached copy of the checkout, so that a fresh clone reuses earlier builds
+  test --black-box [FILTER...]
+                    rebuild `portcullis` and run only black-box tests
+  interop [NAME]    test against other programs in pinned versions: authzed-python, spicedb
   model [--deep] [SLICE [RULE]]
-                    check the lease protocol in every order of events, and that every broken rule is noticed
+                    model-check the lease protocol, and check that every broken rule is detected
   sim [--seed N | --from N --seeds N | --mutants | --regions] [--seconds N]
-                    run the real node in a simulated world; a seed replays a run exactly
+                    run the real node in a deterministic simulation; a seed replays a run exactly
   differential [--cases N] [--seed S] [--keep-going]
-                    compare the evaluator with a real SpiceDB on random worlds; a seed replays a world exactly
-  jepsen ARGS...    torment a cluster of real nodes and judge what it answered; `jepsen --help` tells what there is
-  layering          which crate uses which, and what the pure ones must not reach
-  tidy              rules on files and words that no compiler checks
+                    compare the evaluator with a real SpiceDB on random data; a seed replays a case exactly
+  jepsen ARGS...    inject faults into a cluster of real nodes and check its history; see `jepsen --help`
+  layering          check the dependencies between crates
+  tidy              check the rules for files that no compiler checks
+  setup             install missing system packages and compile RocksDB, once per machine
   env               print the environment for calling cargo directly: eval \"$(cargo xtask env)\"
 ";
 
@@ -51,6 +66,7 @@ const EXIT_USAGE: u8 = 2;
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
     match dispatch(&args) {
         Ok(code) => code,
         Err(error) => {
@@ -60,49 +76,34 @@ fn main() -> ExitCode {
     }
 }
 
-fn dispatch(args: &[String]) -> Result<ExitCode> {
-    let words: Vec<&str> = args.iter().map(String::as_str).collect();
+fn dispatch(args: &[&str]) -> Result<ExitCode> {
     let root = workspace::root();
-    let cargo = || {
-        let metadata = workspace::metadata(&root)?;
-        Cargo::prepare(&root, &metadata).map(|cargo| (cargo, metadata))
-    };
-    match words.as_slice() {
-        ["setup"] => {
-            let (cargo, _) = cargo()?;
-            println!("nothing is missing\n{}", env::exports(&cargo)?.trim_end());
-        }
-        ["build"] => {
-            let (cargo, metadata) = cargo()?;
-            println!("{}", build::release(&cargo, &metadata)?.display());
-        }
-        ["demo", ..] => {
-            let (cargo, metadata) = cargo()?;
-            let status = demo::run(&cargo, &metadata, &args[1..])?;
-            return Ok(if status.success() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
-        }
-        ["test", filters @ ..] => return test::run(&root, filters),
-        ["model", args @ ..] => model::run(&cargo()?.0, args)?,
-        ["sim", ..] => {
-            let (cargo, _) = cargo()?;
-            let status = sim::run(&cargo, &args[1..])?;
-            return Ok(if status.success() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
-        }
-        ["differential", ..] => {
-            let status = differential::run(&cargo()?.0, &root, &args[1..])?;
-            return Ok(if status.success() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
-        }
+    let cargo = || Cargo::prepare(&root);
+    match args {
+        ["setup"] => println!("nothing is missing\n{}", env::exports(&cargo()?)?.trim_end()),
+        ["build"] => println!("{}", build::all(&cargo()?)?.display()),
+        ["install"] => build::install(&cargo()?)?,
+        ["demo", args @ ..] => return Ok(success_or_failure(demo::run(&cargo()?, args)?)),
+        ["dist"] => dist::run(&root, &build::portcullis(&cargo()?)?)?.print(),
+        ["dist", "--binary", binary] => dist::run(&root, Path::new(binary))?.print(),
+        ["test", args @ ..] => return test::run(&root, args),
+        ["interop"] => interop::run(&root, None)?,
+        ["interop", name] => interop::run(&root, Some(name))?,
+        ["model", args @ ..] => model::run(&cargo()?, args)?,
+        ["sim", args @ ..] => return Ok(success_or_failure(sim::run(&cargo()?, args)?)),
+        ["differential", args @ ..] => return Ok(success_or_failure(differential::run(&cargo()?, args)?)),
         ["jepsen", args @ ..] => {
-            let status = jepsen::run(&cargo()?.0, &root, args)?;
-            return Ok(status
-                .code()
-                .and_then(|code| u8::try_from(code).ok())
-                .map_or(ExitCode::FAILURE, ExitCode::from));
+            let code = jepsen::run(&cargo()?, args)?.code().and_then(|code| u8::try_from(code).ok());
+            return Ok(code.map_or(ExitCode::FAILURE, ExitCode::from));
         }
         ["layering"] => return Ok(report(&layering::check(&workspace::metadata(&root)?, &Tree::read(&root)?)?)),
         ["tidy"] => return Ok(report(&tidy::check(&Tree::read(&root)?))),
-        ["env"] => print!("{}", env::exports(&cargo()?.0)?),
+        ["env"] => print!("{}", env::exports(&cargo()?)?),
+        ["help" | "--help" | "-h"] => print!("{USAGE}"),
         _ => {
+            if !args.is_empty() {
+                eprintln!("xtask: error: unknown command or arguments `{}`\n", args.join(" "));
+            }
             eprint!("{USAGE}");
             return Ok(ExitCode::from(EXIT_USAGE));
         }
@@ -110,10 +111,30 @@ fn dispatch(args: &[String]) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints findings, if any, one a line.
+fn success_or_failure(status: ExitStatus) -> ExitCode {
+    if status.success() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Prints one finding per line, and fails if there are any.
 fn report(findings: &[tree::Finding]) -> ExitCode {
     for finding in findings {
         eprintln!("{finding}");
     }
     if findings.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_documented_commands_exist() {
+        for document in ["README.md", "CONTRIBUTING.md", "docs/install.md"] {
+            let text = std::fs::read_to_string(workspace::root().join(document)).unwrap();
+            for rest in text.split("cargo xtask ").skip(1) {
+                let command = rest.split(|letter: char| !letter.is_ascii_lowercase()).next().unwrap();
+                assert!(USAGE.contains(&format!("\n  {command} ")), "{document}: `cargo xtask {command}`");
+            }
+        }
+    }
 }

@@ -1,135 +1,174 @@
-//! `test`: everything that must hold before a commit, in the order in which it fails fastest. CI calls it and knows
-//! nothing else. It never writes to the tree: it formats nothing, and every cargo command is `--locked`.
+//! `test`: every check that must pass before a commit, fastest first. CI runs nothing else.
+//!
+//! It never writes to the tree: it formats nothing, and every cargo command is `--locked`. Binaries and tests come from a
+//! single build with a single feature set.
 
-use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
-use std::process::{ExitCode, Stdio};
-use std::time::{Duration, Instant};
+mod executables;
+mod options;
+mod steps;
 
-use anyhow::{Context, Result, bail};
-use cargo_metadata::Metadata;
+use std::path::Path;
+use std::process::{Command, ExitCode, Stdio};
+
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::cargo::{self, Cargo};
+use crate::files::Scratch;
+use crate::mirror::Mirror;
 use crate::tree::{Finding, Tree};
-use crate::{jepsen, layering, model, sim, tidy, workspace};
+use crate::{build, cache, dist, files, jepsen, layering, model, previous_release, sim, tidy, toolchain, workspace};
+use executables::{BLACK_BOX, Executables};
+use options::Options;
+use steps::{Outcome, Steps};
 
-/// Names the folder of validation files that are not in the tree. Tests that need it say so where it is not set.
-const CONFORMANCE: &str = "PORTCULLIS_CONFORMANCE";
-/// Where that folder is looked for, from the root of the checkout.
-const CONFORMANCE_BESIDE: &str = "../shared/conformance";
+/// Simulation seeds of the default run. From 50 seeds on, the simulation also requires that every failpoint was reached.
+const SEEDS: &str = "60";
+const SEEDS_FULL: &str = "300";
 
-/// How a step ended.
-enum Outcome {
-    Held,
-    Failed(String),
-    /// With the reason.
-    Skipped(String),
-}
-
-/// A step that was taken, for the summary.
-struct Step {
-    name: &'static str,
-    outcome: Outcome,
-    took: Duration,
-}
-
-/// Takes every step, prints a summary, and tells whether all held.
-pub(crate) fn run(root: &Path, filters: &[&str]) -> Result<ExitCode> {
-    let metadata = workspace::metadata(root)?;
-    let mut steps = Vec::new();
-    let mut cargo = None;
-    take(&mut steps, "setup", || {
-        cargo = Some(Cargo::prepare(root, &metadata)?);
-        Ok(Outcome::Held)
-    });
-    if let Some(cargo) = &cargo {
-        gates(&mut steps, cargo, root, &metadata);
-        tests(&mut steps, cargo, root, filters);
-    }
-    eprint!("{}", summary(&steps));
-    let held = steps.iter().all(|step| !matches!(step.outcome, Outcome::Failed(_)));
-    Ok(if held { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-/// Checks that need nothing to run. All are taken, because their findings are independent.
-fn gates(steps: &mut Vec<Step>, cargo: &Cargo, root: &Path, metadata: &Metadata) {
-    take(steps, "format", || held(cargo.run(["fmt", "--all", "--check"])));
-    take(steps, "clippy", || clippy(cargo, root));
-    take(steps, "layering", || none(&layering::check(metadata, &Tree::read(root)?)?));
-    take(steps, "tidy", || none(&tidy::check(&Tree::read(root)?)));
-    take(steps, "deny", || deny(cargo));
-}
-
-fn tests(steps: &mut Vec<Step>, cargo: &Cargo, root: &Path, filters: &[&str]) {
-    if filters.is_empty() {
-        take(steps, "model", || held(model::run(cargo, &[])));
-    }
-    let built =
-        take(steps, "build", || held(cargo.run(["build", "--profile", "verify", "--workspace", "--bins", "--locked"])));
-    if filters.is_empty() {
-        take(steps, "sim", || {
-            if !built {
-                return Ok(Outcome::Skipped("the build fails".to_owned()));
-            }
-            sim::build(cargo)?;
-            // As many seeds as two minutes are enough for, and then rules that are broken.
-            for args in [&["--seeds", "100", "--budget", "120"][..], &["--mutants"]] {
-                let args: Vec<String> = args.iter().map(ToString::to_string).collect();
-                let ended = sim::start(cargo, &args)?;
-                if !ended.success() {
-                    bail!("the simulation ends with {ended}");
-                }
-            }
-            Ok(Outcome::Held)
-        });
-        take(steps, "jepsen", || {
-            if !built {
-                return Ok(Outcome::Skipped("the build fails".to_owned()));
-            }
-            let skipped: Vec<String> = jepsen::short(cargo, root)?.into_iter().collect();
-            if skipped.is_empty() {
-                return Ok(Outcome::Held);
-            }
-            Ok(Outcome::Skipped(format!("{}; what could be tried held", skipped.join(", "))))
-        });
-    }
-    take(steps, "test", || {
-        if !built {
-            return Ok(Outcome::Skipped("the build fails".to_owned()));
+/// Runs the steps that the arguments select, prints a summary, and fails if any step failed.
+pub(crate) fn run(checkout: &Path, args: &[&str]) -> Result<ExitCode> {
+    let options = Options::parse(args)?;
+    let mirror = options.mirror.then(|| Mirror::of(checkout)).transpose()?;
+    let root = mirror.as_ref().map_or(checkout, |mirror| &mirror.root);
+    let mut steps = Steps::default();
+    if let Some(cargo) = steps.produce("setup", || Cargo::prepare(root)) {
+        let run = Run { cargo: &cargo, checkout, options: &options };
+        if options.black_box {
+            run.black_box_only(&mut steps);
+        } else {
+            run.static_checks(&mut steps);
+            run.tests(&mut steps);
         }
-        let mut args = vec!["test", "--profile", "verify", "--workspace", "--locked", "--no-fail-fast", "--"];
-        args.extend(filters);
-        let mut command = cargo.command(args);
-        // The black box is the binary that was just built.
-        command.env("PORTCULLIS_BIN", cargo.binaries("verify").join("portcullis"));
-        if std::env::var_os(CONFORMANCE).is_none()
-            && let Some(folder) = conformance_beside(root)
-        {
-            command.env(CONFORMANCE, folder);
+    }
+    eprint!("{steps}");
+    Ok(if steps.passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Builds `portcullis` and the black-box tests, and prepares a run of those that match the filters.
+pub(crate) fn black_box(cargo: &Cargo, filters: &[&str]) -> Result<Command> {
+    Executables::build(cargo, cargo.root(), &["--bin", "portcullis", "--test", BLACK_BOX])?.black_box(filters)
+}
+
+struct Run<'a> {
+    cargo: &'a Cargo,
+    /// The git checkout. It differs from cargo's root when a mirror is built.
+    checkout: &'a Path,
+    options: &'a Options<'a>,
+}
+
+impl Run<'_> {
+    /// Runs the checks that need no build. All of them run, because their findings are independent.
+    fn static_checks(&self, steps: &mut Steps) {
+        steps.check("format", || self.cargo.run(["fmt", "--all", "--check"]));
+        steps.check("layering", || {
+            no_findings(&layering::check(&workspace::metadata(self.checkout)?, &Tree::read(self.checkout)?)?)
+        });
+        steps.check("tidy", || no_findings(&tidy::check(&Tree::read(self.checkout)?)));
+        steps.run("deny", || deny(self.cargo));
+        steps.check("clippy", || clippy(self.cargo));
+    }
+
+    fn black_box_only(&self, steps: &mut Steps) {
+        let filters = &self.options.filters;
+        if let Some(built) = self.build(steps, &["--bin", "portcullis", "--test", BLACK_BOX]) {
+            steps.check("black-box", || {
+                built.require_match(filters)?;
+                cargo::finish(built.black_box(filters)?)
+            });
         }
-        held(cargo::finish(command))
-    });
+    }
+
+    fn tests(&self, steps: &mut Steps) {
+        let Some(built) = self.build(steps, &["--bins", "--tests"]) else { return };
+        let Options { full, ref filters, .. } = *self.options;
+        steps.check("unit", || {
+            built.require_match(filters)?;
+            built.run_unit_tests(filters)
+        });
+        steps.check("doctests", || self.doctests());
+        steps.check("black-box", || cargo::finish(built.black_box(filters)?));
+        if !filters.is_empty() {
+            return;
+        }
+        steps.run("model", || self.model(&built));
+        steps.check("sim", || {
+            cargo::finish(sim::command(self.cargo, &["--seeds", if full { SEEDS_FULL } else { SEEDS }]))
+        });
+        steps.run("jepsen", || self.harness(&jepsen::DEFAULT, None));
+        if full {
+            steps.check("mutants", || cargo::finish(sim::command(self.cargo, &["--mutants"])));
+            steps.run("jepsen-5", || self.harness(&jepsen::FIVE_NODES, None));
+            steps.run("upgrade", || self.harness(&jepsen::UPGRADE, Some(&previous_release::binary(self.checkout)?)));
+            self.release(steps, &built);
+        }
+    }
+
+    fn build(&self, steps: &mut Steps, targets: &[&str]) -> Option<Executables> {
+        steps.produce("build", || Executables::build(self.cargo, self.checkout, targets))
+    }
+
+    /// Libraries without examples set `doctest = false`, which `tidy` verifies. Cargo's `--doc` ignores that setting.
+    fn doctests(&self) -> Result<()> {
+        let metadata = workspace::metadata(self.checkout)?;
+        if !metadata.workspace_packages().iter().flat_map(|package| &package.targets).any(|target| target.doctest) {
+            eprintln!("no crate has documentation examples");
+            return Ok(());
+        }
+        let mut command = self.cargo.workspace_command("test");
+        command.args(["--doc", "--no-fail-fast", "--"]).args(&self.options.filters);
+        cargo::finish(command)
+    }
+
+    fn model(&self, built: &Executables) -> Result<Outcome> {
+        let passed = cache::root()?.join("model").join(model::inputs_hash(&Tree::read(self.checkout)?));
+        if passed.exists() && !self.options.full {
+            return Ok(Outcome::Skipped("it has passed with the same inputs; `--full` always runs it".to_owned()));
+        }
+        cargo::finish(built.command(model::TARGET)?)?;
+        files::write(&passed, "")?;
+        Ok(Outcome::Passed)
+    }
+
+    fn harness(&self, plan: &jepsen::Plan, upgrade_from: Option<&Path>) -> Result<Outcome> {
+        let skipped = jepsen::run_plan(self.cargo, plan, upgrade_from)?;
+        if skipped.is_empty() {
+            return Ok(Outcome::Passed);
+        }
+        Ok(Outcome::Skipped(format!("{}; the other faults passed", skipped.join(", "))))
+    }
+
+    /// Tests the binary that users get, which has no fault hooks, and its package.
+    fn release(&self, steps: &mut Steps, built: &Executables) {
+        let Some(binary) = steps.produce("release", || build::portcullis(self.cargo)) else { return };
+        steps.check("no-hooks", || {
+            let version = toolchain::output(Command::new(&binary).arg("version"))?;
+            ensure!(!version.contains("planted faults"), "the release binary has fault hooks: {version}");
+            let mut tests = built.black_box(&[])?;
+            tests.env(executables::BINARY_VARIABLE, &binary);
+            cargo::finish(tests)
+        });
+        steps.check("package", || {
+            let scratch = Scratch::new("package")?;
+            let mut unpack = Command::new("dpkg-deb");
+            unpack.arg("--extract").arg(dist::run(self.cargo.root(), &binary)?.deb).arg(&scratch.0);
+            cargo::finish(unpack)?;
+            let mut demo = Command::new(scratch.0.join("usr/bin/portcullis"));
+            demo.arg("demo").current_dir(&scratch.0);
+            cargo::finish(demo)
+        });
+    }
 }
 
-/// The folder of validation files beside the checkout, if there is one.
-fn conformance_beside(root: &Path) -> Option<PathBuf> {
-    root.join(CONFORMANCE_BESIDE).canonicalize().ok().filter(|folder| folder.is_dir())
-}
-
-/// Clippy in the profile of the tests, so that build scripts and macros are compiled once.
+/// Runs clippy with the profile and features of the tests, so that build scripts and macros are compiled once.
 ///
-/// Clippy takes the place of the wrapper that keeps checkouts apart (`.cargo/config.toml`), so cargo would take the
-/// result of another checkout for this one's. Cargo runs clippy again when its arguments change, hence one that names
-/// the checkout.
-fn clippy(cargo: &Cargo, root: &Path) -> Result<Outcome> {
-    let checkout = root.to_str().context("the path of the checkout is not UTF-8; move it")?;
-    let checkout = format!("checkout={checkout:?}");
-    let args = ["clippy", "--profile", "verify", "--workspace", "--all-targets", "--locked"];
-    // The model check and the harness break rules on purpose, so they need the features to be looked at.
-    let features = "portcullis-lease/planted-faults,portcullis/planted-faults";
-    let args = args.into_iter().chain(["--features", features, "--"]);
-    let lints = ["-D", "warnings", "--check-cfg", "cfg(checkout, values(any()))", "--cfg", &checkout];
-    held(cargo.run(args.chain(lints)))
+/// Clippy replaces the wrapper that keeps checkouts apart (`.cargo/config.toml`), so cargo would reuse the result of another
+/// checkout. Cargo reruns clippy when its arguments change, so one argument names the checkout.
+fn clippy(cargo: &Cargo) -> Result<()> {
+    let checkout = cargo.root().to_str().context("the path of the checkout is not UTF-8; move it")?;
+    let mut command = cargo.workspace_command("clippy");
+    command.args(["--all-targets", "--", "-D", "warnings", "--check-cfg", "cfg(checkout, values(any()))"]);
+    command.arg("--cfg").arg(format!("checkout={checkout:?}"));
+    cargo::finish(command)
 }
 
 fn deny(cargo: &Cargo) -> Result<Outcome> {
@@ -139,82 +178,17 @@ fn deny(cargo: &Cargo) -> Result<Outcome> {
         let remedy = "cargo-deny is not installed (cargo install --locked cargo-deny)";
         return Ok(Outcome::Skipped(remedy.to_owned()));
     }
-    held(cargo.run(["deny", "--workspace", "--locked", "check", "bans", "licenses", "sources"]))
+    cargo.run(["deny", "--workspace", "--locked", "check", "bans", "licenses", "sources"])?;
+    Ok(Outcome::Passed)
 }
 
-fn held(result: Result<()>) -> Result<Outcome> {
-    result.map(|()| Outcome::Held)
-}
-
-fn none(findings: &[Finding]) -> Result<Outcome> {
+fn no_findings(findings: &[Finding]) -> Result<()> {
     for finding in findings {
         eprintln!("{finding}");
     }
     match findings.len() {
-        0 => Ok(Outcome::Held),
+        0 => Ok(()),
         1 => bail!("1 finding"),
         count => bail!("{count} findings"),
-    }
-}
-
-/// Takes one step under a headline, and tells whether it held.
-fn take(steps: &mut Vec<Step>, name: &'static str, step: impl FnOnce() -> Result<Outcome>) -> bool {
-    eprintln!("\n== {name}");
-    let started = Instant::now();
-    let outcome = step().unwrap_or_else(|error| Outcome::Failed(format!("{error:#}")));
-    let took = started.elapsed();
-    let step = Step { name, outcome, took };
-    eprintln!("== {name}: {} after {}", verdict(&step.outcome), seconds(took));
-    let held = matches!(step.outcome, Outcome::Held);
-    steps.push(step);
-    held
-}
-
-fn verdict(outcome: &Outcome) -> String {
-    match outcome {
-        Outcome::Held => "ok".to_owned(),
-        Outcome::Failed(error) => format!("FAILED: {error}"),
-        Outcome::Skipped(reason) => format!("SKIPPED: {reason}"),
-    }
-}
-
-fn summary(steps: &[Step]) -> String {
-    let mut table = "\n".to_owned();
-    for step in steps {
-        // INVARIANT: writing to a String succeeds.
-        writeln!(table, "{:<9} {:>9}  {}", step.name, seconds(step.took), verdict(&step.outcome))
-            .expect("a String grows");
-    }
-    table
-}
-
-fn seconds(time: Duration) -> String {
-    format!("{:.1} s", time.as_secs_f64())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_summary_shows_every_step_with_its_verdict() {
-        let step = |name, outcome| Step { name, outcome, took: Duration::from_millis(1500) };
-        let steps = [
-            step("format", Outcome::Held),
-            step("tidy", Outcome::Failed("2 findings".into())),
-            step("deny", Outcome::Skipped("not installed".into())),
-        ];
-        let expected = "\nformat        1.5 s  ok\ntidy          1.5 s  FAILED: 2 findings\n\
-                        deny          1.5 s  SKIPPED: not installed\n";
-        assert_eq!(summary(&steps), expected);
-    }
-
-    #[test]
-    fn an_error_is_a_failed_step() {
-        let mut steps = Vec::new();
-        assert!(take(&mut steps, "a", || Ok(Outcome::Held)));
-        assert!(!take(&mut steps, "b", || bail!("no")));
-        assert!(!take(&mut steps, "c", || Ok(Outcome::Skipped("so".into()))));
-        assert!(matches!(&steps[1].outcome, Outcome::Failed(error) if error == "no"));
     }
 }

@@ -1,5 +1,6 @@
 //! Facts about the compilers: which, which version, with which flags.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::Command;
@@ -32,27 +33,30 @@ pub(crate) fn target() -> Result<String> {
     Ok(host.context("`rustc -vV` names no host")?.to_owned())
 }
 
-/// The `rustflags` that `.cargo/config.toml` sets for the whole workspace.
-pub(crate) fn rustflags(root: &Path) -> Result<Vec<String>> {
+/// The `rustflags` that `.cargo/config.toml` sets for a target triple.
+pub(crate) fn rustflags(root: &Path, target: &str) -> Result<Vec<String>> {
     let path = root.join(".cargo/config.toml");
     let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read `{}`", path.display()))?;
-    parse_rustflags(&text).with_context(|| format!("`{}` does not parse", path.display()))
+    parse_rustflags(&text, target).with_context(|| format!("`{}` does not parse", path.display()))
 }
 
 #[derive(Deserialize, Default)]
 #[serde(default)]
 struct Config {
-    build: Build,
+    build: Table,
+    target: BTreeMap<String, Table>,
 }
 
 #[derive(Deserialize, Default)]
-#[serde(default)]
-struct Build {
-    rustflags: Vec<String>,
+struct Table {
+    rustflags: Option<Vec<String>>,
 }
 
-fn parse_rustflags(config: &str) -> Result<Vec<String>> {
-    Ok(toml::from_str::<Config>(config)?.build.rustflags)
+/// As in cargo, the flags of a target replace those of `[build]`.
+fn parse_rustflags(config: &str, target: &str) -> Result<Vec<String>> {
+    let mut config: Config = toml::from_str(config)?;
+    let of_target = config.target.remove(target).and_then(|table| table.rustflags);
+    Ok(of_target.or(config.build.rustflags).unwrap_or_default())
 }
 
 fn first_line(command: &mut Command) -> Result<String> {
@@ -74,10 +78,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rustflags_are_read_from_the_build_table() {
-        let flags = parse_rustflags("[build]\nrustflags = [\"-Ca\", \"--cfg\", \"b\"]\n[alias]\nxtask = \"run\"\n");
-        assert_eq!(flags.unwrap(), ["-Ca", "--cfg", "b"]);
-        assert!(parse_rustflags("[alias]\n").unwrap().is_empty());
-        assert!(parse_rustflags("[build]\nrustflags = 3\n").is_err());
+    fn rustflags_of_a_target_replace_those_of_the_build_table() {
+        let config = "[build]\nrustflags = [\"--cfg\", \"b\"]\n[target.x]\nrustflags = [\"-Ca\"]\n";
+        assert_eq!(parse_rustflags(config, "x").unwrap(), ["-Ca"]);
+        assert_eq!(parse_rustflags(config, "y").unwrap(), ["--cfg", "b"]);
+        assert!(parse_rustflags("[alias]\n", "x").unwrap().is_empty());
+        assert!(parse_rustflags("[build]\nrustflags = 3\n", "x").is_err());
+    }
+
+    #[test]
+    fn x86_flags_do_not_reach_other_targets() {
+        let flags = |target| rustflags(&crate::workspace::root(), target).unwrap();
+        let (x86, arm) = (flags("x86_64-unknown-linux-gnu"), flags("aarch64-unknown-linux-gnu"));
+        assert!(x86[0].starts_with("-Ctarget-feature="));
+        assert_eq!(x86[1..], arm);
     }
 }

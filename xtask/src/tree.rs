@@ -19,21 +19,18 @@ pub(crate) struct Tree {
 impl Tree {
     /// Reads what git tracks and what it would track: everything that is not ignored.
     pub(crate) fn read(root: &Path) -> Result<Self> {
-        let mut git = Command::new("git");
-        git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]).current_dir(root);
-        let listing = toolchain::output(&mut git).context("cannot list the files; xtask needs a git checkout")?;
         let mut tree = Self { files: BTreeMap::new(), others: Vec::new() };
-        for path in listing.split_terminator('\0') {
+        for path in &paths(root)? {
             let absolute = root.join(path);
             // A file deleted since the last commit is still listed, and a symbolic link is not text of its own.
             if !absolute.is_file() || absolute.is_symlink() {
-                tree.others.extend(absolute.exists().then(|| path.to_owned()));
+                tree.others.extend(absolute.exists().then(|| path.clone()));
                 continue;
             }
             let bytes = std::fs::read(&absolute).with_context(|| format!("cannot read `{}`", absolute.display()))?;
             match String::from_utf8(bytes) {
-                Ok(text) => drop(tree.files.insert(path.to_owned(), text)),
-                Err(_) => tree.others.push(path.to_owned()),
+                Ok(text) => drop(tree.files.insert(path.clone(), text)),
+                Err(_) => tree.others.push(path.clone()),
             }
         }
         Ok(tree)
@@ -78,6 +75,14 @@ impl Tree {
         packages.sort_by_key(|(folder, _)| std::cmp::Reverse(folder.len()));
         packages
     }
+}
+
+/// Lists the files that git tracks or would track, relative to the root.
+pub(crate) fn paths(root: &Path) -> Result<Vec<String>> {
+    let mut git = Command::new("git");
+    git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]).current_dir(root);
+    let listing = toolchain::output(&mut git).context("cannot list the files; xtask needs a git checkout")?;
+    Ok(listing.split_terminator('\0').map(str::to_owned).collect())
 }
 
 fn has_extension(path: &str, extension: &str) -> bool {

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use cargo_metadata::{Metadata, MetadataCommand, Package, TargetKind};
+use cargo_metadata::{Metadata, MetadataCommand};
 
 use crate::toolchain;
 
@@ -25,12 +25,4 @@ pub(crate) fn metadata(root: &Path) -> Result<Metadata> {
         .other_options(["--filter-platform".to_owned(), toolchain::target()?])
         .exec()
         .with_context(|| format!("cargo metadata fails in `{}`; repair the manifest it names", root.display()))
-}
-
-/// Returns the workspace member that has a binary of that name, when there is one.
-pub(crate) fn owner_of_binary<'a>(metadata: &'a Metadata, binary: &str) -> Option<&'a Package> {
-    metadata.workspace_packages().into_iter().find(|package| {
-        let mut targets = package.targets.iter();
-        targets.any(|target| target.name == binary && target.kind.contains(&TargetKind::Bin))
-    })
 }

@@ -15,6 +15,7 @@ use cargo_metadata::Message;
 
 use super::recipe::Recipe;
 use super::unity;
+use crate::files::remove_dir;
 use crate::toolchain;
 
 const REPORT_EVERY_ON_TERMINAL: Duration = Duration::from_secs(1);
@@ -26,7 +27,7 @@ const COPY: &str = "librocksdb-sys";
 /// Compiles the recipe and puts the result into `home` in one step.
 pub(super) fn compile(root: &Path, recipe: &Recipe, home: &Path) -> Result<()> {
     let work = home.with_extension("unfinished");
-    clear(&work)?;
+    remove_dir(&work)?;
     let (krate, ready) = (work.join("crate"), work.join("ready"));
     write_crate(root, recipe, &krate)?;
     let files = unity::copy(&recipe.folder, &work.join(COPY))?;
@@ -42,18 +43,9 @@ pub(super) fn compile(root: &Path, recipe: &Recipe, home: &Path) -> Result<()> {
     fs::rename(&archive, lib.join("librocksdb.a"))
         .with_context(|| format!("librocksdb-sys left no archive at `{}`", archive.display()))?;
     fs::write(ready.join("key.txt"), recipe.words()).context("cannot write key.txt")?;
-    clear(home)?;
+    remove_dir(home)?;
     fs::rename(&ready, home).with_context(|| format!("cannot move the result to `{}`", home.display()))?;
-    clear(&work)
-}
-
-fn clear(folder: &Path) -> Result<()> {
-    match fs::remove_dir_all(folder) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(error).with_context(|| format!("cannot remove `{}`", folder.display()))
-        }
-        _ => Ok(()),
-    }
+    remove_dir(&work)
 }
 
 fn write_crate(root: &Path, recipe: &Recipe, krate: &Path) -> Result<()> {

@@ -11,10 +11,9 @@ mod compile;
 mod recipe;
 mod unity;
 
-use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use cargo_metadata::Metadata;
 
 pub(crate) use recipe::Recipe;
@@ -28,27 +27,10 @@ pub(crate) fn ensure(root: &Path, metadata: &Metadata) -> Result<PathBuf> {
     if lib.join("librocksdb.a").is_file() {
         return Ok(lib);
     }
-    fs::create_dir_all(&shelf).with_context(|| format!("cannot create the cache folder `{}`", shelf.display()))?;
-    let _held = lock(&shelf.join(format!("{}.lock", recipe.key())))?;
+    let _lock = crate::files::lock(&home.with_extension("lock"), "compiles RocksDB")?;
     // Another xtask may have finished it while this one waited.
     if !lib.join("librocksdb.a").is_file() {
         compile::compile(root, &recipe, &home)?;
     }
     Ok(lib)
-}
-
-/// Takes the lock that keeps two xtasks from compiling the same thing; it is released when the file is dropped.
-fn lock(path: &Path) -> Result<File> {
-    let file = File::create(path).with_context(|| format!("cannot create the lock file `{}`", path.display()))?;
-    match file.try_lock() {
-        Ok(()) => {}
-        Err(TryLockError::WouldBlock) => {
-            eprintln!("xtask: another xtask compiles RocksDB; waiting for it ({})", path.display());
-            file.lock().with_context(|| format!("cannot lock `{}`", path.display()))?;
-        }
-        Err(TryLockError::Error(error)) => {
-            return Err(error).with_context(|| format!("cannot lock `{}`", path.display()));
-        }
-    }
-    Ok(file)
 }

@@ -42,6 +42,7 @@ impl Recipe {
         let node = resolve.nodes.iter().find(|node| node.id == package.id);
         let node = node.context("cargo metadata resolves no features for librocksdb-sys")?;
         let headers = node.dependencies.iter().filter_map(|id| metadata.packages.iter().find(|other| other.id == *id));
+        let target = toolchain::target()?;
         Ok(Self {
             version: package.version.to_string(),
             folder: package.manifest_path.with_file_name("").into(),
@@ -52,8 +53,8 @@ impl Recipe {
                 .filter(|header| header.contains("-sys "))
                 .collect(),
             compiler: toolchain::cxx_version()?,
-            rustflags: toolchain::rustflags(root)?,
-            target: toolchain::target()?,
+            rustflags: toolchain::rustflags(root, &target)?,
+            target,
         })
     }
 

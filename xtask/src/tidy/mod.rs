@@ -1,5 +1,6 @@
 //! `tidy`: rules on files and words that no compiler checks. Each rule is a function from the tree to its findings.
 
+mod doctests;
 mod links;
 mod machine_paths;
 mod modules;
@@ -24,6 +25,7 @@ const RULES: &[fn(&Tree) -> Vec<Finding>] = &[
     machine_paths::check,
     whitespace::check,
     links::check,
+    doctests::check,
 ];
 
 /// Applies every rule.

@@ -1,0 +1,110 @@
+//! `interop`: tests against programs that are too heavy for `test`.
+//!
+//! Each suite installs pinned versions into the cache, and fails if it cannot.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use crate::cargo::{self, Cargo};
+use crate::{cache, differential, files, test};
+
+struct Suite {
+    name: &'static str,
+    run: fn(&Cargo) -> Result<()>,
+}
+
+const SUITES: &[Suite] =
+    &[Suite { name: "authzed-python", run: authzed_python }, Suite { name: "spicedb", run: spicedb }];
+
+/// Runs the suite with this name, or all of them.
+pub(crate) fn run(root: &Path, name: Option<&str>) -> Result<()> {
+    let suites = select(name)?;
+    let cargo = Cargo::prepare(root)?;
+    let mut failed = Vec::new();
+    for suite in suites {
+        eprintln!("\n== {}", suite.name);
+        match (suite.run)(&cargo) {
+            Ok(()) => eprintln!("== {}: ok", suite.name),
+            Err(error) => {
+                eprintln!("== {}: FAILED: {error:#}", suite.name);
+                failed.push(suite.name);
+            }
+        }
+    }
+    ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
+    Ok(())
+}
+
+/// Returns a folder of the cache that `install` has filled. It is filled again whenever `versions` changes.
+pub(crate) fn installed(name: &str, versions: &[u8], install: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
+    let folder = cache::root()?.join(name);
+    let _lock = files::lock(&folder.with_added_extension("lock"), &format!("installs {name}"))?;
+    // The marker is written last, so an interrupted installation is repeated.
+    let marker = folder.join("installed.txt");
+    if !std::fs::read(&marker).is_ok_and(|installed| installed == versions) {
+        eprintln!("xtask: installing {name} into `{}`", folder.display());
+        files::create_empty_dir(&folder)?;
+        install(&folder)?;
+        files::write(&marker, versions)?;
+    }
+    Ok(folder)
+}
+
+/// Creates a Python environment in `folder` with the packages of a requirements file.
+pub(crate) fn install_python(folder: &Path, requirements: &Path) -> Result<()> {
+    let mut create = Command::new("python3");
+    create.args(["-m", "venv"]).arg(folder.join("python"));
+    cargo::finish(create)?;
+    let mut pip = Command::new(python(folder));
+    pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r"]).arg(requirements);
+    cargo::finish(pip)
+}
+
+/// Returns the interpreter of the environment that [`install_python`] created.
+pub(crate) fn python(folder: &Path) -> PathBuf {
+    folder.join("python/bin/python")
+}
+
+fn select(name: Option<&str>) -> Result<Vec<&'static Suite>> {
+    let selected: Vec<&Suite> = SUITES.iter().filter(|suite| name.is_none_or(|name| name == suite.name)).collect();
+    if selected.is_empty() {
+        let names: Vec<&str> = SUITES.iter().map(|suite| suite.name).collect();
+        bail!("unknown interop suite `{}`; choose one of {}", name.unwrap_or_default(), names.join(", "));
+    }
+    Ok(selected)
+}
+
+/// Runs the Python examples of the documentation with SpiceDB's official client.
+fn authzed_python(cargo: &Cargo) -> Result<()> {
+    let requirements = cargo.root().join("tests/interop/authzed-python.txt");
+    let folder =
+        installed("authzed-python", &files::read(&requirements)?, |folder| install_python(folder, &requirements))
+            .context(
+                "cannot install the Python client; it needs Python 3.11 or later with `venv`, and access to PyPI",
+            )?;
+    let mut tests = test::black_box(cargo, &["walk::", "readme::"])?;
+    tests.env("PORTCULLIS_INTEROP_PYTHON", python(&folder));
+    cargo::finish(tests)
+}
+
+/// Compares the evaluator with SpiceDB's on random schemas and relationships.
+fn spicedb(cargo: &Cargo) -> Result<()> {
+    let status = differential::run(cargo, &[])?;
+    ensure!(status.success(), "the comparison with SpiceDB ended with {status}");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_suite_is_an_error_that_lists_the_known_ones() {
+        assert_eq!(select(None).unwrap().len(), SUITES.len());
+        assert_eq!(select(Some("spicedb")).unwrap().len(), 1);
+        let error = select(Some("spice")).err().unwrap().to_string();
+        assert!(error.contains("`spice`") && error.contains("authzed-python, spicedb"), "{error}");
+    }
+}
