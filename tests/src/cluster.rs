@@ -10,9 +10,9 @@ use futures::future::join_all;
 use nix::sys::signal::Signal;
 use portcullis_client::{Client, Error, Kind, Options, v1};
 use tempfile::TempDir;
-use tokio::sync::{Mutex, MutexGuard};
 
 use crate::node::Node;
+use crate::schedule::{self, Reservation};
 use crate::wait;
 
 /// How long a cluster may take for anything that it should do by itself.
@@ -20,16 +20,13 @@ pub const PATIENCE: Duration = Duration::from_secs(30);
 /// How long a client of all nodes tries.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
-static TURN: Mutex<()> = Mutex::const_new(());
-
 /// A cluster of real processes. They are killed when it is dropped.
 pub struct Cluster {
     nodes: BTreeMap<u64, Node>,
     flags: Vec<String>,
     finished: bool,
     folder: TempDir,
-    /// None for one that was started beside another.
-    _turn: Option<MutexGuard<'static, ()>>,
+    reservation: Reservation,
 }
 
 impl Cluster {
@@ -52,9 +49,9 @@ impl Cluster {
         Self::empty(flags).await?.grown_to(count).await
     }
 
-    /// Starts another cluster while this one has its turn.
+    /// Starts another cluster within this one's share of the machine.
     pub async fn start_beside(&self, count: u64) -> anyhow::Result<Self> {
-        Self::made(&[], None)?.grown_to(count).await
+        Self::made(&[], self.reservation.clone())?.grown_to(count).await
     }
 
     async fn grown_to(self, count: u64) -> anyhow::Result<Self> {
@@ -77,13 +74,13 @@ impl Cluster {
 
     /// A cluster without nodes.
     pub(crate) async fn empty(flags: &[&str]) -> anyhow::Result<Self> {
-        Self::made(flags, Some(TURN.lock().await))
+        Self::made(flags, schedule::shared().await)
     }
 
-    fn made(flags: &[&str], turn: Option<MutexGuard<'static, ()>>) -> anyhow::Result<Self> {
+    fn made(flags: &[&str], reservation: Reservation) -> anyhow::Result<Self> {
         let flags: Vec<String> = flags.iter().map(|flag| (*flag).to_owned()).collect();
         let folder = tempfile::Builder::new().prefix("portcullis-test-").tempdir()?;
-        Ok(Self { nodes: BTreeMap::new(), flags, finished: false, folder, _turn: turn })
+        Ok(Self { nodes: BTreeMap::new(), flags, finished: false, folder, reservation })
     }
 
     /// The flags that all nodes are started with.

@@ -6,7 +6,7 @@ use anyhow::Context;
 use portcullis_client::{Client, Options, v1};
 use portcullis_model::limit;
 use portcullis_tests::cluster::PATIENCE;
-use portcullis_tests::{Cluster, requests, wait};
+use portcullis_tests::{Cluster, requests, schedule, wait};
 use v1::Decision::{Allow, Deny};
 use v1::access_review::State;
 use v1::create_access_review_request::Until;
@@ -42,6 +42,7 @@ async fn shown(client: &Client, id: &str) -> anyhow::Result<v1::GetAccessReviewR
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_review_ends_when_it_is_due_although_the_leader_dies() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     let root = cluster.client(1);
     make_viewer(root).await?;
@@ -96,6 +97,7 @@ async fn reviewers_need_the_right_and_to_be_asked() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_review_is_shown_in_pages_and_ends_at_once() -> anyhow::Result<()> {
     const GRANTS: usize = 1_200;
+    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(1);
     make_viewer(client).await?;

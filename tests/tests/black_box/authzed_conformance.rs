@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use futures::TryStreamExt;
 use portcullis_client::v1 as own;
 use portcullis_model::{Context, ObjectKey, RelationName, Subject, TypeName};
-use portcullis_tests::Cluster;
+use portcullis_tests::{Cluster, schedule};
 use portcullis_wire::authzed::v1::check_bulk_permissions_pair::Response as Pair;
 use portcullis_wire::authzed::v1::check_permission_response::Permissionship;
 use portcullis_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
@@ -310,11 +310,13 @@ async fn assert_conforms(folder: &Path) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn our_validation_files_hold_for_other_clients() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     assert_conforms(&ours()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn further_validation_files_hold_for_other_clients() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let Some(folder) = std::env::var_os(FOLDER) else {
         // Not by `eprintln`, which is not shown of tests that pass.
         writeln!(std::io::stderr(), "SKIPPED: further validation files: {FOLDER} does not name their folder")?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use futures::stream::{Stream, StreamExt};
 use portcullis_tests::cluster::PATIENCE;
-use portcullis_tests::{Cluster, wait};
+use portcullis_tests::{Cluster, schedule, wait};
 use portcullis_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
 use portcullis_wire::authzed::{self as wire, v1};
 use tonic::transport::{Channel, Endpoint};
@@ -46,6 +46,7 @@ async fn read_slowly<T>(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_waits_for_a_slow_caller_is_not_told_once_it_is_taken_away() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     let mut writer = services(&cluster, 2).await?;
     writer.write_schema(SCHEMA).await?;
@@ -93,6 +94,7 @@ async fn what_waits_for_a_slow_caller_is_not_told_once_it_is_taken_away() -> any
 /// names are wrong, and must not say so.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_filter_is_not_refused_by_a_schema_that_is_older_than_what_was_acknowledged() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     let leader = cluster.leader().await?;
     let followers = cluster.followers().await?;

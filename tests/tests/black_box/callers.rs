@@ -3,7 +3,7 @@
 use futures::future::{join, join_all};
 use portcullis_client::{Client, Credential, Error, v1};
 use portcullis_tests::cluster::PATIENCE;
-use portcullis_tests::{Cluster, requests, wait};
+use portcullis_tests::{Cluster, requests, schedule, wait};
 use v1::Decision::{Allow, Deny};
 
 use crate::asking::{make_viewer, may_view, views};
@@ -120,6 +120,7 @@ async fn a_key_counts_at_every_node_until_it_is_revoked() -> anyhow::Result<()> 
 /// Whoever loses a role while it grants it to others has granted it before that, or not at all.
 #[tokio::test(flavor = "multi_thread")]
 async fn nobody_gives_what_it_has_just_lost() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start_authenticated(3, &[]).await?;
     let root = cluster.client(1);
     make_viewer(root).await?;
@@ -286,6 +287,7 @@ async fn whoever_has_most_data_folders_makes_an_administrator() -> anyhow::Resul
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_administrator_who_was_revoked_elsewhere_is_none_at_a_node_that_was_cut_off() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start_authenticated(3, &[]).await?;
     let root = cluster.client(1).clone();
     make_viewer(&root).await?;

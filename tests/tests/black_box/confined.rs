@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 
 use nix::unistd::geteuid;
 use portcullis_tests::cluster::PATIENCE;
-use portcullis_tests::{Cluster, binary, wait};
+use portcullis_tests::{Cluster, binary, schedule, wait};
 
 use crate::asking::{make_viewer, may_view};
 use crate::shell::run_in;
@@ -61,6 +61,7 @@ impl Drop for Alone {
 /// What the system shows of a process belongs to its user, or to root where the process keeps it to itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_keys_of_a_node_are_in_no_core_dump() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let folder = tempfile::tempdir()?;
     let data = folder.path().join("data");
     let user = if geteuid().is_root() { NOBODY } else { geteuid().as_raw() };

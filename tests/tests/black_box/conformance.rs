@@ -19,7 +19,7 @@ use portcullis_model::{
     Clock, Context, Object, PermissionName, Relationship, Subject, Timestamp, Tuple, TypeName, limit,
 };
 use portcullis_schema::{Schema, compile};
-use portcullis_tests::Cluster;
+use portcullis_tests::{Cluster, schedule};
 use serde::{Deserialize, Deserializer};
 
 use crate::shell::run_in;
@@ -347,6 +347,7 @@ fn every_file_says_what_it_is_about_on_one_page() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_answers_as_validation_files_say() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start_with_spilling_node(3).await?;
     let mut failed = Vec::new();
     for path in files(&ours()) {

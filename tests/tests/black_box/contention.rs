@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures::future::{join_all, try_join_all};
 use portcullis_client::{Client, v1};
-use portcullis_tests::{Cluster, requests};
+use portcullis_tests::{Cluster, requests, schedule};
 
 use crate::asking::{VIEWER, assert_allowed, assert_denied, make_viewer};
 
@@ -15,6 +15,7 @@ const EDITORS: u64 = 100;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_a_thousand_who_create_one_grant_one_succeeds() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     let create = async |nth: u64| {
@@ -42,6 +43,7 @@ async fn of_a_thousand_who_create_one_grant_one_succeeds() -> anyhow::Result<()>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_grant_one_role_at_once_and_one_revocation_ends_all() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     let create = async |nth: u64| {
@@ -62,6 +64,7 @@ async fn a_thousand_grant_one_role_at_once_and_one_revocation_ends_all() -> anyh
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_change_of_a_role_is_lost_when_many_change_it() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     cluster.client(1).create_role(requests::role(VIEWER, [])).await?;
     let edits = (0..EDITORS).map(|nth| add_permission(cluster.client(1 + nth % 3), nth));

@@ -6,7 +6,7 @@ use anyhow::Context;
 use portcullis_client::v1;
 use portcullis_model::Timestamp;
 use portcullis_tests::cluster::PATIENCE;
-use portcullis_tests::{Cluster, wait};
+use portcullis_tests::{Cluster, schedule, wait};
 use portcullis_wire::{timestamp, wire_timestamp};
 use v1::create_grant_request::Until;
 
@@ -14,6 +14,7 @@ use crate::asking::{assert_allowed, assert_denied, make_viewer, may_view, views}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_grant_ends_at_its_end_on_every_node() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     let duration = Some(Until::Duration(Duration::from_secs(2).try_into()?));
@@ -38,6 +39,7 @@ async fn a_grant_ends_at_its_end_on_every_node() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scheduled_grant_begins_and_ends_by_itself() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     let (start, end) = (now().plus_ms(1_500), now().plus_ms(4_000));
@@ -62,6 +64,7 @@ async fn a_scheduled_grant_begins_and_ends_by_itself() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_grant_ends_although_the_leader_dies_before() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     let duration = Some(Until::Duration(Duration::from_secs(1).try_into()?));

@@ -6,7 +6,7 @@ use anyhow::Context;
 use portcullis_client::{Client, v1};
 use portcullis_model::Timestamp;
 use portcullis_tests::cluster::PATIENCE;
-use portcullis_tests::{Cluster, requests, wait};
+use portcullis_tests::{Cluster, requests, schedule, wait};
 use portcullis_wire::{timestamp, wire_timestamp};
 use v1::Decision::Allow;
 use v1::grant::State;
@@ -37,6 +37,7 @@ async fn grant(client: &Client, id: &str) -> anyhow::Result<v1::Grant> {
 /// No node allows anything at or after the end of the contract, although the grant was made for ever.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_contract_ends_what_was_granted_for_ever() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     cluster.client(1).create_grant(may_view("alice", "plan")).await?;

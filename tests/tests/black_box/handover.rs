@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use portcullis_client::v1;
 use portcullis_tests::cluster::PATIENCE;
-use portcullis_tests::{Cluster, wait};
+use portcullis_tests::{Cluster, schedule, wait};
 
 use crate::asking::make_viewer;
 use crate::writers::Writers;
@@ -14,6 +14,7 @@ const STOP: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_moves_to_whom_it_is_given() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     let writers = Writers::start(&cluster.client_of_all()?);
@@ -40,6 +41,7 @@ async fn leadership_moves_to_whom_it_is_given() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_is_told_to_stop_hands_over_first() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     let writers = Writers::start(&cluster.client_of_all()?);
@@ -66,6 +68,7 @@ async fn a_leader_that_is_told_to_stop_hands_over_first() -> anyhow::Result<()> 
 /// A node asks for a lease as soon as its log is open. Ended by the signal itself, it would leave writes to wait that lease out.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_still_starting_stops_in_order() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(1).await?;
     cluster.launch_flagged(2, None, &[])?;
     let log = cluster.node(2).data_dir.join("log");

@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_model::Timestamp;
 use portcullis_tests::cluster::PATIENCE;
-use portcullis_tests::{Cluster, requests, wait};
+use portcullis_tests::{Cluster, requests, schedule, wait};
 use portcullis_wire::{timestamp, wire_timestamp};
 use v1::Decision::{Allow, Deny};
 
@@ -241,6 +241,7 @@ async fn a_terminal_asks_for_a_revision_a_token_or_a_time() -> anyhow::Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_too_old_goes_on_every_node() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start_with(3, &["--history-retention-s", "1"]).await?;
     let client = cluster.client(2);
     make_viewer(client).await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_model::{GroupId, Revision, Token};
 use portcullis_tests::cluster::PATIENCE;
-use portcullis_tests::{Cluster, requests, wait};
+use portcullis_tests::{Cluster, requests, schedule, wait};
 use portcullis_wire::v1::authorization_client::AuthorizationClient;
 use tonic::transport::Endpoint;
 use tonic_health::pb::HealthCheckRequest;
@@ -127,6 +127,7 @@ async fn health_and_reflection_are_served() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_cannot_answer_says_who_leads() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     let leader = cluster.leader().await?;
     for id in 1..=3 {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use portcullis_client::{Kind, v1};
 use portcullis_tests::cluster::PATIENCE;
-use portcullis_tests::{Cluster, requests, wait};
+use portcullis_tests::{Cluster, requests, schedule, wait};
 use v1::Decision::{Allow, Deny};
 
 use crate::asking::{assert_allowed, assert_denied, make_viewer, may_view, views};
@@ -37,6 +37,7 @@ async fn counter(cluster: &Cluster, node: u64, begin: &str) -> anyhow::Result<u6
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_check_sends_no_message_to_another_node() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let cluster = cluster_with(&["plan"]).await?;
     let question = views("alice", "plan");
     for node in [cluster.leader().await?, cluster.followers().await?[0]] {
@@ -58,6 +59,7 @@ async fn a_check_sends_no_message_to_another_node() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_that_was_killed_holds_up_writes_once_and_is_named() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let mut cluster = cluster_with(&["plan", "draft"]).await?;
     let (leader, killed) = (cluster.leader().await?, cluster.followers().await?[0]);
     cluster.kill(killed)?;
@@ -80,6 +82,7 @@ async fn a_holder_that_was_killed_holds_up_writes_once_and_is_named() -> anyhow:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_that_was_frozen_never_says_what_was_true_before() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let mut cluster = cluster_with(&[]).await?;
     for round in 0..3 {
         let document = format!("plan-{round}");
@@ -102,6 +105,7 @@ async fn a_holder_that_was_frozen_never_says_what_was_true_before() -> anyhow::R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_check_whose_answer_is_changing_waits() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let mut cluster = cluster_with(&["plan", "draft"]).await?;
     let (leader, frozen) = (cluster.leader().await?, cluster.followers().await?[0]);
     lengthen_leases(&cluster).await?;
@@ -134,6 +138,7 @@ async fn only_a_check_whose_answer_is_changing_waits() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_tells_who_holds_a_lease_and_why_not() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let mut cluster = cluster_with(&[]).await?;
     let (leader, followers) = (cluster.leader().await?, cluster.followers().await?);
     let client = cluster.client(leader).clone();

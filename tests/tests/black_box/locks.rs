@@ -9,7 +9,7 @@ use futures::future::try_join_all;
 use portcullis_client::{Client, v1};
 use portcullis_model::{Timestamp, limit};
 use portcullis_tests::cluster::PATIENCE;
-use portcullis_tests::{Cluster, requests, wait};
+use portcullis_tests::{Cluster, requests, schedule, wait};
 use portcullis_wire::timestamp;
 use v1::Decision::{Allow, Deny};
 use v1::create_lock_request::Until;
@@ -86,6 +86,7 @@ async fn state(client: &Client, id: &str) -> anyhow::Result<State> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_ends_by_itself_although_the_leader_dies() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     prepare(cluster.client(1)).await?;
     let until = Some(Until::Duration(Duration::from_secs(3).try_into()?));
@@ -211,6 +212,7 @@ async fn a_terminal_locks_shows_and_unlocks() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tenant_has_only_so_many_locks() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(1);
     let make = |nth: usize| client.create_lock(requests::lock("", &format!("user:u{nth}")));

@@ -1,4 +1,4 @@
-//! The binary as its users meet it: real processes on loopback, one cluster at a time.
+//! The binary as its users meet it: real processes on loopback.
 
 mod access_reviews;
 mod acks;
@@ -32,6 +32,7 @@ mod minority;
 mod proofs;
 mod quotas;
 mod races;
+mod readme;
 mod rejoining;
 mod replays;
 mod reports;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_tests::cluster::PATIENCE;
-use portcullis_tests::{Cluster, requests, wait};
+use portcullis_tests::{Cluster, requests, schedule, wait};
 
 use crate::asking::{assert_allowed, assert_denied, make_viewer, may_view, views};
 
@@ -17,6 +17,7 @@ const QUESTIONS: usize = 5;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_without_followers_answers_that_it_cannot_be_fresh() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     cluster.client(1).create_grant(may_view("alice", "plan")).await?;
@@ -36,6 +37,7 @@ async fn a_leader_without_followers_answers_that_it_cannot_be_fresh() -> anyhow:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_alone_answers_that_it_cannot_be_fresh() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     cluster.client(1).create_grant(may_view("alice", "plan")).await?;
@@ -57,6 +59,7 @@ async fn a_follower_alone_answers_that_it_cannot_be_fresh() -> anyhow::Result<()
 /// A leader that was frozen while another took over does not know it, and must not answer from what it knew.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_was_frozen_never_says_what_was_true_before() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     for round in 0..3 {

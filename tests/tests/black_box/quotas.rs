@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_tests::cluster::PATIENCE;
-use portcullis_tests::{Cluster, requests, wait};
+use portcullis_tests::{Cluster, requests, schedule, wait};
 use v1::relationship_update::Operation::{self, Delete, Touch};
 
 use crate::asking::{VIEWER, make_viewer, may_view, views};
@@ -107,6 +107,7 @@ async fn what_a_tenant_stores_has_limits_at_every_node() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rates_and_watchers_have_limits_at_each_node() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(1).await?;
     let client = make_tenant(&cluster, 1).await?;
     client.create_grant(may_view("alice", "plan")).await?;
@@ -202,6 +203,7 @@ async fn quotas_that_make_no_sense_are_refused_and_change_nothing() -> anyhow::R
 /// A tenant asks for more than the cluster can do; another one is still answered.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flood_leaves_room_for_others() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     let loud = make_tenant(&cluster, 1).await?;
     let quiet = cluster.client(1);

@@ -7,7 +7,7 @@ use anyhow::{Context, bail, ensure};
 use futures::future::try_join_all;
 use portcullis_client::v1::{Verdict, access_request, grant};
 use portcullis_client::{Client, Error, v1};
-use portcullis_tests::{Cluster, requests};
+use portcullis_tests::{Cluster, requests, schedule};
 
 use crate::asking::{VIEWER, make_viewer};
 
@@ -142,6 +142,7 @@ async fn run(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_is_approved_or_denied_or_withdrawn() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     run(vec![reviewed("asked")], &["approved", "denied", "withdrawn"], async |race| {
         let (id, who) = (race.id(), race.who());
         race.ask(&id, &who, "asked").await?;
@@ -174,6 +175,7 @@ async fn a_request_is_approved_or_denied_or_withdrawn() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_grant_is_revoked_or_used_up() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let once = v1::Entitlement { max_uses: 1, ..entitlement("once") };
     run(vec![once], &["consumed", "revoked"], async |race| {
         let (id, who) = (race.id(), race.who());
@@ -197,6 +199,7 @@ async fn a_grant_is_revoked_or_used_up() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_grant_is_not_renewed() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     run(vec![entitlement("renewable")], &["renewed", "revoked"], async |race| {
         let (id, who) = (race.id(), race.who());
         race.ask(&id, &who, "renewable").await?;
@@ -218,6 +221,7 @@ async fn a_revoked_grant_is_not_renewed() -> anyhow::Result<()> {
 /// Whoever comes first keeps the place until the next round under the same entitlement.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_place_is_given_once() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let places = (0..AT_ONCE).map(|nth| v1::Entitlement { max_holders: 1, ..reviewed(&format!("place{nth}")) });
     run(places.collect(), &["one", "other"], async |race| {
         let place = format!("place{}", race.round % AT_ONCE);
@@ -244,6 +248,7 @@ async fn the_last_place_is_given_once() -> anyhow::Result<()> {
 /// Locks somebody out while it says that it is still there.
 #[tokio::test(flavor = "multi_thread")]
 async fn nobody_who_is_locked_out_keeps_a_grant_alive() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let alive = v1::Entitlement { keep_alive: Some(Duration::from_mins(10).try_into()?), ..entitlement("alive") };
     run(vec![alive], &["kept", "locked"], async |race| {
         let (id, who) = (race.id(), race.who());

@@ -9,7 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use futures::future::try_join_all;
 use portcullis_client::{Client, v1};
 use portcullis_tests::cluster::PATIENCE;
-use portcullis_tests::{Cluster, requests, wait};
+use portcullis_tests::{Cluster, requests, schedule, wait};
 use ring::digest;
 use serde_json::Value;
 use v1::consistency::Mode;
@@ -70,6 +70,7 @@ async fn ask(client: &Client, changed: &tokio::sync::watch::Receiver<bool>) -> a
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_was_decided_while_much_changed_is_decided_again() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start_with(3, &["--decision-log", "*"]).await?;
     make_viewer(cluster.client(1)).await?;
     let (done, changed) = tokio::sync::watch::channel(false);

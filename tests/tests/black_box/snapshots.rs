@@ -8,7 +8,7 @@ use futures::stream::{self, FuturesUnordered};
 use futures::{StreamExt, TryStreamExt};
 use portcullis_client::{Client, v1};
 use portcullis_tests::cluster::PATIENCE;
-use portcullis_tests::{Cluster, wait};
+use portcullis_tests::{Cluster, schedule, wait};
 
 use crate::asking::{assert_allowed, assert_denied, grant_ids, make_viewer, may_view, views};
 
@@ -21,6 +21,7 @@ const UNDER_WAY: usize = 64;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_missed_much_catches_up_by_snapshot_under_writes() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start_with(3, &["--snapshot-every", EVERY]).await?;
     make_viewer(cluster.client(1)).await?;
     let behind = cluster.followers().await?[0];

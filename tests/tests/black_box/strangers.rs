@@ -8,7 +8,7 @@ use anyhow::Context;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use portcullis_client::Client;
 use portcullis_tests::cluster::PATIENCE;
-use portcullis_tests::{Cluster, wait};
+use portcullis_tests::{Cluster, schedule, wait};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
@@ -97,6 +97,7 @@ async fn ask_beside(cluster: &Cluster, other: impl Future<Output = anyhow::Resul
 
 #[tokio::test(flavor = "multi_thread")]
 async fn handshakes_that_never_end_keep_nobody_else_waiting() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
     let most = HALF_OPEN.min(usize::try_from(hard)?.saturating_sub(OWN_FILES));
@@ -152,6 +153,7 @@ async fn one_address_does_not_take_the_places_of_others() -> anyhow::Result<()> 
 /// In TLS 1.3 nothing is renegotiated, but either end may have the other change its keys, as often as it likes.
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_that_are_changed_without_end_keep_nobody_else_waiting() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let cluster = node().await?;
     let mut stream = connect(&cluster, &rustls::version::TLS13).await?;
     let flood = async {

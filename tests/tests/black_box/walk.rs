@@ -2,7 +2,6 @@
 //! be made, and an address of the loopback device elsewhere.
 
 use std::fs::File;
-use std::io::Write as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -10,9 +9,10 @@ use anyhow::{Context, ensure};
 use nix::sched::{CloneFlags, setns};
 use portcullis_client::{Client, Credential, Error, Options, Trust, v1};
 use portcullis_tests::cluster::PATIENCE;
-use portcullis_tests::{binary, wait};
+use portcullis_tests::{binary, schedule, wait};
 
 use crate::asking::views;
+use crate::readme::interop_python;
 
 const WALK: &str = include_str!("../../../docs/secured.md");
 const MACHINES: [u8; 3] = [1, 2, 3];
@@ -134,18 +134,13 @@ fn run(machines: &mut Machines, folder: &Path, block: &Block<'_>) -> anyhow::Res
     Ok(())
 }
 
-/// Runs a block of Python; `false` where the package that it needs cannot be had.
-fn run_python(machines: &Machines, folder: &Path, block: &Block<'_>) -> anyhow::Result<bool> {
-    let script = "python3 -m venv venv && venv/bin/pip install --quiet authzed";
-    let installed = Command::new("bash").args(["-c", script]).current_dir(folder).output()?;
-    if !installed.status.success() {
-        return Ok(false);
-    }
-    let mut command = machines.command(block.machine, "venv/bin/python");
+/// Runs a block of Python with this interpreter.
+fn run_python(machines: &Machines, folder: &Path, block: &Block<'_>, python: &str) -> anyhow::Result<()> {
+    let mut command = machines.command(block.machine, python);
     let ran = command.args(["-c", &machines.addressed(block.text)]).current_dir(folder).output()?;
     let said = String::from_utf8_lossy(&ran.stdout);
     ensure!(said.trim() == "PERMISSIONSHIP_HAS_PERMISSION", "{said}{}", String::from_utf8_lossy(&ran.stderr));
-    Ok(true)
+    Ok(())
 }
 
 /// Asks a node from the third machine, as the text says of programs in Rust.
@@ -167,14 +162,15 @@ fn run_rust(machines: &Machines, folder: &Path, node: u8) -> anyhow::Result<Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_secured_cluster_is_made_as_it_is_written() -> anyhow::Result<()> {
+    let _machine = schedule::shared().await;
     let (mut machines, folder) = (Machines::new(), tempfile::tempdir()?);
     let blocks = blocks(WALK);
     ensure!(blocks.len() > 10, "the text has other blocks than it had");
     for block in &blocks {
         if block.language == "python" {
             assert_eq!(run_rust(&machines, folder.path(), block.machine)??, v1::Decision::Allow);
-            if !run_python(&machines, folder.path(), block)? {
-                writeln!(std::io::stderr(), "SKIPPED: the Python client: it cannot be installed")?;
+            if let Some(python) = interop_python("docs/secured.md")? {
+                run_python(&machines, folder.path(), block, &python)?;
             }
             continue;
         }

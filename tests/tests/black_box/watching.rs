@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use portcullis_client::{Client, Options, Watch, v1};
 use portcullis_model::{Revision, Timestamp, Token};
 use portcullis_tests::cluster::PATIENCE;
-use portcullis_tests::{Cluster, requests, wait};
+use portcullis_tests::{Cluster, requests, schedule, wait};
 use portcullis_wire::v1::watch_client::WatchClient;
 use tonic::transport::Endpoint;
 use v1::change::Change;
@@ -221,6 +221,7 @@ async fn follow(mut watch: Watch, last: tokio::sync::oneshot::Receiver<u64>) -> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_goes_on_elsewhere_without_gap_or_repetition() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start_with_spilling_node(3).await?;
     make_viewer(cluster.client(1)).await?;
     let all = cluster.client_of_all()?;
@@ -372,6 +373,7 @@ async fn what_cannot_be_watched_is_refused_by_name() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tenant_is_told_of_its_own_however_much_others_do() -> anyhow::Result<()> {
     const TENANTS: u64 = 4;
+    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(1);
     let name = |nth: u64| format!("t{nth}");
@@ -415,6 +417,7 @@ async fn a_tenant_is_told_of_its_own_however_much_others_do() -> anyhow::Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_takes_nothing_is_disconnected_and_may_go_on() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start_with(1, &["--watcher-patience-s", "1"]).await?;
     let client = cluster.client(1);
     let endpoint = Endpoint::from_shared(format!("http://{}", cluster.node(1).client_address))?;
@@ -461,6 +464,7 @@ async fn who_takes_nothing_is_disconnected_and_may_go_on() -> anyhow::Result<()>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_cut_off_sends_its_watchers_elsewhere() -> anyhow::Result<()> {
+    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start_with_spilling_node(3).await?;
     make_viewer(cluster.client(1)).await?;
     let mut watch = cluster.node(1).client_within(Duration::from_secs(2))?.watch(v1::WatchRequest::default());
