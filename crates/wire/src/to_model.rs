@@ -87,12 +87,14 @@ pub enum Freshness {
 pub fn freshness(consistency: Option<&v1::Consistency>) -> Result<Freshness, FieldError> {
     use v1::consistency::Mode;
     match consistency.and_then(|consistency| consistency.mode.as_ref()) {
-        None | Some(Mode::Linearizable(_)) => Ok(Freshness::Linearizable),
-        Some(Mode::FailClosed(_)) => Ok(Freshness::FailClosed),
+        None | Some(Mode::Linearizable(_) | Mode::FailClosed(false) | Mode::MinimizeLatency(false)) => {
+            Ok(Freshness::Linearizable)
+        }
+        Some(Mode::FailClosed(true)) => Ok(Freshness::FailClosed),
         Some(Mode::AtLeastAsFresh(token)) => Ok(Freshness::AtLeast(field("consistency.at_least_as_fresh", token)?)),
         Some(Mode::AtExact(token)) => Ok(Freshness::Exactly(field("consistency.at_exact", token)?)),
         Some(Mode::AtExactTime(time)) => Ok(Freshness::ExactlyAt(timestamp("consistency.at_exact_time", time)?)),
-        Some(Mode::MinimizeLatency(_)) => Ok(Freshness::MinimizeLatency),
+        Some(Mode::MinimizeLatency(true)) => Ok(Freshness::MinimizeLatency),
     }
 }
 

@@ -98,6 +98,12 @@ async fn assert_cut_off(client: &Client) -> anyhow::Result<()> {
         let error = within_deadline(client.check(views("alice", "plan"))).await;
         assert_eq!((error.kind(), error.reason()), (Kind::Unavailable, "NOT_FRESH"), "{error}");
     }
+    // Generated clients send a flag that is false.
+    for mode in [v1::consistency::Mode::MinimizeLatency(false), v1::consistency::Mode::FailClosed(false)] {
+        let consistency = Some(v1::Consistency { mode: Some(mode) });
+        let error = within_deadline(client.check(v1::CheckRequest { consistency, ..views("alice", "plan") })).await;
+        assert_eq!((error.kind(), error.reason()), (Kind::Unavailable, "NOT_FRESH"), "{error}");
+    }
     let error = within_deadline(client.list_grants(v1::ListGrantsRequest::default())).await;
     assert_eq!((error.kind(), error.reason()), (Kind::Unavailable, "NOT_FRESH"), "{error}");
     let error = within_deadline(client.create_grant(may_view("alice", "draft"))).await;
