@@ -72,7 +72,8 @@ pub(crate) fn wire_append(request: &AppendEntriesRequest<Types>) -> Append {
         vote: wire_vote(&request.vote),
         previous: request.prev_log_id.as_ref().map(position),
         entries: request.entries.iter().map(wire_entry).collect(),
-        committed: request.leader_commit.as_ref().map(position),
+        // A stream of an earlier term can read the commit index of a later one, which does not apply to the stream's entries.
+        committed: request.leader_commit.as_ref().map(position).filter(|id| id.term <= request.vote.leader_id.term),
     }
 }
 

@@ -26,9 +26,11 @@ use tokio::time::Instant;
 use crate::clock::{ByWall, Clock};
 use crate::confirm::Confirmer;
 use crate::convert::{self, log_id, position, vote, wire_vote};
+use crate::followers::Followers;
 use crate::foresee::Foreseer;
 use crate::gate::Gate;
 use crate::leases::{LeaseStatus, Leases, Note, Origin, Unsettled, View, drive};
+use crate::log_sizes::LogSizes;
 use crate::log_store::{self, LogStore, leased};
 use crate::membership::{self, MembershipError};
 use crate::network::{self, Network};
@@ -37,7 +39,8 @@ use crate::read_index::{self, ReadError, ReadIndex};
 use crate::snapshot::Receiver;
 use crate::state_machine::{self, StateMachine};
 use crate::status::{self, Status};
-use crate::transport::Transport;
+use crate::timing::Timing;
+use crate::transport::{Traffic, Transport, TransportError};
 use crate::types::{Peer, Raft, Runtime, Types};
 use crate::watched::Watched;
 
@@ -55,34 +58,6 @@ const APPLIES_MAX: u64 = 1_000_000;
 const PAYLOAD_ENTRIES_MAX: u64 = 4_096;
 /// How long a member that cannot be reached is left alone before it is sent entries again.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(50);
-
-/// The times that a group lives by.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timing {
-    /// Between two heartbeats.
-    pub heartbeat: Duration,
-    /// The shortest time without a leader after which a node campaigns.
-    pub election_min: Duration,
-    /// The longest such time.
-    pub election_max: Duration,
-}
-
-impl Timing {
-    /// For nodes within one region.
-    pub const LAN: Self = Self {
-        heartbeat: Duration::from_millis(100),
-        election_min: Duration::from_millis(300),
-        election_max: Duration::from_millis(600),
-    };
-
-    /// For nodes in several regions. A message to a follower is given up after three quarters of the time between two
-    /// heartbeats, so that has to be longer than any round trip.
-    pub const WAN: Self = Self {
-        heartbeat: Duration::from_millis(500),
-        election_min: Duration::from_secs(1),
-        election_max: Duration::from_millis(1_500),
-    };
-}
 
 /// How a group runs.
 #[derive(Clone, Debug)]
@@ -145,6 +120,8 @@ pub struct Group {
     transport: Arc<dyn Transport>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) foreseer: Arc<Foreseer>,
+    pub(crate) followers: Arc<Followers>,
+    pub(crate) log_sizes: Arc<LogSizes>,
     /// Those of the log.
     pub(crate) tables: Tables,
 }
@@ -172,9 +149,16 @@ impl Group {
             let foreseer = Arc::new(Foreseer::new(Arc::clone(&leases), store.reader()));
             let receiver = Receiver::new(store.inbox(), Arc::clone(&leases));
             let machine = StateMachine::new(store, published, Arc::clone(&leases))?;
-            let network = Network { me, transport: Arc::clone(&transport), leases: Arc::clone(&leases) };
-            let tables = log.tables();
+            let (tables, followers) = (log.tables(), Arc::<Followers>::default());
             let log_store = LogStore::new(log, Arc::clone(&leases));
+            let log_sizes = Arc::clone(&log_store.sizes);
+            let network = Network {
+                me,
+                transport: Arc::clone(&transport),
+                leases: Arc::clone(&leases),
+                followers: Arc::clone(&followers),
+                log: log_store.clone(),
+            };
             let raft = Raft::build(me, Arc::new(config), network, log_store, machine).await;
             let raft = raft.map_err(|error| StartError::Raft(error.to_string()))?;
             hold_elections(&raft, Arc::clone(&gate));
@@ -200,6 +184,8 @@ impl Group {
                 transport,
                 leases,
                 foreseer,
+                followers,
+                log_sizes,
                 tables,
             }))
         };
@@ -278,7 +264,7 @@ impl Group {
         }
     }
 
-    /// Sends a message of the layer above to a member.
+    /// Sends a small message of the layer above to a member.
     pub fn call(
         &self,
         to: NodeId,
@@ -288,14 +274,23 @@ impl Group {
     ) -> BoxFuture<'static, Result<Vec<u8>, CallError>> {
         let message = codec::encode(&Request::Application(body));
         self.leases.points.pass(Point::TransportApplicationBeforeSend);
-        let called = self.transport.call(to, &peer.peer, message, timeout);
-        async move {
-            match codec::decode(&called.await?).map_err(|error| CallError::Confused(error.to_string()))? {
-                Response::Application(body) => Ok(body),
-                _ => Err(CallError::Confused("it answered another question".to_owned())),
-            }
-        }
-        .boxed()
+        self.transport.call(to, &peer.peer, message, timeout).map(application_reply).boxed()
+    }
+
+    /// Like [`Self::call`], for messages that must not delay lease messages; see [`Transport::enqueue`].
+    pub fn enqueue(
+        &self,
+        to: NodeId,
+        peer: &Peer,
+        traffic: Traffic,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<Vec<u8>, CallError>> {
+        let message = codec::encode(&Request::Application(body));
+        self.leases.points.pass(Point::TransportApplicationBeforeSend);
+        let called = tokio::time::timeout(timeout, self.transport.enqueue(to, &peer.peer, traffic, message));
+        let timed_out = TransportError::TimedOut { to, waited: timeout };
+        called.map(|reply| application_reply(reply.unwrap_or(Err(timed_out)))).boxed()
     }
 
     /// Answers a message from another member; `application` answers those of the layer above.
@@ -508,7 +503,7 @@ impl Group {
 pub enum CallError {
     /// It got none.
     #[error(transparent)]
-    Transport(#[from] crate::transport::TransportError),
+    Transport(#[from] TransportError),
     /// It got one that makes no sense.
     #[error("the answer makes no sense: {0}")]
     Confused(String),
@@ -550,6 +545,13 @@ pub(crate) fn origin(me: NodeId, log: &Log, store: &Store, faults: Faults) -> io
     })
 }
 
+fn application_reply(reply: Result<Vec<u8>, TransportError>) -> Result<Vec<u8>, CallError> {
+    match codec::decode(&reply?).map_err(|error| CallError::Confused(error.to_string()))? {
+        Response::Application(body) => Ok(body),
+        _ => Err(CallError::Confused("it answered another question".to_owned())),
+    }
+}
+
 fn stopped<E>(_: RaftError<Types, E>) -> AnswerError {
     AnswerError::Stopped
 }
@@ -578,8 +580,8 @@ fn config(options: &Options) -> Config {
         election_timeout_min: ms(timing.election_min),
         election_timeout_max: ms(timing.election_max),
         max_payload_entries: PAYLOAD_ENTRIES_MAX,
-        // A node that is back is sent entries again after so long at the most.
-        backoff: format!("{}ms", ms(UNREACHABLE_PAUSE)),
+        // Three equal steps keep the pause constant; a single one would double with each failure.
+        backoff: format!("{0}ms {0}ms {0}ms", ms(UNREACHABLE_PAUSE)),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every),
         max_in_snapshot_log_to_keep: options.snapshot_every,
         replication_lag_threshold: options.snapshot_every,

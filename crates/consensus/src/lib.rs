@@ -7,35 +7,45 @@
 pub mod clock;
 mod confirm;
 mod convert;
+mod followers;
 mod foresee;
 mod gate;
 mod group;
+mod heartbeat;
 mod leases;
+mod log_sizes;
 mod log_store;
 mod membership;
 mod network;
 mod octets;
 pub mod peer;
+mod pipeline;
 mod propose;
 mod purge;
 mod raft_read;
 pub mod read_index;
+mod replication;
 mod snapshot;
 mod state_machine;
 mod status;
+mod timing;
 mod transport;
 mod types;
 mod watched;
+mod window;
 
-pub use group::{AnswerError, Application, CallError, Group, Options, Parts, StartError, Timing};
+pub use group::{AnswerError, Application, CallError, Group, Options, Parts, StartError};
 pub use leases::{Awaited, Counted, LeaseCounts, LeaseStatus, Ticket, Unsettled, View};
 pub use membership::MembershipError;
 pub use propose::{Ack, Acked, ProposeError, Proposed};
 pub use purge::PurgeError;
 pub use read_index::ReadError;
+pub use replication::{PeerProgress, Replication};
 pub use status::{NodeRole, NodeStatus, Status};
-pub use transport::{Transport, TransportError};
+pub use timing::Timing;
+pub use transport::{Traffic, Transport, TransportError};
 pub use types::{Peer, Reply};
+pub use window::{InFlight, TargetDelay, Window};
 
 #[cfg(test)]
 mod tests;

@@ -15,33 +15,62 @@ use tokio::sync::oneshot;
 
 use crate::convert::{self, log_id, position, vote, wire_vote};
 use crate::leases::Leases;
+use crate::log_sizes::LogSizes;
 use crate::peer::{Position, WireVote};
 use crate::types::{Entry, LogId, Proposal, Types, Vote};
 
-/// How many bytes of entries are read for one message to a follower; one entry always is.
-const READ_BYTES_MAX: usize = 8 * 1_024 * 1_024;
+/// How many bytes of entries are read for one message to a follower; one entry always is. A follower acknowledges nothing of a
+/// message before it has all of it.
+const READ_BYTES_MAX: usize = 128 * 1_024;
+/// How many entries are fetched from the log at a time, at most. Their size is not known beforehand.
+const FETCH_ENTRIES_MAX: u64 = 64;
 
 /// The log store of a group, and its own reader. Cheap to clone; all clones are the same log.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     log: log::Log,
     leases: Arc<Leases>,
+    pub(crate) sizes: Arc<LogSizes>,
 }
 
 impl LogStore {
     pub(crate) fn new(log: log::Log, leases: Arc<Leases>) -> Self {
-        Self { log, leases }
+        Self { log, leases, sizes: Arc::default() }
     }
 
-    fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
-        let mut bytes = 0;
-        let mut entries = Vec::new();
-        for entry in self.log.entries(range)? {
-            bytes += entry.payload.len();
-            if bytes > bytes_max && !entries.is_empty() {
-                break;
+    pub(crate) fn last_index(&self) -> Option<u64> {
+        self.log.bounds().last.map(|last| last.index)
+    }
+
+    /// The positions at those of `indexes` that are in the log. Empty if `leader` is no longer this node's vote, because the entries
+    /// might then be another leader's.
+    pub(crate) fn positions(&self, leader: WireVote, indexes: impl Iterator<Item = u64>) -> io::Result<Vec<Position>> {
+        let mut positions = Vec::new();
+        for index in indexes {
+            positions.extend(self.log.entries(index..index + 1)?.first().map(|entry| stored_position(entry.id)));
+        }
+        if self.log.vote().map(loaded_vote) != Some(leader) {
+            positions.clear();
+        }
+        Ok(positions)
+    }
+
+    /// Reads consecutive entries from the start of `range` until they exceed [`READ_BYTES_MAX`].
+    fn read_batch(&self, mut range: Range<u64>) -> io::Result<Vec<Entry>> {
+        let (mut entries, mut bytes, mut step) = (Vec::new(), 0, 1);
+        while !range.is_empty() {
+            let end = range.end.min(range.start + step);
+            for entry in self.log.entries(range.start..end)? {
+                bytes += entry.payload.len();
+                // A purge or a truncation between two fetches leaves a gap, or entries that do not belong together.
+                let follows =
+                    |last: &Entry| last.log_id < loaded_id(entry.id) && last.log_id.index + 1 == entry.id.index;
+                if entries.last().is_some_and(|last| bytes > READ_BYTES_MAX || !follows(last)) {
+                    return Ok(entries);
+                }
+                entries.push(loaded_entry(&entry)?);
             }
-            entries.push(convert::entry(stored_position(entry.id), &entry.payload).map_err(io::Error::other)?);
+            (range.start, step) = (end, (step * 2).min(FETCH_ENTRIES_MAX));
         }
         Ok(entries)
     }
@@ -52,11 +81,11 @@ impl RaftLogReader<Types> for LogStore {
         &mut self,
         range: RB,
     ) -> io::Result<Vec<Entry>> {
-        self.read(half_open(&range), usize::MAX)
+        self.log.entries(half_open(&range))?.iter().map(loaded_entry).collect()
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.read(start..end, READ_BYTES_MAX)
+        self.read_batch(start..end.min(self.last_index().map_or(0, |last| last + 1)))
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -112,7 +141,8 @@ impl RaftLogStorage<Types> for LogStore {
             }
             log::Entry { id, payload: convert::payload(&entry).into() }
         };
-        let entries = entries.into_iter().map(stored).collect();
+        let entries: Vec<log::Entry> = entries.into_iter().map(stored).collect();
+        self.sizes.appended(entries.iter().map(|entry| (entry.id.index, entry.payload.len())));
         // Consensus asks for votes and entries in the order in which it has decided on them: this vote is the one under which
         // it takes these entries, and any newer one comes to disk behind them.
         let vote = self.log.vote().filter(|vote| vote.committed);
@@ -150,6 +180,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn purge(&mut self, id: LogId) -> io::Result<()> {
         let id = stored_id(&id);
         self.leases.purged(leased(id));
+        self.sizes.purged(id.index);
         self.leases.points.wait(Point::LogPurgeBefore).await;
         flushed(|done| self.log.purge(id, done)).await?;
         self.leases.points.wait(Point::LogPurgeDone).await;
@@ -181,11 +212,12 @@ fn command(entry: &Entry) -> Option<Bytes> {
 /// The entries behind `applied`, as leases begin with them.
 pub(crate) fn registered(log: &log::Log, applied: u64) -> io::Result<Vec<(portcullis_lease::Position, Option<Bytes>)>> {
     let behind = log.entries(applied + 1..u64::MAX)?;
-    let registered = behind.into_iter().map(|stored| {
-        let entry = convert::entry(stored_position(stored.id), &stored.payload).map_err(io::Error::other)?;
-        Ok((leased(stored.id), command(&entry)))
-    });
+    let registered = behind.into_iter().map(|stored| Ok((leased(stored.id), command(&loaded_entry(&stored)?))));
     registered.collect()
+}
+
+fn loaded_entry(stored: &log::Entry) -> io::Result<Entry> {
+    convert::entry(stored_position(stored.id), &stored.payload).map_err(io::Error::other)
 }
 
 fn half_open(range: &impl RangeBounds<u64>) -> Range<u64> {

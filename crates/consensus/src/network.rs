@@ -5,24 +5,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{self, BoxFuture};
+use futures::stream::BoxStream;
 use futures::{FutureExt, Stream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderError,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
-use portcullis_fault::{Fault, Point};
+use portcullis_fault::Point;
 use portcullis_model::NodeId;
 use portcullis_storage::codec;
 
 use crate::convert::{self, log_id, position, vote, wire_vote};
+use crate::followers::{Follower, Followers};
+use crate::heartbeat::Heartbeats;
 use crate::leases::Leases;
+use crate::log_store::LogStore;
 use crate::peer::{Request, Response, Transfer, TransferAnswer};
-use crate::raft_read;
+use crate::pipeline;
 use crate::snapshot::{self, SnapshotData};
-use crate::transport::{Transport, TransportError};
+use crate::transport::{Traffic, Transport, TransportError};
 use crate::types::{Peer, Types, Vote};
 
 /// Makes connections to peers.
@@ -30,92 +34,141 @@ pub(crate) struct Network {
     pub(crate) me: u64,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) leases: Arc<Leases>,
+    pub(crate) followers: Arc<Followers>,
+    pub(crate) log: LogStore,
 }
 
-/// The way to one peer.
+/// openraft's client of one peer.
 pub(crate) struct Connection {
+    link: Arc<Link>,
+    /// The log to replicate; `None` for a client that sends only heartbeats or snapshots.
+    log: Option<LogStore>,
+    heartbeats: Heartbeats,
+}
+
+/// Sends requests to one peer.
+pub(crate) struct Link {
     me: u64,
     to: u64,
     peer: Peer,
     transport: Arc<dyn Transport>,
+    followers: Arc<Followers>,
     pub(crate) leases: Arc<Leases>,
+}
+
+impl Network {
+    fn connection(&self, to: u64, peer: &Peer, log: Option<LogStore>) -> Connection {
+        let link = Link {
+            me: self.me,
+            to,
+            peer: peer.clone(),
+            transport: Arc::clone(&self.transport),
+            followers: Arc::clone(&self.followers),
+            leases: Arc::clone(&self.leases),
+        };
+        Connection { link: Arc::new(link), log, heartbeats: Heartbeats::default() }
+    }
 }
 
 impl RaftNetworkFactory<Types> for Network {
     type Network = Connection;
 
     async fn new_client(&mut self, target: u64, node: &Peer) -> Connection {
-        let (transport, leases) = (Arc::clone(&self.transport), Arc::clone(&self.leases));
-        Connection { me: self.me, to: target, peer: node.clone(), transport, leases }
+        self.connection(target, node, Some(self.log.clone()))
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &Peer) -> Connection {
+        self.connection(target, node, None)
+    }
+
+    async fn new_snapshot_client(&mut self, target: u64, node: &Peer) -> Connection {
+        self.connection(target, node, None)
     }
 }
 
-impl Connection {
-    /// Sends a request to the peer and waits for its answer.
-    pub(crate) async fn exchange(&self, request: Request, timeout: Duration) -> Result<Response, TransportError> {
-        self.leases.points.wait(sent(&request)).await;
-        let message = codec::encode(&request);
-        let answer = self.transport.call(NodeId(self.to), &self.peer.peer, message, timeout).await?;
-        codec::decode(&answer).map_err(|error| TransportError::Refused { to: NodeId(self.to), why: error.to_string() })
-    }
-
-    /// Sends entries, or a heartbeat.
-    pub(crate) async fn append(
+impl Link {
+    /// Sends a small request and waits for its reply.
+    pub(crate) async fn call(
         &self,
-        rpc: AppendEntriesRequest<Types>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let request = Request::Append(convert::wire_append(&rpc));
-        match self.call(RPCTypes::AppendEntries, request, &option).await? {
-            Response::Append(answer) => Ok(convert::append_answer(&answer)),
-            _ => Err(self.confused()),
-        }
+        kind: RPCTypes,
+        request: Request,
+        timeout: Duration,
+    ) -> Result<Response, RPCError<Types>> {
+        self.leases.points.wait(sent(&request)).await;
+        let to = NodeId(self.to);
+        let reply = self.transport.call(to, &self.peer.peer, codec::encode(&request), timeout).await;
+        decoded(to, reply).map_err(|error| self.failed(kind, &error))
     }
 
-    async fn call(&self, kind: RPCTypes, request: Request, option: &RPCOption) -> Result<Response, RPCError<Types>> {
-        let timeout = option.soft_ttl();
-        self.exchange(request, timeout).await.map_err(|error| self.failed(kind, timeout, &error))
+    /// Queues an encoded append or snapshot part; see [`Transport::enqueue`].
+    pub(crate) fn enqueue(&self, message: Vec<u8>) -> BoxFuture<'static, Result<Response, TransportError>> {
+        let to = NodeId(self.to);
+        self.transport.enqueue(to, &self.peer.peer, Traffic::Log, message).map(move |reply| decoded(to, reply)).boxed()
     }
 
-    fn failed(&self, action: RPCTypes, timeout: Duration, error: &TransportError) -> RPCError<Types> {
+    /// Reads or updates what the leader of `term` has observed of the peer.
+    pub(crate) fn follower<T>(&self, term: u64, visit: impl FnOnce(&mut Follower) -> T) -> T {
+        self.followers.with(term, self.to, visit)
+    }
+
+    pub(crate) fn failed(&self, action: RPCTypes, error: &TransportError) -> RPCError<Types> {
         match error {
-            TransportError::TimedOut { .. } => Timeout { action, id: self.me, target: self.to, timeout }.into(),
+            TransportError::TimedOut { waited, .. } => self.timed_out(action, *waited),
             TransportError::Unreachable { .. } | TransportError::Refused { .. } => {
                 RPCError::Unreachable(Unreachable::new(error))
             }
         }
     }
 
-    /// A peer that answers another question than it was asked is as good as none.
-    fn confused(&self) -> RPCError<Types> {
-        RPCError::Unreachable(Unreachable::from_string(format!("node {} answered another question", self.to)))
+    pub(crate) fn timed_out(&self, action: RPCTypes, timeout: Duration) -> RPCError<Types> {
+        Timeout { action, id: self.me, target: self.to, timeout }.into()
     }
+
+    pub(crate) fn unexpected_reply(&self) -> RPCError<Types> {
+        self.unusable("sent an unexpected reply")
+    }
+
+    /// A follower that has lost entries may have lost its vote too, so it is not silently caught up. If openraft saw the conflict, it
+    /// would retry without a pause.
+    pub(crate) fn reverted(&self) -> RPCError<Types> {
+        self.unusable("lacks entries that it has acknowledged")
+    }
+
+    /// An error after which openraft pauses and tries again.
+    pub(crate) fn unusable(&self, problem: &str) -> RPCError<Types> {
+        RPCError::Unreachable(Unreachable::from_string(format!("node {} {problem}", self.to)))
+    }
+}
+
+fn decoded(to: NodeId, reply: Result<Vec<u8>, TransportError>) -> Result<Response, TransportError> {
+    codec::decode(&reply?).map_err(|error| TransportError::Refused { to, why: error.to_string() })
 }
 
 impl RaftNetworkV2<Types> for Connection {
     type SnapshotData = SnapshotData;
 
+    /// Only heartbeats come here; entries go through [`Self::stream_append`].
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        self.append(rpc, option).await
+        assert!(rpc.entries.is_empty(), "INVARIANT: a heartbeat carries no entries");
+        self.heartbeats.send(&self.link, &rpc, &option).await
     }
 
     fn stream_append<S>(
         &mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'_, Result<raft_read::Answers<'_>, RPCError<Types>>>
+    ) -> BoxFuture<'_, Result<BoxStream<'_, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        if self.leases.faults().has(Fault::ReadIndexOfRaft) {
-            let answers = raft_read::pipelined(self, input);
-            return future::ready(Ok(answers)).boxed();
+        match self.log.clone() {
+            Some(log) => future::ready(Ok(pipeline::send(Arc::clone(&self.link), log, input))).boxed(),
+            None => stream_append_sequential(self, input, option),
         }
-        stream_append_sequential(self, input, option)
     }
 
     async fn vote(
@@ -123,16 +176,16 @@ impl RaftNetworkV2<Types> for Connection {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        match self.call(RPCTypes::Vote, Request::Vote(convert::ballot(&rpc)), &option).await? {
+        match self.link.call(RPCTypes::Vote, Request::Vote(convert::ballot(&rpc)), option.hard_ttl()).await? {
             Response::Vote(answer) => {
                 if answer.granted {
                     // Noted before openraft counts the vote, so that it is there when this node leads.
                     let silent = Duration::from_nanos(answer.silent_ns);
-                    self.leases.promised(rpc.vote.leader_id.term, self.to, silent);
+                    self.link.leases.promised(rpc.vote.leader_id.term, self.link.to, silent);
                 }
                 Ok(convert::vote_response(&answer))
             }
-            _ => Err(self.confused()),
+            _ => Err(self.link.unexpected_reply()),
         }
     }
 
@@ -141,9 +194,9 @@ impl RaftNetworkV2<Types> for Connection {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        match self.call(RPCTypes::Vote, Request::PreVote(convert::ballot(&rpc)), &option).await? {
+        match self.link.call(RPCTypes::Vote, Request::PreVote(convert::ballot(&rpc)), option.hard_ttl()).await? {
             Response::Vote(answer) => Ok(convert::vote_response(&answer)),
-            _ => Err(self.confused()),
+            _ => Err(self.link.unexpected_reply()),
         }
     }
 
@@ -154,7 +207,7 @@ impl RaftNetworkV2<Types> for Connection {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        snapshot::send(self, vote, snapshot, cancel).await
+        snapshot::send(&self.link, vote, snapshot, cancel).await
     }
 
     async fn transfer_leader(
@@ -167,7 +220,7 @@ impl RaftNetworkV2<Types> for Connection {
             to: *req.to_node_id(),
             last: req.last_log_id().map(position),
         };
-        match self.call(RPCTypes::TransferLeader, Request::TransferLeader(transfer), &option).await? {
+        match self.link.call(RPCTypes::TransferLeader, Request::TransferLeader(transfer), option.hard_ttl()).await? {
             Response::TransferLeader(TransferAnswer::Accepted) => Ok(Ok(())),
             Response::TransferLeader(TransferAnswer::VoteChanged { expected, actual }) => {
                 Ok(Err(TransferLeaderError::VoteChanged { expected: vote(expected), actual: vote(actual) }))
@@ -176,13 +229,13 @@ impl RaftNetworkV2<Types> for Connection {
                 let (expected, actual) = (expected.map(log_id), actual.map(log_id));
                 Ok(Err(TransferLeaderError::LogNotFlushed { expected, actual }))
             }
-            _ => Err(self.confused()),
+            _ => Err(self.link.unexpected_reply()),
         }
     }
 }
 
 /// The point at which a request is about to be sent.
-pub(crate) fn sent(request: &Request) -> Point {
+fn sent(request: &Request) -> Point {
     match request {
         Request::Append(_) => Point::TransportAppendBeforeSend,
         Request::Vote(_) => Point::TransportVoteBeforeSend,

@@ -28,6 +28,9 @@ use crate::types::{LogId, Peer, Proposal, Reply, Types};
 /// How much later an entry is appended than its sessions are listed, where that rule is broken.
 const APPENDED_LATE: Duration = Duration::from_secs(3);
 
+/// A larger reply is left to the leader's answer: as a note it would delay the lease messages after it.
+const LISTED_REPLY_BYTES_MAX: usize = 8 * 1_024;
+
 /// Who holds leases: node and start of its process.
 type Sessions = BTreeSet<(u64, u64)>;
 
@@ -176,7 +179,8 @@ impl Group {
             leads.then(|| state.membership_state.effective().membership().get_joint_config().clone())
         });
         let Ok(Some(voters)) = voters.await else { return false };
-        let Some(reply) = self.foreseer.foresee(entry) else { return false };
+        let is_small = |reply: &Reply| codec::encode(reply).len() <= LISTED_REPLY_BYTES_MAX;
+        let Some(reply) = self.foreseer.foresee(entry).filter(is_small) else { return false };
         self.leases.tell_listed(taken_by, Listing { entry, voters, sessions, reply })
     }
 

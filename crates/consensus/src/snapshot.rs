@@ -5,7 +5,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use openraft::alias::SnapshotOf;
 use openraft::errors::{NetworkError, ReplicationClosed, StreamingError};
@@ -21,13 +20,10 @@ use crate::convert::{self, ConvertError, log_id, vote, wire_vote};
 use crate::group::AnswerError;
 use crate::leases::Leases;
 use crate::log_store::loaded_id;
-use crate::network::Connection;
+use crate::network::Link;
 use crate::peer::{Position, Request, Response, SnapshotAnswer, SnapshotPart, WireMembership, WireVote};
 use crate::transport::TransportError;
 use crate::types::{Raft, SnapshotMeta, StoredMembership, Types, Vote};
-
-/// How long the receiver may take for one piece, and for installing the whole with the last one.
-const PIECE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A snapshot in the hands of openraft.
 pub(crate) enum SnapshotData {
@@ -51,7 +47,7 @@ pub(crate) fn stored_membership(bytes: &[u8]) -> Result<StoredMembership, Conver
 
 /// Sends a snapshot to the peer, and returns the peer's vote.
 pub(crate) async fn send(
-    connection: &Connection,
+    link: &Link,
     leader: Vote,
     snapshot: SnapshotOf<Types, SnapshotData>,
     cancelled: impl Future<Output = ReplicationClosed>,
@@ -61,28 +57,31 @@ pub(crate) async fn send(
     };
     tokio::select! {
         closed = cancelled => Err(closed.into()),
-        sent = send_pieces(connection, wire_vote(&leader), snapshot) => sent,
+        sent = send_pieces(link, wire_vote(&leader), snapshot) => sent,
     }
 }
 
 async fn send_pieces(
-    connection: &Connection,
+    link: &Link,
     leader: WireVote,
     snapshot: Snapshot,
 ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
     let mut piece = None;
     loop {
-        connection.leases.points.wait(Point::SnapshotSendBeforePiece).await;
+        link.leases.points.wait(Point::SnapshotSendBeforePiece).await;
         let part = SnapshotPart { vote: leader, header: snapshot.header().clone(), piece: piece.take() };
-        let answer = connection.exchange(Request::Snapshot(Box::new(part)), PIECE_TIMEOUT).await;
+        let carries_rows = part.piece.is_some();
+        link.leases.points.wait(Point::TransportSnapshotBeforeSend).await;
+        let answer = link.enqueue(codec::encode(&Request::Snapshot(Box::new(part)))).await;
         let after = match answer.map_err(|error| interrupted(&error))? {
             Response::Snapshot(SnapshotAnswer::Done { vote: theirs }) => {
-                connection.leases.points.wait(Point::SnapshotSendDone).await;
+                link.leases.points.wait(Point::SnapshotSendDone).await;
                 return Ok(SnapshotResponse::new(vote(theirs)));
             }
             Response::Snapshot(SnapshotAnswer::Continue { after }) => after,
             _ => return Err(interrupted(&io::Error::other("the peer answered another question"))),
         };
+        link.follower(leader.term, |follower| follower.snapshot_pieces += u64::from(carries_rows));
         piece = Some(read_piece(snapshot.clone(), after).await.map_err(|error| interrupted(&error))?);
     }
 }

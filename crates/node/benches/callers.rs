@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use portcullis_consensus::{Ack, Timing, Transport, TransportError};
+use portcullis_consensus::{Ack, Timing, Traffic, Transport, TransportError};
 use portcullis_machine::command::End;
 use portcullis_model::{Actor, BuiltInRole, Context, KeyId, NodeId, Object, Right, Subject, TenantId, Verified, limit};
 use portcullis_node::{Action, Claim, ClockSync, Config, Databases, Draft, Node, Request, Seams};
@@ -35,6 +35,16 @@ impl Transport for Nobody {
     ) -> BoxFuture<'static, Result<Vec<u8>, TransportError>> {
         let why = "there is no other node".to_owned();
         std::future::ready(Err(TransportError::Unreachable { to, address: address.to_owned(), why })).boxed()
+    }
+
+    fn enqueue(
+        &self,
+        to: NodeId,
+        address: &str,
+        _traffic: Traffic,
+        message: Vec<u8>,
+    ) -> BoxFuture<'static, Result<Vec<u8>, TransportError>> {
+        self.call(to, address, message, Duration::MAX)
     }
 
     fn send(&self, _: NodeId, _: &str, _: Vec<u8>) {}

@@ -18,8 +18,6 @@ use crate::node::Node;
 
 /// How often a node compares.
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
-/// How long another node may take to tell its hash.
-const HASH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What the copies of the voters say of this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +81,7 @@ async fn hash_of(node: &Arc<Node>, member: &NodeStatus, revision: Revision) -> O
         return node.state_hash(revision);
     }
     let message = codec::encode(&Message::StateHash(revision));
-    let answer = node.group.call(member.id, &member.peer, message, HASH_TIMEOUT).await.ok()?;
+    let answer = node.group.call(member.id, &member.peer, message, node.config.timing.query_timeout()).await.ok()?;
     match codec::decode(&answer).ok()? {
         Answer::StateHash(hash) => hash.map(Sum::from_bytes),
         _ => None,

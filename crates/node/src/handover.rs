@@ -17,8 +17,6 @@ use crate::node::Node;
 const TRANSFER_PAUSE: Duration = Duration::from_millis(250);
 /// How long leadership waits for a voter that may take it.
 const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a voter may take to say whether it may lead.
-const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a leader that stops stays for the next one's fence to fall. Where another node is down, it does not.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -121,7 +119,7 @@ impl Node {
     /// question is taken to.
     async fn may_lead(&self, voter: &NodeStatus) -> bool {
         let message = codec::encode(&Message::MayLead);
-        let answer = self.group.call(voter.id, &voter.peer, message, ASK_TIMEOUT).await.ok();
+        let answer = self.group.call(voter.id, &voter.peer, message, self.config.timing.query_timeout()).await.ok();
         match answer.and_then(|answer| codec::decode(&answer).ok()) {
             Some(Answer::MayLead(may)) => may,
             Some(_) => true,

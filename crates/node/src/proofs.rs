@@ -10,7 +10,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, RwLock};
-use std::time::Duration;
 
 use foldhash::fast::FixedState;
 use futures::future::join_all;
@@ -29,8 +28,6 @@ const FILE: &str = "key-uses";
 const MINUTE_MS: i64 = 60_000;
 /// For how many keys it is known.
 const KEYS_MAX: usize = 100_000;
-/// How long another node may take to answer.
-const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
 thread_local! {
     /// The key that was noted last on this thread, and when: most calls of a thread are of few callers.
@@ -114,7 +111,11 @@ impl Node {
 
     /// What another node says; `None` if it does not.
     pub(crate) async fn ask_for_proofs(&self, node: &NodeStatus) -> Option<Proofs> {
-        let answer = self.group.call(node.id, &node.peer, codec::encode(&Message::Proofs), ASK_TIMEOUT).await.ok()?;
+        let answer = self
+            .group
+            .call(node.id, &node.peer, codec::encode(&Message::Proofs), self.config.timing.query_timeout())
+            .await
+            .ok()?;
         match codec::decode(&answer).ok()? {
             Answer::Proofs(proofs) => Some(proofs),
             _ => None,

@@ -1,11 +1,13 @@
 //! `portcullis.peer.v1.Peer`: calls from other nodes.
 
+mod exchange;
+
 use std::time::Duration;
 
 use portcullis_consensus::AnswerError;
 use portcullis_model::{ClusterId, GroupId, NodeId};
 use portcullis_wire::peer::peer_server::Peer;
-use portcullis_wire::peer::{CallRequest, CallResponse, PostResponse};
+use portcullis_wire::peer::{CallRequest, CallResponse, ExchangeRequest, PostResponse};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -18,6 +20,7 @@ use crate::tls::Arrived;
 /// The reason by which a node that was removed is told so.
 const REMOVED: &str = "NODE_REMOVED";
 
+#[derive(Clone)]
 pub(crate) struct Service {
     pub(crate) node: Handle,
     /// Whether the listener takes no more calls. A stream of notes would keep it open.
@@ -28,18 +31,18 @@ pub(crate) struct Service {
 
 #[tonic::async_trait]
 impl Peer for Service {
+    type ExchangeStream = exchange::Responses;
+
     async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallResponse>, Status> {
-        let shown = shown(&request);
-        let request = request.into_inner();
-        self.check_shown(shown, request.from).map_err(Status::permission_denied)?;
-        self.check_addressee(&request).map_err(Status::failed_precondition)?;
-        self.check_sender(request.from)?;
-        let body = self.node.answer(NodeId(request.from), &request.body).await.map_err(|error| match error {
-            AnswerError::GateClosed { .. } => Status::failed_precondition(error.to_string()),
-            AnswerError::Malformed(_) => Status::invalid_argument(error.to_string()),
-            AnswerError::Snapshot(_) | AnswerError::Stopped => Status::unavailable(error.to_string()),
-        })?;
+        let body = self.answer(shown(&request), request.into_inner()).await?;
         Ok(Response::new(CallResponse { body }))
+    }
+
+    async fn exchange(
+        &self,
+        request: Request<Streaming<ExchangeRequest>>,
+    ) -> Result<Response<Self::ExchangeStream>, Status> {
+        Ok(Response::new(exchange::serve(self.clone(), shown(&request), request.into_inner())))
     }
 
     async fn post(&self, request: Request<Streaming<CallRequest>>) -> Result<Response<PostResponse>, Status> {
@@ -86,6 +89,17 @@ impl LastWords {
 }
 
 impl Service {
+    async fn answer(&self, shown: Option<NodeId>, request: CallRequest) -> Result<Vec<u8>, Status> {
+        self.check_shown(shown, request.from).map_err(Status::permission_denied)?;
+        self.check_addressee(&request).map_err(Status::failed_precondition)?;
+        self.check_sender(request.from)?;
+        self.node.answer(NodeId(request.from), &request.body).await.map_err(|error| match error {
+            AnswerError::GateClosed { .. } => Status::failed_precondition(error.to_string()),
+            AnswerError::Malformed(_) => Status::invalid_argument(error.to_string()),
+            AnswerError::Snapshot(_) | AnswerError::Stopped => Status::unavailable(error.to_string()),
+        })
+    }
+
     /// Refuses calls that are meant for another cluster, group or node.
     fn check_addressee(&self, request: &CallRequest) -> Result<(), String> {
         let own = self.node.cluster();

@@ -30,6 +30,7 @@ use crate::familiar::Familiar;
 use crate::meter;
 use crate::serving::{Arrival, Counted, Sources};
 use crate::told::Told;
+use crate::transport::CONNECT_TIMEOUT;
 
 /// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -128,7 +129,7 @@ pub(crate) fn dial(credentials: &Credentials, node: NodeId) -> Result<Dial, Stri
     Ok(Arc::new(move |address: String| {
         let (connector, name) = (connector.clone(), name.clone());
         let connected = async move {
-            let stream = TcpStream::connect(address).await?;
+            let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
             stream.set_nodelay(true)?;
             let secured = connector.connect(name, stream).await;
             let secured = secured.map_err(|error| io::Error::new(error.kind(), explained(&error)))?;

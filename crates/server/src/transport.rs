@@ -1,4 +1,9 @@
 //! Calls to other nodes, over gRPC.
+//!
+//! Each kind of traffic has its own connection to a peer, so that none waits behind another in a socket buffer. The control
+//! connection carries heartbeats, votes, Confirm rounds, lease messages and forwarded revocations. The others are [`Queue`]s.
+
+mod queue;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
@@ -6,7 +11,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use portcullis_consensus::{Transport, TransportError};
+use portcullis_consensus::{Traffic, Transport, TransportError};
 use portcullis_model::{GroupId, NodeId, limit};
 use portcullis_node::Node;
 use portcullis_pki::tls::Credentials;
@@ -17,17 +22,20 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Request};
+use tonic::{Code, Request, Status};
 
 use crate::connection::{Dial, Dialler};
 use crate::{meter, peer, tls};
+use queue::{Channels, Queue};
 
-/// How long a connection may take to be made.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a TCP connection may take to be made.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often an idle connection is probed, so that one that died in a partition does not stay.
 const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(2);
 /// How long a probe may go unanswered.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same for a connection whose probes wait behind unpaced data: 4 MiB, the window of older nodes, at 2 Mbit/s.
+const PATIENT_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a connection that is made by a [`Dial`] remembers calls that were given up.
 const REMEMBERED_FOR: Duration = Duration::from_hours(1);
 /// Notes to one node that may wait to be sent.
@@ -37,7 +45,7 @@ const POST_AGAIN_AFTER: Duration = Duration::from_millis(50);
 /// Messages between nodes may be larger than those of clients: a batch of entries is one message.
 pub(crate) const PEER_MESSAGE_BYTES_MAX: usize = 64 * limit::MESSAGE_BYTES_MAX;
 
-/// The connections of a node to its peers, one each, made when first needed.
+/// The connections of a node to its peers, made when first needed.
 pub struct GrpcTransport {
     me: NodeId,
     /// The runtime that connections belong to, whoever calls: the one that the transport was made in.
@@ -48,6 +56,7 @@ pub struct GrpcTransport {
     /// By node and address: who answers may have to prove to be that node.
     channels: Mutex<HashMap<(NodeId, String), Channel>>,
     posts: Mutex<HashMap<(NodeId, String), Post>>,
+    queues: Mutex<HashMap<(NodeId, String, Traffic), Arc<Queue>>>,
 }
 
 /// How nodes connect to each other.
@@ -98,6 +107,7 @@ impl GrpcTransport {
             node: OnceLock::new(),
             channels: Mutex::default(),
             posts: Mutex::default(),
+            queues: Mutex::default(),
         })
     }
 
@@ -112,31 +122,52 @@ impl GrpcTransport {
         node.and_then(|node| node.cluster()).map(|cluster| cluster.0.to_vec()).unwrap_or_default()
     }
 
+    /// The control connection to a node.
     fn channel(&self, node: NodeId, address: &str) -> Result<Channel, String> {
         let key = (node, address.to_owned());
         let mut channels = self.channels.lock().expect("INVARIANT: nothing panics while holding the channels");
         if let Some(channel) = channels.get(&key) {
             return Ok(channel.clone());
         }
+        let channel = self.new_channel(node, address, KEEP_ALIVE_TIMEOUT)?;
+        channels.insert(key, channel.clone());
+        Ok(channel)
+    }
+
+    fn queue(&self, node: NodeId, address: &str, traffic: Traffic) -> Result<Arc<Queue>, String> {
+        let key = (node, address.to_owned(), traffic);
+        let mut queues = self.queues.lock().expect("INVARIANT: nothing panics while holding the queues");
+        if let Some(queue) = queues.get(&key) {
+            return Ok(Arc::clone(queue));
+        }
+        let channels = Channels {
+            stream: self.new_channel(node, address, KEEP_ALIVE_TIMEOUT)?,
+            control: self.channel(node, address)?,
+            patient: self.new_channel(node, address, PATIENT_KEEP_ALIVE_TIMEOUT)?,
+        };
+        let queue = Arc::new(Queue::start(&self.runtime, channels, traffic));
+        queues.insert(key, Arc::clone(&queue));
+        Ok(queue)
+    }
+
+    fn new_channel(&self, node: NodeId, address: &str, keep_alive_timeout: Duration) -> Result<Channel, String> {
         let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?;
         let endpoint = endpoint
-            .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEP_ALIVE_EVERY)
-            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
+            .keep_alive_timeout(keep_alive_timeout)
             .keep_alive_while_idle(true);
         let _within = self.runtime.enter();
-        let channel = match &self.way {
-            Way::Plain => endpoint.connect_lazy(),
+        Ok(match &self.way {
+            Way::Plain => endpoint.connect_timeout(CONNECT_TIMEOUT).connect_lazy(),
+            // It times the TCP connection and the handshake separately.
             Way::Proven(credentials) => endpoint.connect_with_connector_lazy(Dialler(tls::dial(credentials, node)?)),
             Way::Dialled(dial) => {
                 // A call that was given up is forgotten by the clock of the system, which a simulation does not have.
-                let endpoint = endpoint.http2_reset_stream_duration(REMEMBERED_FOR);
+                let endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT).http2_reset_stream_duration(REMEMBERED_FOR);
                 endpoint.connect_with_connector_lazy(Dialler(Arc::clone(dial)))
             }
-        };
-        channels.insert(key, channel.clone());
-        Ok(channel)
+        })
     }
 }
 
@@ -187,30 +218,43 @@ impl Transport for GrpcTransport {
         let (channel, node) = (self.channel(to, &address), self.node.get().cloned());
         async move {
             let channel = channel.map_err(|why| TransportError::Unreachable { to, address: address.clone(), why })?;
-            let mut client = PeerClient::new(channel)
-                .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
-                .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
             let mut request = Request::new(request);
             request.set_timeout(timeout);
-            match tokio::time::timeout(timeout, client.call(request)).await {
-                Err(_) => Err(TransportError::TimedOut { to, waited: timeout }),
+            match tokio::time::timeout(timeout, client(channel).call(request)).await {
                 Ok(Ok(answer)) => Ok(answer.into_inner().body),
-                Ok(Err(status)) => {
-                    let why = status.message().to_owned();
-                    if peer::says_removed(&status)
-                        && let Some(node) = node.and_then(|node| node.upgrade())
-                    {
-                        node.give_up(why.clone());
-                    }
-                    Err(match status.code() {
-                        Code::FailedPrecondition => TransportError::Refused { to, why },
-                        Code::DeadlineExceeded | Code::Cancelled => TransportError::TimedOut { to, waited: timeout },
-                        _ => TransportError::Unreachable { to, address, why },
-                    })
+                Ok(Err(status)) if !matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled) => {
+                    Err(failure(node, to, address, &status))
                 }
+                Ok(Err(_)) | Err(_) => Err(TransportError::TimedOut { to, waited: timeout }),
             }
         }
         .boxed()
+    }
+
+    fn enqueue(
+        &self,
+        to: NodeId,
+        address: &str,
+        traffic: Traffic,
+        message: Vec<u8>,
+    ) -> BoxFuture<'static, Result<Vec<u8>, TransportError>> {
+        meter::called();
+        let reply = self.queue(to, address, traffic).map(|queue| queue.push(self.request(to, message)));
+        let (address, node) = (address.to_owned(), self.node.get().cloned());
+        async move {
+            let reply = reply.map_err(|why| TransportError::Unreachable { to, address: address.clone(), why })?;
+            let reply = reply.await.unwrap_or_else(|_| Err(Status::unavailable("this node is stopping")));
+            reply.map_err(|status| failure(node, to, address, &status))
+        }
+        .boxed()
+    }
+
+    fn connect(&self, to: NodeId, address: &str) {
+        // The stream of notes keeps the control connection open. An address that is unusable fails the calls to it.
+        self.post(to, address);
+        if let Ok(queue) = self.queue(to, address, Traffic::Log) {
+            queue.connect();
+        }
     }
 
     fn send(&self, to: NodeId, address: &str, note: Vec<u8>) {
@@ -218,5 +262,25 @@ impl Transport for GrpcTransport {
         let Some(post) = self.post(to, address) else { return };
         // One that finds no room is lost, as it may be.
         let _ = post.try_send(self.request(to, note));
+    }
+}
+
+fn client(channel: Channel) -> PeerClient<Channel> {
+    PeerClient::new(channel)
+        .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX)
+}
+
+/// Converts the error of a call. If it says that this node was removed, stops the node.
+fn failure(node: Option<Weak<Node>>, to: NodeId, address: String, status: &Status) -> TransportError {
+    let why = status.message().to_owned();
+    if peer::says_removed(status)
+        && let Some(node) = node.and_then(|node| node.upgrade())
+    {
+        node.give_up(why.clone());
+    }
+    match status.code() {
+        Code::FailedPrecondition => TransportError::Refused { to, why },
+        _ => TransportError::Unreachable { to, address, why },
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, stream};
-use portcullis_consensus::{Transport, TransportError};
+use portcullis_consensus::{Traffic, Transport, TransportError};
 use portcullis_model::NodeId;
 use portcullis_server::{Connection, Dial, GrpcTransport};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -39,6 +39,21 @@ impl Transport for Counted {
     ) -> BoxFuture<'static, Result<Vec<u8>, TransportError>> {
         self.host.sent.fetch_add(1, Ordering::Relaxed);
         self.transport.call(to, address, message, timeout)
+    }
+
+    fn enqueue(
+        &self,
+        to: NodeId,
+        address: &str,
+        traffic: Traffic,
+        message: Vec<u8>,
+    ) -> BoxFuture<'static, Result<Vec<u8>, TransportError>> {
+        self.host.sent.fetch_add(1, Ordering::Relaxed);
+        self.transport.enqueue(to, address, traffic, message)
+    }
+
+    fn connect(&self, to: NodeId, address: &str) {
+        self.transport.connect(to, address);
     }
 
     fn send(&self, to: NodeId, address: &str, note: Vec<u8>) {

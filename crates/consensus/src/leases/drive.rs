@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
+use portcullis_model::NodeId;
 
 use super::{Leases, Members};
 use crate::confirm::Confirmer;
@@ -16,6 +17,8 @@ use crate::types::{Peer, Raft};
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// How often the clocks are compared with each other.
 const LOOK_AT_CLOCKS_EVERY: Duration = Duration::from_millis(100);
+/// How often missing connections to other members are opened.
+const CONNECT_EVERY: Duration = Duration::from_secs(2);
 /// How often a task that waits looks whether the group is still there.
 const ALIVE_EVERY: Duration = Duration::from_secs(1);
 
@@ -27,6 +30,7 @@ pub(crate) fn drive(leases: &Arc<Leases>, confirmer: &Arc<Confirmer>, round_time
     tokio::spawn(prove(Arc::downgrade(leases), Arc::downgrade(confirmer), round_timeout));
     tokio::spawn(declare_late(Arc::downgrade(leases)));
     tokio::spawn(watch_clocks(Arc::downgrade(leases)));
+    tokio::spawn(stay_connected(Arc::downgrade(leases)));
 }
 
 /// Notes who leads, and who there is.
@@ -75,6 +79,17 @@ async fn watch_clocks(leases: Weak<Leases>) {
         leases.look_at_clocks();
         drop(leases);
         tokio::time::sleep(LOOK_AT_CLOCKS_EVERY).await;
+    }
+}
+
+/// Keeps connections to all members open. On a long link, the handshakes alone would take a vote past its deadline.
+async fn stay_connected(leases: Weak<Leases>) {
+    while let Some(leases) = leases.upgrade() {
+        for (id, peer) in leases.members.load().peers.iter().filter(|(id, _)| **id != leases.me) {
+            leases.transport.connect(NodeId(*id), &peer.peer);
+        }
+        drop(leases);
+        tokio::time::sleep(CONNECT_EVERY).await;
     }
 }
 

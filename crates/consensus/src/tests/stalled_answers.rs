@@ -3,7 +3,7 @@
 //! Nodes 2 and 3 acknowledge an entry A of leader 1, and the answers stall. 1 is cut off; 2 or 3 is elected and
 //! acknowledges a newer write. A read starts at 1. Then the old answer of 3 arrives, so 1 commits A and tells 2, and then that
 //! of 2. An answer that was given before the read began must not count as proof that 1 still led when it began, so 1 has to
-//! refuse. Nodes that use openraft's read index, and send to 2 before 2 has answered, serve it, or the execution would show nothing.
+//! refuse. Nodes that use openraft's read index serve it, or the execution would show nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ fn soon() -> Instant {
 }
 
 /// What a read at the old leader came to, and the write that it must not miss.
-async fn read_while_answers_stall(cluster: &Cluster, is_pipelined: bool) -> (Result<(), ReadError>, u64) {
+async fn read_while_answers_stall(cluster: &Cluster) -> (Result<(), ReadError>, u64) {
     let (wires, old) = (Arc::clone(&cluster.wires), Arc::clone(&cluster.nodes[&1]));
     old.wait_fresh(Instant::now() + PATIENCE).await.unwrap();
     let before = old.status().last_log.unwrap();
@@ -55,9 +55,7 @@ async fn read_while_answers_stall(cluster: &Cluster, is_pipelined: bool) -> (Res
     until("heartbeats", || wires.heartbeats(1, 2) > sent + 2).await;
     wires.release(1, 3);
     until("the old leader commits A", || old.status().applied > Some(before)).await;
-    if is_pipelined {
-        until("it tells the other follower", || wires.is_followed(1, 2)).await;
-    }
+    until("it tells the other follower", || wires.is_followed(1, 2)).await;
     wires.release(1, 2);
     let served = read.await.unwrap();
     a.abort();
@@ -67,7 +65,7 @@ async fn read_while_answers_stall(cluster: &Cluster, is_pipelined: bool) -> (Res
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn answers_from_before_a_read_prove_nothing() {
     let cluster = Cluster::start_electing(Faults::default()).await;
-    let (refused, b) = read_while_answers_stall(&cluster, false).await;
+    let (refused, b) = read_while_answers_stall(&cluster).await;
     assert!(matches!(refused, Err(ReadError::DeadlineExceeded(_))), "the old leader served a read: {refused:?}");
 
     // Whoever is with the majority serves it, and has seen the write.
@@ -79,7 +77,7 @@ async fn answers_from_before_a_read_prove_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn openrafts_read_index_takes_them_for_proof() {
     let cluster = Cluster::start_electing(Faults::plant(Fault::ReadIndexOfRaft)).await;
-    let (served, b) = read_while_answers_stall(&cluster, true).await;
+    let (served, b) = read_while_answers_stall(&cluster).await;
     assert!(served.is_ok(), "the old leader refused: {served:?}");
     assert!(cluster.nodes[&1].status().applied < Some(b), "what the old leader serves is not stale");
 }

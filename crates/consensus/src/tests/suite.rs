@@ -21,7 +21,7 @@ use crate::leases::Leases;
 use crate::log_store::LogStore;
 use crate::state_machine::StateMachine;
 use crate::types::{Runtime, Types};
-use crate::{Transport, TransportError};
+use crate::{Traffic, Transport, TransportError};
 
 /// Opens a log and a state in a folder.
 pub(super) fn open(folder: &Path, node: u64) -> (log::Log, state::Store) {
@@ -46,6 +46,16 @@ impl Transport for Nowhere {
     ) -> BoxFuture<'static, Result<Vec<u8>, TransportError>> {
         let error = TransportError::Unreachable { to, address: address.to_owned(), why: "nobody is there".to_owned() };
         futures::future::ready(Err(error)).boxed()
+    }
+
+    fn enqueue(
+        &self,
+        to: NodeId,
+        address: &str,
+        _traffic: Traffic,
+        message: Vec<u8>,
+    ) -> BoxFuture<'static, Result<Vec<u8>, TransportError>> {
+        self.call(to, address, message, Duration::MAX)
     }
 
     fn send(&self, _to: NodeId, _address: &str, _note: Vec<u8>) {}

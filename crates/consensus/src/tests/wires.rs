@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::suite::open;
 use crate::clock::SystemClock;
 use crate::peer::Request;
-use crate::{Ack, Application, Group, Options, Parts, Peer, Proposed, Timing, Transport, TransportError};
+use crate::{Ack, Application, Group, Options, Parts, Peer, Proposed, Timing, Traffic, Transport, TransportError};
 
 /// How long a test waits for what has to happen.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
@@ -157,6 +157,16 @@ impl Transport for End {
             carried.await
         }
         .boxed()
+    }
+
+    fn enqueue(
+        &self,
+        to: NodeId,
+        address: &str,
+        _traffic: Traffic,
+        message: Vec<u8>,
+    ) -> BoxFuture<'static, Result<Vec<u8>, TransportError>> {
+        self.call(to, address, message, Duration::MAX)
     }
 
     fn send(&self, to: NodeId, _address: &str, note: Vec<u8>) {

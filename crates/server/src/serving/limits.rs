@@ -17,7 +17,7 @@ const MIB: usize = 1_024 * 1_024;
 const CLIENTS_MAX: usize = 10_000;
 /// Which share of the files that the node may open clients may have. The others are for its peers, its databases and handshakes.
 const CLIENTS_SHARE: usize = 2;
-/// Connections of other nodes: each has one, and opens another when that breaks.
+/// Connections of other nodes: each has up to four, and opens another when one breaks.
 const PEERS_MAX: usize = 1_024;
 /// Connections over HTTP: probes, and whoever collects metrics.
 const HTTP_MAX: usize = 256;
@@ -99,7 +99,8 @@ impl Limits {
             connections: PEERS_MAX,
             // All of a cluster may run on one machine.
             of_source: usize::MAX,
-            windows: (1_024 * KIB, 4 * 1_024 * KIB),
+            // Senders pace themselves, up to 16 MiB in flight. Credit is returned when half of a window is used.
+            windows: (32 * 1_024 * KIB, 32 * 1_024 * KIB),
             send_buffer_bytes: MIB,
             message_bytes: PEER_MESSAGE_BYTES_MAX,
             asked_bytes: 4 * PEER_MESSAGE_BYTES_MAX,

@@ -1,0 +1,88 @@
+//! What a leader has observed of each follower. Used for flow control and monitoring, never as proof of freshness.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// How many heartbeats the round trip is the minimum of. A heartbeat's reply may wait for the follower's disk.
+const ROUND_TRIPS_KEPT: usize = 16;
+
+/// The followers of this node in the last term that it led.
+#[derive(Default)]
+pub(crate) struct Followers {
+    term: Mutex<Term>,
+}
+
+#[derive(Default)]
+struct Term {
+    number: u64,
+    followers: BTreeMap<u64, Follower>,
+}
+
+/// One follower in one term.
+#[derive(Debug, Default)]
+pub(crate) struct Follower {
+    /// The follower's log is known to match the leader's up to this index.
+    pub(crate) acknowledged: Option<u64>,
+    /// Whether the leader has searched for the end of the follower's log.
+    pub(crate) is_located: bool,
+    /// Whether the follower lacks entries that it has acknowledged.
+    pub(crate) is_reverted: bool,
+    /// When it last replied to a heartbeat.
+    pub(crate) replied_at: Option<Instant>,
+    /// How many pieces of snapshots it has accepted.
+    pub(crate) snapshot_pieces: u64,
+    round_trips: VecDeque<Duration>,
+}
+
+impl Followers {
+    /// Reads or updates a follower. A late reply from an earlier term changes nothing.
+    pub(crate) fn with<T>(&self, term: u64, node: u64, visit: impl FnOnce(&mut Follower) -> T) -> T {
+        let mut current = self.term();
+        if term < current.number {
+            return visit(&mut Follower::default());
+        }
+        if term > current.number {
+            *current = Term { number: term, followers: BTreeMap::new() };
+        }
+        visit(current.followers.entry(node).or_default())
+    }
+
+    fn term(&self) -> MutexGuard<'_, Term> {
+        self.term.lock().expect("INVARIANT: nothing panics while holding the followers")
+    }
+}
+
+impl Follower {
+    /// Records a reply to a heartbeat that was sent at `sent_at`.
+    pub(crate) fn replied(&mut self, sent_at: Instant, now: Instant) {
+        if self.round_trips.len() == ROUND_TRIPS_KEPT {
+            self.round_trips.pop_front();
+        }
+        self.round_trips.push_back(now.saturating_duration_since(sent_at));
+        self.replied_at = Some(now);
+    }
+
+    /// The shortest recent round trip.
+    pub(crate) fn round_trip(&self) -> Option<Duration> {
+        self.round_trips.iter().min().copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn acknowledgements_apply_to_their_own_term_only() {
+        let followers = Followers::default();
+        followers.with(3, 2, |follower| follower.acknowledged = Some(70));
+        assert_eq!(followers.with(3, 2, |follower| follower.acknowledged), Some(70));
+        assert_eq!(followers.with(5, 2, |follower| follower.acknowledged), None);
+        followers.with(3, 2, |follower| follower.acknowledged = Some(71));
+        assert_eq!(followers.with(5, 2, |follower| follower.acknowledged), None);
+        assert_eq!(followers.with(3, 2, |follower| follower.acknowledged), None);
+    }
+}

@@ -1,0 +1,70 @@
+//! Heartbeats whose replies may take longer than the interval between them.
+//!
+//! openraft waits one interval for each reply, and refuses writes while a majority has not replied. On a link with a longer round
+//! trip, no reply would ever be in time. So a heartbeat stays in flight after openraft has stopped waiting, and its reply stands in
+//! for a later one. That only affects liveness: reads and leases rest on Confirm rounds, not on heartbeats.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::RPCTypes;
+use openraft::errors::RPCError;
+use openraft::network::RPCOption;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::convert;
+use crate::network::Link;
+use crate::peer::{AppendAnswer, Request, Response};
+use crate::types::Types;
+
+/// How long a heartbeat stays in flight.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
+
+type Reply = Result<AppendEntriesResponse<Types>, RPCError<Types>>;
+
+/// The heartbeats in flight to one follower, all of one term.
+#[derive(Default)]
+pub(crate) struct Heartbeats {
+    in_flight: JoinSet<Reply>,
+}
+
+impl Heartbeats {
+    /// Sends a heartbeat and returns its reply or, if that is late, the newest reply to an earlier one.
+    pub(crate) async fn send(
+        &mut self,
+        link: &Arc<Link>,
+        request: &AppendEntriesRequest<Types>,
+        option: &RPCOption,
+    ) -> Reply {
+        let deadline = Instant::now() + option.soft_ttl();
+        let heartbeat = Request::Append(convert::wire_append(request));
+        let own = self.in_flight.spawn(exchange(Arc::clone(link), request.vote.leader_id.term, heartbeat)).id();
+        let mut newest = None;
+        while let Ok(Some(Ok((id, reply)))) =
+            tokio::time::timeout_at(deadline, self.in_flight.join_next_with_id()).await
+        {
+            if id == own {
+                return reply;
+            }
+            newest = Some(reply);
+        }
+        newest.unwrap_or_else(|| Err(link.timed_out(RPCTypes::AppendEntries, option.soft_ttl())))
+    }
+}
+
+async fn exchange(link: Arc<Link>, term: u64, heartbeat: Request) -> Reply {
+    let sent_at = Instant::now();
+    let Response::Append(answer) = link.call(RPCTypes::AppendEntries, heartbeat, REPLY_TIMEOUT).await? else {
+        return Err(link.unexpected_reply());
+    };
+    // A heartbeat names the last entry that the follower has acknowledged.
+    let is_reverted = answer == AppendAnswer::Conflict;
+    link.follower(term, |follower| {
+        follower.replied(sent_at, Instant::now());
+        follower.is_reverted = is_reverted;
+    });
+    if is_reverted { Err(link.reverted()) } else { Ok(convert::append_answer(&answer)) }
+}
