@@ -428,6 +428,10 @@ impl Client {
         transfer_leader: ClusterClient, TransferLeaderRequest => TransferLeaderResponse, call
     );
     method!(
+        /// Returns each member's replication progress as the leader sees it.
+        get_replication_status: ClusterClient, GetReplicationStatusRequest => GetReplicationStatusResponse, call
+    );
+    method!(
         /// Returns the hash of a node's state at a revision.
         state_hash: ClusterClient, StateHashRequest => StateHashResponse, call
     );

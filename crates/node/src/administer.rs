@@ -208,6 +208,7 @@ impl Node {
                 | Answer::OverQuota(_)
                 | Answer::Crowded(_)
                 | Answer::StateHash(_)
+                | Answer::Replication(_)
                 | Answer::TooManyPending(_) => {
                     return Err(AdministerError::Unknown("the leader changed meanwhile".to_owned()));
                 }

@@ -194,8 +194,26 @@ fn message_after(previous: Option<&Message>) -> Option<Message> {
         Some(Message::About) => Message::MayLead,
         Some(Message::MayLead) => Message::Proofs,
         Some(Message::Proofs) => Message::StateHash(Revision(300)),
-        Some(Message::StateHash(_)) => return None,
+        Some(Message::StateHash(_)) => Message::Replication,
+        Some(Message::Replication) => return None,
     })
+}
+
+fn replication_report() -> crate::ReplicationReport {
+    let peer = portcullis_consensus::PeerProgress {
+        id: NodeId(2),
+        votes: true,
+        round_trip: Some(Duration::from_secs(3)),
+        silent_for: None,
+        acknowledged: 4,
+        behind_bytes: 5,
+        snapshot_pieces: 6,
+        is_reverted: false,
+    };
+    let progress =
+        portcullis_consensus::Replication { leader: NodeId(1), term: 7, last_log: 9, committed: 8, peers: vec![peer] };
+    let alarm = crate::ReplicationAlarm { node: NodeId(2), name: "A".to_owned(), description: "b".to_owned() };
+    crate::ReplicationReport { progress, alarms: vec![alarm] }
 }
 
 fn about() -> About {
@@ -260,7 +278,8 @@ fn answer_after(previous: Option<&Answer>) -> Option<Answer> {
         }),
         Some(Answer::OverQuota(_)) => Answer::Crowded("t".parse().unwrap()),
         Some(Answer::Crowded(_)) => Answer::StateHash(Some([4; 32])),
-        Some(Answer::StateHash(_)) => return None,
+        Some(Answer::StateHash(_)) => Answer::Replication(Some(replication_report())),
+        Some(Answer::Replication(_)) => return None,
     })
 }
 

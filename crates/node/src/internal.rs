@@ -10,6 +10,7 @@ use crate::health::{Alarm, LowDisk};
 use crate::node::Lease;
 use crate::proofs::Proofs;
 use crate::quota::OverQuota;
+use crate::replication::ReplicationReport;
 
 /// A message from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +27,8 @@ pub(crate) enum Message {
     Proofs,
     /// What is the hash of your state at a revision?
     StateHash(Revision),
+    /// Asks the leader for the progress of replication.
+    Replication,
 }
 
 /// A change of the cluster.
@@ -105,6 +108,8 @@ pub(crate) enum Answer {
     Crowded(TenantId),
     /// The hash of this node's state, if it is still or already known.
     StateHash(Option<[u8; 32]>),
+    /// The progress of replication, if this node leads.
+    Replication(Option<ReplicationReport>),
 }
 
 /// What a node says of itself.

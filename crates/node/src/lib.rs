@@ -31,6 +31,7 @@ mod past;
 mod proofs;
 mod quota;
 mod recovery;
+mod replication;
 mod retention;
 mod rights;
 mod settle;
@@ -68,6 +69,7 @@ pub use lookup::{
 pub use node::{Lease, MemberStatus, Node};
 pub use quota::{Measured, OverQuota};
 pub use recovery::Recovery;
+pub use replication::{ReplicationAlarm, ReplicationReport};
 pub use rights::{Admission, Claim, Holding, Remembered, Request, RightsError};
 pub use start::{Seams, StartError};
 pub use trace::Traced;

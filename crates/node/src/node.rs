@@ -25,11 +25,9 @@ use crate::lane::Lane;
 use crate::past::Remade;
 use crate::proofs::Uses;
 use crate::recovery::Pending;
+use crate::replication::RaisedAlarms;
 use crate::turnstile::Turnstile;
 use crate::watch::Watchers;
-
-/// How long another node may take to say how it is.
-const ABOUT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A running node.
 pub struct Node {
@@ -58,6 +56,8 @@ pub struct Node {
     pub(crate) lane: Arc<Lane>,
     /// Who may propose writes, while this node leads.
     pub(crate) writers: Arc<Turnstile>,
+    /// The replication alarms, while this node leads.
+    pub(crate) replication_alarms: RaisedAlarms,
     /// Rules that are broken to see whether it is noticed: none, outside of checks.
     pub(crate) faults: Faults,
     /// Why this node must not go on: its copy was found to be wrong, or it was removed.
@@ -244,7 +244,7 @@ impl Node {
 
     pub(crate) async fn ask_about(&self, node: &NodeStatus) -> Option<About> {
         let message = codec::encode(&Message::About);
-        let answer = self.group.call(node.id, &node.peer, message, ABOUT_TIMEOUT).await.ok()?;
+        let answer = self.group.call(node.id, &node.peer, message, self.config.timing.query_timeout()).await.ok()?;
         match codec::decode(&answer).ok()? {
             Answer::About(about) => Some(about),
             _ => None,
@@ -293,6 +293,7 @@ impl Node {
             Ok(Message::MayLead) => Answer::MayLead(self.group.may_lead()),
             Ok(Message::Proofs) => Answer::Proofs(self.proofs()),
             Ok(Message::StateHash(revision)) => Answer::StateHash(self.state_hash(revision).map(Sum::to_bytes)),
+            Ok(Message::Replication) => Answer::Replication(self.own_replication()),
             Err(error) => Answer::Failed(error.to_string()),
         }
     }

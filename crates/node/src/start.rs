@@ -28,6 +28,7 @@ use crate::node::Node;
 use crate::past::Remade;
 use crate::proofs::Uses;
 use crate::recovery::Pending;
+use crate::replication::{RaisedAlarms, monitor_replication};
 use crate::retention::keep_history_short;
 use crate::settle::settle_leases;
 use crate::timekeeper::keep_time;
@@ -139,6 +140,7 @@ impl Node {
                 accounts: Accounts::new(),
                 lane: Arc::new(Lane::new(long)),
                 writers,
+                replication_alarms: RaisedAlarms::default(),
                 faults,
                 astray: SetOnce::new(),
             });
@@ -147,6 +149,7 @@ impl Node {
             tokio::spawn(keep_history_short(Arc::downgrade(&node)));
             tokio::spawn(leave_nothing(Arc::downgrade(&node)));
             tokio::spawn(look_around(Arc::downgrade(&node)));
+            tokio::spawn(monitor_replication(Arc::downgrade(&node)));
             tokio::spawn(keep_fresh(Arc::downgrade(&node)));
             tokio::spawn(keep_comparing(Arc::downgrade(&node)));
             Ok(node)

@@ -318,8 +318,11 @@ fn attempt(answer: Answer) -> Attempt {
         Answer::ClockDeviates(by_ms) => Attempt::Failed(WriteError::ClockDeviates(by_ms)),
         Answer::OverQuota(over) => Attempt::Failed(WriteError::OverQuota(over)),
         Answer::Crowded(tenant) => Attempt::Failed(WriteError::Crowded(Crowded(tenant))),
-        Answer::Administered(_) | Answer::About(_) | Answer::MayLead(_) | Answer::Proofs(_) | Answer::StateHash(_) => {
-            Attempt::Unknown("the leader answered another question".to_owned())
-        }
+        Answer::Administered(_)
+        | Answer::About(_)
+        | Answer::MayLead(_)
+        | Answer::Proofs(_)
+        | Answer::StateHash(_)
+        | Answer::Replication(_) => Attempt::Unknown("the leader answered another question".to_owned()),
     }
 }

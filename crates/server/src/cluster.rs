@@ -45,15 +45,29 @@ impl Cluster for Service {
 
     async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
         let call = Call::new(&self.gate, request).await?;
-        let (status, members) = call.node.status().await;
+        let ((status, members), report) = futures::future::join(call.node.status(), call.node.replication()).await;
+        let mut nodes: Vec<v1::Node> = members.iter().map(member).collect();
+        for node in &mut nodes {
+            let alarms = report.iter().flat_map(|report| &report.alarms).filter(|alarm| alarm.node.0 == node.id);
+            node.alarms.extend(alarms.map(ToString::to_string));
+        }
         Ok(Response::new(v1::StatusResponse {
             cluster_id: call.node.cluster().map(|cluster| cluster.to_string()).unwrap_or_default(),
             leader: status.leader.map_or(0, |leader| leader.0),
             term: status.term,
-            nodes: members.iter().map(member).collect(),
+            nodes,
             answered_by: call.node.id().0,
             active_version: call.node.active_version().unwrap_or_default(),
         }))
+    }
+
+    async fn get_replication_status(
+        &self,
+        request: Request<v1::GetReplicationStatusRequest>,
+    ) -> Result<Response<v1::GetReplicationStatusResponse>, Status> {
+        let call = Call::new(&self.gate, request).await?;
+        let report = call.node.replication().await;
+        Ok(Response::new(report.as_ref().map(crate::replication::response).unwrap_or_default()))
     }
 
     async fn join(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {

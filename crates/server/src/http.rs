@@ -15,7 +15,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Extensions, Request};
 
 use crate::callers::{Gate, Needed};
-use crate::{ready, tenant_metrics};
+use crate::{ready, replication, tenant_metrics};
 
 /// How long it may take to find out whether somebody may see the metrics.
 const ADMITTED_WITHIN: Duration = Duration::from_secs(1);
@@ -72,7 +72,8 @@ fn metrics(node: &Node, recorded: &PrometheusHandle) -> String {
     gauge("portcullis_disk_free_bytes", node.disk_free_bytes().unwrap_or(0));
     gauge("portcullis_resident_bytes", node.resident_bytes());
     gauge("portcullis_spilled_tenants", node.spilled_tenants());
-    gauge("portcullis_alarms", node.alarms().len() as u64);
+    let report = node.own_replication();
+    gauge("portcullis_alarms", (node.alarms().len() + report.as_ref().map_or(0, |report| report.alarms.len())) as u64);
     gauge("portcullis_history_floor_revision", node.history_floor().0);
     if let Some(ends) = node.certificate_ends() {
         #[expect(clippy::cast_precision_loss, reason = "a gauge is a float, and exact up to 2^53")]
@@ -81,7 +82,8 @@ fn metrics(node: &Node, recorded: &PrometheusHandle) -> String {
     gauge("portcullis_watchers", node.watchers() as u64);
     gauge("portcullis_visible_revision", node.visible().0);
     show_lease_metrics(node, &group);
-    recorded.render() + &tenant_metrics::render(&group, node.all_measured())
+    let replication = report.map(|report| replication::render(&group, &report)).unwrap_or_default();
+    recorded.render() + &replication + &tenant_metrics::render(&group, node.all_measured())
 }
 
 fn show_lease_metrics(node: &Node, group: &str) {

@@ -38,6 +38,7 @@ mod reading;
 mod ready;
 mod relationships;
 pub mod renew;
+mod replication;
 mod risk_scores;
 mod roles;
 mod schemas;

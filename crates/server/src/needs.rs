@@ -156,6 +156,7 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::ConfigureTenantRequest: [Administer];
 
     v1::StatusRequest: [Read];
+    v1::GetReplicationStatusRequest: [Read];
     v1::AddNodeRequest: [Administer];
     v1::PromoteNodeRequest: [Administer];
     v1::RemoveNodeRequest: [Administer];

@@ -3,6 +3,7 @@
 use clap::Subcommand;
 use portcullis_client::{Client, v1};
 use portcullis_model::Object;
+use portcullis_wire::json::to_json;
 
 use super::{authority, join_token, lease_config, recover};
 use crate::args::Output;
@@ -78,10 +79,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             });
         }
         Command::Recover(_) => unreachable!("INVARIANT: it calls no node"),
-        Command::Status => {
-            let status = client.status(v1::StatusRequest {}).await?;
-            output::one(output, &status, describe);
-        }
+        Command::Status => status(client, output).await?,
         Command::AddNode { id, peer, client: address, region } => {
             let answer = client.add_node(v1::AddNodeRequest { id, peer, client: address, region }).await?;
             output::one(output, &answer, |_| format!("node {id} is a learner"));
@@ -105,7 +103,25 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
     Ok(())
 }
 
-fn describe(status: &v1::StatusResponse) -> String {
+async fn status(client: &Client, output: Output) -> anyhow::Result<()> {
+    let (status, replication) = tokio::join!(
+        client.status(v1::StatusRequest {}),
+        client.get_replication_status(v1::GetReplicationStatusRequest {})
+    );
+    // Older nodes lack the second call. The status is most needed when things fail, so it is shown without.
+    let (status, replication) = (status?, replication.unwrap_or_default());
+    match output {
+        Output::Json => {
+            let mut document = to_json(&status)?;
+            document["replication"] = to_json(&replication)?;
+            output::line(document);
+        }
+        Output::Table | Output::Csv => output::line(describe(&status, &replication)),
+    }
+    Ok(())
+}
+
+fn describe(status: &v1::StatusResponse, replication: &v1::GetReplicationStatusResponse) -> String {
     let leader = if status.leader == 0 { "none".to_owned() } else { format!("node {}", status.leader) };
     let cluster = if status.cluster_id.is_empty() { "not initialised" } else { &status.cluster_id };
     let mut table = comfy_table::Table::new();
@@ -143,13 +159,36 @@ fn describe(status: &v1::StatusResponse) -> String {
     let alarms = status.nodes.iter().flat_map(|node| node.alarms.iter().map(move |alarm| (node.id, alarm)));
     let alarms: Vec<String> = alarms.map(|(id, alarm)| format!("\nALARM at node {id}: {alarm}")).collect();
     format!(
-        "cluster {cluster}, leader {leader}, term {}, version {}, as node {} sees it\n{}{}",
+        "cluster {cluster}, leader {leader}, term {}, version {}, as node {} sees it\n{}{}{}",
         status.term,
         status.active_version,
         status.answered_by,
         table.trim_fmt(),
+        describe_replication(replication),
         alarms.concat()
     )
+}
+
+/// A table of the leader's followers; empty if there are none.
+fn describe_replication(replication: &v1::GetReplicationStatusResponse) -> String {
+    let v1::GetReplicationStatusResponse { leader, last_log, committed, peers } = replication;
+    if peers.is_empty() {
+        return String::new();
+    }
+    let mut table = comfy_table::Table::new();
+    table.load_preset(comfy_table::presets::NOTHING);
+    table.set_header(["PEER", "ROUND TRIP", "ACKNOWLEDGED", "ENTRIES BEHIND", "BYTES BEHIND"]);
+    for peer in peers {
+        let round_trip = peer.round_trip.and_then(|time| std::time::Duration::try_from(time).ok());
+        table.add_row([
+            peer.id.to_string(),
+            round_trip.map_or_else(|| "-".to_owned(), |time| format!("{:.1} ms", time.as_secs_f64() * 1_000.0)),
+            peer.acknowledged.to_string(),
+            peer.behind_entries.to_string(),
+            peer.behind_bytes.to_string(),
+        ]);
+    }
+    format!("\nreplication from node {leader}: last log {last_log}, committed {committed}\n{}", table.trim_fmt())
 }
 
 /// What is left of a lease, or why there is none.

@@ -1,0 +1,104 @@
+//! The leader monitors replication and raises alarms; any node can ask it for them.
+
+mod monitor;
+
+use std::sync::{Mutex, MutexGuard, Weak};
+use std::time::Duration;
+
+use portcullis_consensus::Replication;
+use portcullis_model::NodeId;
+use portcullis_storage::codec;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::internal::{Answer, Message};
+use crate::node::Node;
+use monitor::Monitor;
+
+/// How often the leader evaluates the alarms.
+const EVALUATE_EVERY: Duration = Duration::from_secs(1);
+
+/// Replication as the leader sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicationReport {
+    /// The progress of each member.
+    pub progress: Replication,
+    /// The alarms that are raised.
+    pub alarms: Vec<ReplicationAlarm>,
+}
+
+/// A replication problem. It is text, so that nodes can pass on alarms that a later version adds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicationAlarm {
+    /// The member that it concerns.
+    pub node: NodeId,
+    /// Such as `COMMITS_STALLED`.
+    pub name: String,
+    /// What is wrong, and the remedy.
+    pub description: String,
+}
+
+impl std::fmt::Display for ReplicationAlarm {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{}: {}", self.name, self.description)
+    }
+}
+
+/// The alarms of the last evaluation.
+#[derive(Debug, Default)]
+pub(crate) struct RaisedAlarms(Mutex<Vec<ReplicationAlarm>>);
+
+impl RaisedAlarms {
+    /// Replaces the alarms, and logs each that is new or gone.
+    fn replace(&self, alarms: Vec<ReplicationAlarm>, leads: bool) {
+        let mut raised = self.lock();
+        let lacks = |alarms: &[ReplicationAlarm], wanted: &ReplicationAlarm| {
+            !alarms.iter().any(|alarm| (alarm.node, &alarm.name) == (wanted.node, &wanted.name))
+        };
+        for alarm in alarms.iter().filter(|alarm| lacks(&raised, alarm)) {
+            tracing::warn!(alarm = alarm.name, member = alarm.node.0, description = alarm.description, "alarm raised");
+        }
+        for alarm in raised.iter().filter(|alarm| lacks(&alarms, alarm)) {
+            tracing::info!(alarm = alarm.name, member = alarm.node.0, still_leader = leads, "alarm cleared");
+        }
+        *raised = alarms;
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<ReplicationAlarm>> {
+        self.0.lock().expect("INVARIANT: nothing panics while holding the alarms")
+    }
+}
+
+impl Node {
+    /// Returns this node's report, or `None` if it is not the leader.
+    pub fn own_replication(&self) -> Option<ReplicationReport> {
+        Some(ReplicationReport { progress: self.group.replication()?, alarms: self.replication_alarms.lock().clone() })
+    }
+
+    /// Returns the leader's report, or `None` if no leader answers or it is too old to have one.
+    pub async fn replication(&self) -> Option<ReplicationReport> {
+        let (leader, peer) = self.group.leader()?;
+        if leader == self.id() {
+            return self.own_replication();
+        }
+        let (message, timeout) = (codec::encode(&Message::Replication), self.config.timing.query_timeout());
+        match codec::decode(&self.group.call(leader, &peer, message, timeout).await.ok()?).ok()? {
+            Answer::Replication(report) => report,
+            _ => None,
+        }
+    }
+}
+
+/// Evaluates the alarms while this node leads. Ends when the node is dropped.
+pub(crate) async fn monitor_replication(node: Weak<Node>) {
+    let mut ticks = tokio::time::interval(EVALUATE_EVERY);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut monitor = Monitor::default();
+    loop {
+        ticks.tick().await;
+        let Some(node) = node.upgrade() else { return };
+        let progress = node.group.replication();
+        let alarms = progress.as_ref().map(|progress| monitor.evaluate(Instant::now(), node.config.timing, progress));
+        node.replication_alarms.replace(alarms.unwrap_or_default(), progress.is_some());
+    }
+}
