@@ -34,6 +34,10 @@ use crate::error::Error;
 /// How long a stream that comes to an end may take.
 pub const STREAM_TIMEOUT: Duration = Duration::from_mins(5);
 
+/// The deadline of an import, which the server ends after a minute without progress. It is set because older servers allow a stream
+/// without one only a minute in all.
+const IMPORT_TIMEOUT: Duration = Duration::from_hours(7 * 24);
+
 /// The messages of a stream.
 ///
 /// An error that ends it later than its beginning is not tried again: what came before it is true, and the last cursor says where to
@@ -142,7 +146,7 @@ impl Client {
     );
 
     /// Touches all relationships of a stream, each of which may come once, and tells how far it has come. Asked of one node, and
-    /// not tried again: what was told of is written, and touching it again does no harm.
+    /// not tried again: what was told of is written, and touching it again does no harm. It runs for as long as it makes progress.
     pub fn import_relationships(
         &self,
         messages: impl Stream<Item = v1::ImportRelationshipsRequest> + Send + 'static,
@@ -154,7 +158,7 @@ impl Client {
             }
             message
         });
-        let (channel, request) = self.nearest(messages, STREAM_TIMEOUT);
+        let (channel, request) = self.nearest(messages, IMPORT_TIMEOUT);
         async move {
             let opened = RelationshipsClient::new(channel).import_relationships(request).await;
             let stream = opened.map_err(|status| Error::answered(&status))?.into_inner();

@@ -47,6 +47,7 @@ mod walled;
 mod watch;
 mod webhooks;
 mod write;
+mod write_budget;
 
 #[cfg(test)]
 mod frozen;

@@ -28,6 +28,7 @@ use crate::recovery::Pending;
 use crate::replication::RaisedAlarms;
 use crate::turnstile::Turnstile;
 use crate::watch::Watchers;
+use crate::write_budget::WriteBudget;
 
 /// A running node.
 pub struct Node {
@@ -56,6 +57,8 @@ pub struct Node {
     pub(crate) lane: Arc<Lane>,
     /// Who may propose writes, while this node leads.
     pub(crate) writers: Arc<Turnstile>,
+    /// Bounds the bytes of writes that are not yet visible, while this node leads.
+    pub(crate) write_budget: Arc<WriteBudget>,
     /// The replication alarms, while this node leads.
     pub(crate) replication_alarms: RaisedAlarms,
     /// Rules that are broken to see whether it is noticed: none, outside of checks.

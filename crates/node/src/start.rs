@@ -35,6 +35,7 @@ use crate::timekeeper::keep_time;
 use crate::turnstile::Turnstile;
 use crate::watch::Watchers;
 use crate::write;
+use crate::write_budget::WriteBudget;
 
 /// How often a node makes sure that it is fresh, so that reads of any age know theirs.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
@@ -140,6 +141,7 @@ impl Node {
                 accounts: Accounts::new(),
                 lane: Arc::new(Lane::new(long)),
                 writers,
+                write_budget: WriteBudget::new(),
                 replication_alarms: RaisedAlarms::default(),
                 faults,
                 astray: SetOnce::new(),

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use portcullis_consensus::{Ack, Acked, CallError, ProposeError, Proposed, Reply, Ticket, Timing, TransportError};
+use portcullis_consensus::{
+    Ack, Acked, CallError, Group, ProposeError, Proposed, Reply, Ticket, Timing, Traffic, TransportError,
+};
 use portcullis_fault::Point;
 use portcullis_lease::Fault;
 use portcullis_machine::{Outcome, Refusal};
@@ -19,6 +21,7 @@ use crate::internal::{Answer, Message};
 use crate::node::Node;
 use crate::quota::{Load, OverQuota};
 use crate::turnstile::{Crowded, Place, Places};
+use crate::write_budget::{Permit, SMALL_WRITE_BYTES_MAX};
 
 /// How long a write waits before it looks for a leader again.
 const LEADER_PAUSE: Duration = Duration::from_millis(20);
@@ -29,7 +32,7 @@ const PENDING_MAX: u64 = 10_000;
 /// How long a write that adds may wait for its turn at the leader before it is refused.
 const TURN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long one that takes away may, before it goes on all the same.
+/// How long a deletion of many relationships may, before it goes on all the same. Other removals never wait.
 const URGENT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// How long a write that was answered is taken to hold up others at the most.
@@ -194,7 +197,14 @@ impl Node {
         };
         let message = Message::Write(Box::new(draft.clone()), awaited.as_ref().map(|_| ticket));
         let timeout = deadline.saturating_duration_since(Instant::now());
-        let called = self.group.call(leader, &peer, codec::encode(&message), timeout);
+        let message = codec::encode(&message);
+        let called = if message.len() > SMALL_WRITE_BYTES_MAX {
+            self.group.enqueue(leader, &peer, Traffic::LargeWrites, message, timeout)
+        } else if draft.action.adds() == Adds::Not {
+            self.group.call(leader, &peer, message, timeout)
+        } else {
+            self.group.enqueue(leader, &peer, Traffic::Writes, message, timeout)
+        };
         // The call goes on when the write is answered before it: whoever leads has it in hand.
         let mut called = tokio::spawn(called);
         let answered = async {
@@ -231,11 +241,9 @@ impl Node {
         if let Some(by_ms) = self.clock_deviation_ms() {
             return Answer::ClockDeviates(by_ms);
         }
-        let patience = if adds { TURN_TIMEOUT } else { URGENT_TIMEOUT };
-        let place = match self.writers.enter(&draft.tenant, draft.action.turn(), Instant::now() + patience).await {
-            Ok(place) => Some(place),
-            Err(Crowded(tenant)) if adds => return Answer::Crowded(tenant),
-            Err(Crowded(_)) => None,
+        let (place, permit) = match self.admit_write(&draft).await {
+            Ok(admitted) => admitted,
+            Err(Crowded(tenant)) => return Answer::Crowded(tenant),
         };
         match self.over_quota(&draft) {
             Ok(None) => {}
@@ -260,11 +268,17 @@ impl Node {
         let ack = draft.ack;
         let envelope = draft.stamp(version, self.wall(), self.entropy.bytes(), self.entropy.bytes());
         self.points.wait(Point::WriteBeforePropose).await;
+        let mut proposing = Proposing { group: &self.group, permit: Some(permit) };
         let proposed = self.group.propose(&envelope, ack, taken_by).await;
+        let permit = proposing.permit.take().expect("INVARIANT: it was set above");
         self.points.wait(Point::WriteBeforeAnswer).await;
         match proposed {
             Ok(proposed) => {
-                self.keep_until_visible(place, &proposed);
+                match proposed.acked {
+                    Acked::Everywhere { .. } => permit.visible(),
+                    // It delays later writes for as long as one that is answered only when it is visible.
+                    Acked::Quorum => hold_until_visible(&self.group, proposed.reply.revision.0, place, permit),
+                }
                 Answer::Wrote(proposed)
             }
             Err(ProposeError::NotLeader { .. }) => Answer::NotLeader,
@@ -273,16 +287,19 @@ impl Node {
         }
     }
 
-    /// A write that is answered before it is visible holds up others for as long as one that is not.
-    fn keep_until_visible(&self, place: Option<Place>, proposed: &Proposed) {
-        if let Some(place) = place.filter(|_| proposed.acked == Acked::Quorum) {
-            let (group, at) = (Arc::clone(&self.group), proposed.reply.revision.0);
-            tokio::spawn(async move {
-                // An error means that it takes very long, or that the node is stopping.
-                let _ = group.wait_published(at, Instant::now() + VISIBLE_TIMEOUT).await;
-                drop(place);
-            });
+    /// Waits until a write may be proposed. Only writes that add can be refused.
+    async fn admit_write(&self, draft: &Draft) -> Result<(Option<Place>, Permit), Crowded> {
+        let (tenant, turn, bytes) = (&draft.tenant, draft.action.turn(), codec::encode(draft).len());
+        if !turn.urgent {
+            let deadline = Instant::now() + TURN_TIMEOUT;
+            let place = self.writers.enter(tenant, turn, deadline).await?;
+            let permit = self.write_budget.acquire(tenant, bytes, deadline).await;
+            return Ok((Some(place), permit.ok_or_else(|| Crowded(tenant.clone()))?));
         }
+        let is_bulk = turn.places > 1;
+        let place =
+            if is_bulk { self.writers.enter(tenant, turn, Instant::now() + URGENT_TIMEOUT).await.ok() } else { None };
+        Ok((place, self.write_budget.take(bytes)))
     }
 
     /// Where clients reach whoever leads, as far as this node knows.
@@ -294,6 +311,32 @@ impl Node {
     pub fn leader(&self) -> Option<NodeId> {
         self.group.leader().map(|(leader, _)| leader)
     }
+}
+
+/// Holds the permit of a proposal in progress. If the caller stops waiting, the entry still occupies the links, and its retries must
+/// not pile up behind it.
+struct Proposing<'a> {
+    group: &'a Arc<Group>,
+    permit: Option<Permit>,
+}
+
+impl Drop for Proposing<'_> {
+    fn drop(&mut self) {
+        if let Some(permit) = self.permit.take().filter(|_| tokio::runtime::Handle::try_current().is_ok()) {
+            hold_until_visible(self.group, self.group.status().last_log.unwrap_or(0), None, permit);
+        }
+    }
+}
+
+fn hold_until_visible(group: &Arc<Group>, index: u64, place: Option<Place>, permit: Permit) {
+    let group = Arc::clone(group);
+    tokio::spawn(async move {
+        // An error means that it takes very long, or that the node is stopping.
+        if group.wait_published(index, Instant::now() + VISIBLE_TIMEOUT).await.is_ok() {
+            permit.visible();
+        }
+        drop(place);
+    });
 }
 
 fn attempt_elsewhere(called: Result<Vec<u8>, CallError>) -> Attempt {

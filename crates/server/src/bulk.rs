@@ -1,11 +1,15 @@
 //! Relationships in bulk, for all who import or export them.
 
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use portcullis_consensus::Ack;
 use portcullis_machine::command::Update;
 use portcullis_model::{Context, IdempotencyKey, Reason, Right, TenantId, Tuple, limit};
 use portcullis_node::{Action, Draft, WriteError, Written};
 use portcullis_wire::{self as wire, FieldError, v1};
+use tokio::time::Instant;
 use tonic::{Response, Status, Streaming};
 
 use crate::call::{Call, freshness, position};
@@ -16,6 +20,10 @@ use crate::{error, needs};
 
 /// How many writes of an import are under way at a time.
 const UNDER_WAY_MAX: usize = 32;
+/// An import fails when none of its writes has succeeded for this long.
+const PROGRESS_TIMEOUT: Duration = Duration::from_mins(1);
+/// How long a write of an import waits before it is retried.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How many relationships a message of an export holds.
 const EXPORTED: usize = 1_000;
 
@@ -27,6 +35,8 @@ pub(crate) struct Import {
     pub(crate) metadata: Context,
     /// What the names of the writes begin with; without, each has one that nobody knows.
     pub(crate) key: Option<IdempotencyKey>,
+    /// The deadline of the whole import, if it has one.
+    pub(crate) deadline: Option<Instant>,
 }
 
 impl Import {
@@ -42,18 +52,27 @@ impl Import {
     {
         let numbered = stream::iter(0_u64..).map(Ok::<u64, Status>);
         let written = writes.zip(numbered).map(|(updates, nth)| Ok::<_, Status>((updates?, nth?)));
+        let progressed_at = Arc::new(Mutex::new(Instant::now()));
         let written = written.map_ok(move |(updates, nth)| {
             let (import, call, told) = (self.clone(), call.with(()), told.clone());
+            let progressed_at = Arc::clone(&progressed_at);
             async move {
                 let count = updates.len();
-                let written = import.one(&call, updates, nth).await;
+                let written = import.one(call.with(()), updates, nth, &progressed_at).await;
                 Ok((count, written.map_err(|problem| call.hinted(told(&problem)))?))
             }
         });
         written.try_buffer_unordered(UNDER_WAY_MAX)
     }
 
-    async fn one(self, call: &Call<()>, updates: Vec<Update>, nth: u64) -> Result<Written, WriteError> {
+    /// Retries a write while the cluster is busy or electing, as long as the import as a whole makes progress.
+    async fn one(
+        self,
+        mut call: Call<()>,
+        updates: Vec<Update>,
+        nth: u64,
+        progressed_at: &Mutex<Instant>,
+    ) -> Result<Written, WriteError> {
         let key = self.key.and_then(|key| IdempotencyKey::new(&format!("{key}-{nth}")).ok());
         let draft = Draft {
             tenant: self.tenant,
@@ -64,7 +83,30 @@ impl Import {
             ack: Ack::Everywhere,
             action: Action::WriteRelationships(updates).annotated(self.metadata),
         };
-        call.carry_out(draft).await
+        let progressed_at = || progressed_at.lock().expect("INVARIANT: nothing panics while holding the time");
+        let begun = Instant::now();
+        let deadline = || {
+            let stalled = begun.max(*progressed_at()) + PROGRESS_TIMEOUT;
+            self.deadline.map_or(stalled, |deadline| deadline.min(stalled))
+        };
+        loop {
+            call.deadline = deadline();
+            let written = call.carry_out_later(draft.clone()).await;
+            let is_transient = matches!(
+                written,
+                Err(WriteError::Crowded(_)
+                    | WriteError::TooManyPending(_)
+                    | WriteError::NoLeader
+                    | WriteError::Unknown(_))
+            );
+            if written.is_ok() {
+                *progressed_at() = Instant::now();
+            }
+            if !is_transient || Instant::now() + RETRY_PAUSE >= deadline() {
+                return written;
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
     }
 }
 
@@ -77,6 +119,7 @@ pub(crate) fn pieces(updates: &[Update]) -> impl Stream<Item = Result<Vec<Update
 /// Touches all relationships of a stream.
 pub(crate) async fn import(
     call: Call<Streaming<v1::ImportRelationshipsRequest>>,
+    deadline: Option<Instant>,
 ) -> Result<Response<Messages<v1::ImportRelationshipsResponse>>, Status> {
     let (call, mut messages) = call.split();
     let Some(first) = messages.message().await? else {
@@ -90,8 +133,9 @@ pub(crate) async fn import(
         reason: wire::reason(options).map_err(error::field)?,
         metadata: wire::metadata(options).map_err(error::field)?,
         key: wire::idempotency_key(options).map_err(error::field)?,
+        deadline,
     };
-    let node = std::sync::Arc::clone(&call.node);
+    let node = Arc::clone(&call.node);
     let messages = stream::iter([Ok(first)]).chain(messages);
     let writes =
         messages.map(|message| Ok::<_, Status>(pieces(&touches(&message?).map_err(error::field)?))).try_flatten();

@@ -159,6 +159,16 @@ impl<T> Call<T> {
         self.with(()).try_write(draft).boxed()
     }
 
+    /// Like [`Call::carry_out`], for a call that began so long ago that its credential may have expired.
+    pub(crate) fn carry_out_later(&self, draft: Draft) -> BoxFuture<'static, Result<Written, WriteError>> {
+        let mut call = self.with(());
+        async move {
+            call.admission = call.node.admit_behind(&call.admission, call.node.visible(), call.deadline).await?;
+            call.try_write(draft).await
+        }
+        .boxed()
+    }
+
     /// Whether what the caller has shown serves for all that a role gives: a key may have been made for less.
     pub(crate) async fn key_covers(&self, role: &RoleId) -> Result<bool, Status> {
         self.with(()).key_holds(role).await.map_err(|problem| self.hinted(error::decide(&problem)))
@@ -291,6 +301,12 @@ fn until_error<M>(
 fn deadline<T>(request: &Request<T>) -> Instant {
     let timeout = timeout(request.metadata().get("grpc-timeout").and_then(|value| value.to_str().ok()));
     Instant::now() + working_time(timeout)
+}
+
+/// The deadline that the caller set, without the cap of [`DEADLINE_MAX`]. For streams that bound each of their steps.
+pub(crate) fn asked_deadline<T>(request: &Request<T>) -> Option<Instant> {
+    let timeout = asked_timeout(request.metadata().get("grpc-timeout")?.to_str().ok()?)?;
+    Instant::now().checked_add(working_time(timeout))
 }
 
 fn hinted(node: &Node, mut status: Status) -> Status {

@@ -27,7 +27,8 @@ impl Relationships for Service {
         &self,
         request: Request<Streaming<v1::ImportRelationshipsRequest>>,
     ) -> Result<Response<Self::ImportRelationshipsStream>, Status> {
-        bulk::import(Call::streamed(&self.gate, request).await?).await
+        let deadline = crate::call::asked_deadline(&request);
+        bulk::import(Call::streamed(&self.gate, request).await?, deadline).await
     }
 
     async fn export_relationships(

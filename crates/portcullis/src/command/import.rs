@@ -14,8 +14,9 @@ use super::{revision, write_options};
 use crate::args::{Output, Write};
 use crate::output;
 
-/// How many relationships a message holds.
-const PIECE: usize = limit::UPDATES_MAX;
+/// The most text in one batch, unless one relationship is longer. A batch is one log entry, and a revocation may have to wait until it
+/// has been sent: 13 ms at 20 Mbit/s.
+const BATCH_BYTES_MAX: usize = 32 * 1_024;
 
 /// Reads all of a file before anything is written, so that a line that is wrong changes nothing.
 pub(crate) async fn run(client: &Client, output: Output, file: &Path, write: Write) -> anyhow::Result<()> {
@@ -25,12 +26,12 @@ pub(crate) async fn run(client: &Client, output: Output, file: &Path, write: Wri
         bail!("`{}` holds no relationship: give one a line, such as `group:eng#member@user:alice`", file.display());
     }
     let progress = ProgressBar::new(relationships.len() as u64);
-    let message = |relationships: &[Tuple]| v1::ImportRelationshipsRequest {
+    let message = |relationships| v1::ImportRelationshipsRequest {
         options: Some(write_options(write.clone())),
-        relationships: relationships.iter().map(ToString::to_string).collect(),
+        relationships,
         ..v1::ImportRelationshipsRequest::default()
     };
-    let messages: Vec<_> = relationships.chunks(PIECE).map(message).collect();
+    let messages: Vec<_> = batches(relationships.iter().map(ToString::to_string)).into_iter().map(message).collect();
     let mut told = client.import_relationships(stream::iter(messages)).await?;
     let mut last = v1::ImportRelationshipsResponse::default();
     while let Some(message) = told.next().await {
@@ -46,6 +47,21 @@ pub(crate) async fn run(client: &Client, output: Output, file: &Path, write: Wri
         format!("{} read, {} created at revision {at}", last.written, last.created)
     });
     Ok(())
+}
+
+fn batches(relationships: impl Iterator<Item = String>) -> Vec<Vec<String>> {
+    let (mut batches, mut bytes): (Vec<Vec<String>>, _) = (Vec::new(), 0);
+    for relationship in relationships {
+        bytes += relationship.len();
+        match batches.last_mut() {
+            Some(batch) if bytes <= BATCH_BYTES_MAX && batch.len() < limit::UPDATES_MAX => batch.push(relationship),
+            _ => {
+                bytes = relationship.len();
+                batches.push(vec![relationship]);
+            }
+        }
+    }
+    batches
 }
 
 fn read(file: &Path) -> std::io::Result<String> {
@@ -73,6 +89,16 @@ fn parse(text: &str) -> anyhow::Result<Vec<Tuple>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn batches_are_bounded_by_count_and_by_bytes() {
+        let sizes = |lengths: &[usize]| -> Vec<usize> {
+            batches(lengths.iter().map(|length| "x".repeat(*length))).iter().map(Vec::len).collect()
+        };
+        assert_eq!(sizes(&vec![10; 2_500]), [1_000, 1_000, 500]);
+        assert_eq!(sizes(&[1_024; 70]), [32, 32, 6]);
+        assert_eq!(sizes(&[10, 2 * BATCH_BYTES_MAX, 10, 10]), [1, 1, 2]);
+    }
 
     #[test]
     fn a_line_that_is_wrong_is_named() {

@@ -20,9 +20,13 @@ const EXPORTED: usize = 1_000;
 pub(super) async fn import(
     call: Call<Streaming<v1::ImportBulkRelationshipsRequest>>,
     tenant: TenantId,
+    deadline: Option<tokio::time::Instant>,
 ) -> Result<Response<v1::ImportBulkRelationshipsResponse>, Status> {
+    // The listener ends a call whose response has not begun by then, without saying how much was written.
+    let latest = tokio::time::Instant::now() + crate::call::DEADLINE_MAX;
+    let deadline = deadline.map_or(latest, |deadline| deadline.min(latest));
     let (call, messages) = call.split();
-    let import = Import { tenant, reason: None, metadata: Context::default(), key: None };
+    let import = Import { tenant, reason: None, metadata: Context::default(), key: None, deadline: Some(deadline) };
     let writes = messages.map(|message| {
         let updates = creations(&message?.relationships).map_err(crate::error::field)?;
         Ok::<_, Status>(pieces(&updates))

@@ -89,8 +89,9 @@ impl PermissionsService for Front {
         &self,
         request: Request<Streaming<v1::ImportBulkRelationshipsRequest>>,
     ) -> Answer<v1::ImportBulkRelationshipsResponse> {
+        let deadline = crate::call::asked_deadline(&request);
         let (call, tenant) = self.streamed(request).await?;
-        bulk::import(call, tenant).await
+        bulk::import(call, tenant, deadline).await
     }
 
     async fn export_bulk_relationships(
