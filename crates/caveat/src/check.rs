@@ -10,6 +10,7 @@ mod operator;
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::edition::Edition;
 use crate::function::Function;
 use crate::kind::Kind;
 use crate::limit;
@@ -28,10 +29,21 @@ pub(crate) struct Checked {
 }
 
 /// Checks a whole expression over the parameters, which are numbered in their order.
-pub(crate) fn check(parameters: &[(Arc<str>, Kind)], expression: &Expression) -> Result<Checked, Vec<Problem>> {
+pub(crate) fn check(
+    edition: Edition,
+    parameters: &[(Arc<str>, Kind)],
+    expression: &Expression,
+) -> Result<Checked, Vec<Problem>> {
     let (variables, problems) = (Vec::new(), Vec::new());
-    let mut checker =
-        Checker { parameters, variables, referenced: Missing::default(), patterns: 0, pattern_bytes: 0, problems };
+    let mut checker = Checker {
+        edition,
+        parameters,
+        variables,
+        referenced: Missing::default(),
+        patterns: 0,
+        pattern_bytes: 0,
+        problems,
+    };
     let (node, kind) = checker.part(expression);
     // It must be known to be bool beforehand, so that a caveat cannot turn out to be none.
     if kind != Kind::Bool && (kind != Kind::Any || checker.problems.is_empty()) {
@@ -48,6 +60,7 @@ pub(crate) fn check(parameters: &[(Arc<str>, Kind)], expression: &Expression) ->
 }
 
 struct Checker<'c> {
+    edition: Edition,
     parameters: &'c [(Arc<str>, Kind)],
     /// Of the macros around what is being checked, outermost first.
     variables: Vec<(String, Kind)>,

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use crate::edition::Edition;
 use crate::types::Type;
+use crate::wording_v8;
 
 /// Why a context does not fit a caveat, or why an evaluation has no verdict. The same context gives the same error
 /// everywhere; calling again without changing it does not help.
@@ -151,6 +153,11 @@ pub enum PatternProblem {
 }
 
 impl Error {
+    /// Returns the message as an edition words it.
+    pub fn message(&self, edition: Edition) -> String {
+        if edition == Edition::V8 { wording_v8::error(self) } else { self.to_string() }
+    }
+
     /// Whether an operand that decides alone, as `true` in `||`, makes this irrelevant. What is wrong with the context as
     /// a whole, and the end of the budget, are never irrelevant.
     pub(crate) fn yields(&self) -> bool {

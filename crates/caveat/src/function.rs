@@ -1,5 +1,6 @@
 //! The operators and functions, and what they take.
 
+use crate::edition::Edition;
 use crate::kind::Kind;
 
 /// An operator or function over values.
@@ -69,6 +70,8 @@ pub(crate) struct Signature {
     pub(crate) method: bool,
     pub(crate) takes: &'static [Takes],
     pub(crate) gives: Kind,
+    /// The first edition that has it.
+    since: Edition,
 }
 
 /// What types an argument may have.
@@ -91,11 +94,11 @@ pub(crate) enum Takes {
 use Function::{Contains, Convert, EndsWith, InCidr, IsSubtreeOf, Matches, Size, StartsWith};
 
 const fn method(name: &'static str, function: Function, takes: &'static [Takes], gives: Kind) -> Signature {
-    Signature { name, function, method: true, takes, gives }
+    Signature { name, function, method: true, takes, gives, since: Edition::V8 }
 }
 
 const fn global(name: &'static str, function: Function, takes: &'static [Takes], gives: Kind) -> Signature {
-    Signature { name, function, method: false, takes, gives }
+    Signature { name, function, method: false, takes, gives, since: Edition::V8 }
 }
 
 const fn part(name: &'static str, part: Part, takes: &'static [Takes]) -> Signature {
@@ -107,8 +110,8 @@ const TIME_IN_ZONE: &[Takes] = &[Takes::Timestamp, Takes::Text];
 const SPAN: &[Takes] = &[Takes::Duration];
 const TWO_TEXTS: &[Takes] = &[Takes::Text, Takes::Text];
 
-/// Every way to call every function.
-pub(crate) static SIGNATURES: &[Signature] = &[
+/// Every way to call every function. A new one sets `since` to the cluster version that adds it.
+static SIGNATURES: &[Signature] = &[
     method("contains", Contains, TWO_TEXTS, Kind::Bool),
     method("startsWith", StartsWith, TWO_TEXTS, Kind::Bool),
     method("endsWith", EndsWith, TWO_TEXTS, Kind::Bool),
@@ -182,7 +185,21 @@ pub(crate) static SIGNATURES: &[Signature] = &[
     global("timestamp", Convert(Target::Timestamp), &[Takes::Text], Kind::Timestamp),
     global("timestamp", Convert(Target::Timestamp), &[Takes::Int], Kind::Timestamp),
     global("dyn", Convert(Target::Any), &[Takes::Any], Kind::Any),
+    #[cfg(test)]
+    Signature {
+        name: "sizeSince10",
+        function: Size,
+        method: false,
+        takes: &[Takes::Text],
+        gives: Kind::Int,
+        since: Edition::of(10),
+    },
 ];
+
+/// Returns the signatures that an edition has.
+pub(crate) fn signatures(edition: Edition) -> impl Iterator<Item = &'static Signature> {
+    SIGNATURES.iter().filter(move |signature| signature.since <= edition)
+}
 
 impl Takes {
     /// Whether a value of a type may be given. One whose type is not known may.

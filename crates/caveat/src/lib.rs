@@ -16,6 +16,7 @@ mod apply;
 mod check;
 mod convert;
 mod cost;
+mod edition;
 mod error;
 mod evaluate;
 mod function;
@@ -34,11 +35,13 @@ mod token;
 mod tree;
 mod types;
 mod value;
+mod wording_v8;
 
 pub use cost::Cost;
+pub use edition::Edition;
 pub use error::{Error, PatternProblem};
 pub use problem::{Problem, ProblemKind};
-pub use program::{Program, Verdict, compile};
+pub use program::{Program, Verdict, compile, compile_in};
 pub use types::Type;
 
 #[cfg(test)]

@@ -3,7 +3,9 @@
 use std::fmt;
 use std::ops::Range;
 
+use crate::edition::Edition;
 use crate::error::{Error, PatternProblem};
+use crate::wording_v8;
 
 /// One thing that is wrong with an expression. Correct it and compile again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -186,6 +188,13 @@ pub enum ProblemKind {
         /// The limit in steps.
         most: u64,
     },
+}
+
+impl ProblemKind {
+    /// Returns the message as an edition words it.
+    pub fn message(&self, edition: Edition) -> String {
+        if edition == Edition::V8 { wording_v8::problem(self) } else { self.to_string() }
+    }
 }
 
 impl fmt::Display for Problem {

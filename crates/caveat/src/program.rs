@@ -9,6 +9,7 @@ use portcullis_model::Context;
 use crate::check::{Checked, check};
 use crate::convert::convert;
 use crate::cost::{Assumption, Cost, bound};
+use crate::edition::Edition;
 use crate::error::Error;
 use crate::evaluate::{Evaluation, Outcome};
 use crate::kind::Kind;
@@ -50,6 +51,11 @@ pub enum Verdict {
 ///
 /// The names of the parameters are taken to be distinct.
 pub fn compile(parameters: &[(String, Type)], expression: &str) -> Result<Program, Vec<Problem>> {
+    compile_in(Edition::LATEST, parameters, expression)
+}
+
+/// Like [`compile`], but refuses what was added to the language after `edition`.
+pub fn compile_in(edition: Edition, parameters: &[(String, Type)], expression: &str) -> Result<Program, Vec<Problem>> {
     let refuse = |kind| Err(vec![Problem { kind, span: 0..expression.len() }]);
     let (length, most) = (expression.len(), limit::EXPRESSION_BYTES_MAX);
     if length > most {
@@ -64,7 +70,7 @@ pub fn compile(parameters: &[(String, Type)], expression: &str) -> Result<Progra
         parameters.iter().map(|(name, kind)| (Arc::from(name.as_str()), kind.clone())).collect();
     let kinds: Vec<(Arc<str>, Kind)> =
         parameters.iter().map(|(name, kind)| (Arc::clone(name), Kind::of(kind))).collect();
-    let Checked { node, referenced } = check(&kinds, &parsed)?;
+    let Checked { node, referenced } = check(edition, &kinds, &parsed)?;
     let (steps, most) = (bound(&node, &parameters, Assumption::USUAL), limit::STEPS_MAX);
     if steps > most {
         return refuse(ProblemKind::TooCostly { steps, most });

@@ -5,7 +5,7 @@ use portcullis_model::{Clock, Revision, TenantId, Verified, limit};
 use crate::command::{Context, Stop};
 use crate::{
     Change, Effect, Envelope, Idempotency, MemoryKey, Outcome, Read, Refusal, Remembered, State, Unreadable,
-    VERSION_SUPPORTED, rights, since,
+    VERSION_SUPPORTED, diagnostics, rights, since,
 };
 
 /// How many outdated outcomes one command forgets at most, so that no command is slow because of others.
@@ -16,7 +16,7 @@ const FORGET_MAX: usize = 16;
 pub struct Applied {
     /// Where its outcome was decided: its own position, or that of the call that it repeats.
     pub revision: Revision,
-    /// Its outcome.
+    /// Its outcome as the caller receives it, with diagnostic text.
     pub result: Result<Outcome, Refusal>,
     /// The record of it, which holds the effects to carry out.
     pub change: Change,
@@ -59,15 +59,23 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
     let mut effects = forget(state, &envelope.tenant, clock)?;
     let mut repeats = None;
     let mut decided_at = revision;
-    let result = match (repeated, &envelope.idempotency) {
+    let Envelope { version, tenant, actor, reason, .. } = &envelope;
+    let context = Context { state, version: *version, tenant, actor, reason: reason.as_ref(), revision, clock };
+    let (result, stored) = match (repeated, &envelope.idempotency) {
         (Some(old), Some(idempotency)) if old.digest == idempotency.digest => {
             repeats = Some(old.revision);
             decided_at = old.revision;
-            old.result
+            match &old.result {
+                Ok(_) => (old.result.clone(), old.result),
+                Err(stored) => (Err(diagnostics::restored(&context, &envelope, stored)?), old.result),
+            }
         }
-        (Some(_), Some(idempotency)) => Err(Refusal::IdempotencyKeyReused(idempotency.key.clone())),
+        (Some(_), Some(idempotency)) => {
+            let reused = Err(Refusal::IdempotencyKeyReused(idempotency.key.clone()));
+            (reused.clone(), reused)
+        }
         (_, idempotency) => {
-            let result = match decide(state, revision, clock, &envelope) {
+            let result = match decide(&context, &envelope) {
                 Ok((outcome, decided)) => {
                     effects.extend(decided);
                     Ok(outcome)
@@ -75,30 +83,29 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
                 Err(Stop::Refused(refusal)) => Err(refusal),
                 Err(Stop::Unreadable(unreadable)) => return Err(unreadable.into()),
             };
+            let stored = match &result {
+                Ok(outcome) => Ok(outcome.clone()),
+                Err(refusal) => Err(diagnostics::stored(state, &envelope, refusal)?),
+            };
             // The rights are looked at anew, and then it is the same request.
             let is_final = !matches!(result, Err(Refusal::RightsChanged(_)));
             if let (Some(idempotency), true) = (idempotency, is_final && remembers(state, &envelope.tenant, &effects)?)
             {
-                effects.push(remember(&envelope, idempotency, revision, clock, result.clone()));
+                effects.push(remember(&envelope, idempotency, revision, clock, stored.clone()));
             }
-            result
+            (result, stored)
         }
     };
 
     let Envelope { tenant, actor, reason, salt, command, .. } = envelope;
     let at = clock.reading;
-    let change =
-        Change { revision, tenant, actor, reason, at, salt, command, result: result.clone(), repeats, effects };
+    let change = Change { revision, tenant, actor, reason, at, salt, command, result: stored, repeats, effects };
     Ok(Applied { revision: decided_at, result, change })
 }
 
-fn decide<S: State>(
-    state: &S,
-    revision: Revision,
-    clock: Clock,
-    envelope: &Envelope,
-) -> Result<(Outcome, Vec<Effect>), Stop> {
-    let Envelope { version, tenant, actor, reason, command, .. } = envelope;
+fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Outcome, Vec<Effect>), Stop> {
+    let Context { state, revision, .. } = *context;
+    let Envelope { version, tenant, actor, command, .. } = envelope;
     if !command.creates_its_tenant() && !state.has_tenant(tenant)? {
         return Err(Stop::Refused(match state.cluster()? {
             Some(_) => Refusal::TenantMissing(tenant.clone()),
@@ -111,8 +118,7 @@ fn decide<S: State>(
     for precondition in &envelope.preconditions {
         precondition.check(state, tenant, command)?;
     }
-    let context = Context { state, version: *version, tenant, actor, reason: reason.as_ref(), revision, clock };
-    let (outcome, mut effects) = command.decide(&context)?;
+    let (outcome, mut effects) = command.decide(context)?;
     let footprint = command.footprint(tenant);
     let undeclared = footprint.first_not_covered(&effects);
     assert!(undeclared.is_none(), "INVARIANT: {command:?} touches what it did not declare: {undeclared:?}");

@@ -23,7 +23,7 @@ pub struct Change {
     pub salt: [u8; 16],
     /// What was asked.
     pub command: Command,
-    /// What came of it.
+    /// What came of it. From cluster version 9 on a refusal has no diagnostic text here.
     pub result: Result<Outcome, Refusal>,
     /// The revision of the call that this one repeats, where it does.
     pub repeats: Option<Revision>,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Command, Precondition};
 
 /// The newest version of commands, records and rules that this build carries out.
-pub const VERSION_SUPPORTED: u32 = 8;
+pub const VERSION_SUPPORTED: u32 = 9;
 
 /// The version with which each thing came that was not there from the beginning. A command of an older version meets the
 /// rules of that version, so that nodes of both builds decide alike.
@@ -45,6 +45,8 @@ pub mod since {
     pub const RISK_SCORES: u32 = 8;
     /// A grant is refused if its giver may have lost what it held when that was looked at.
     pub const HOLDINGS: u32 = 8;
+    /// Refusals are stored without their diagnostic text.
+    pub const UNSTORED_DIAGNOSTICS: u32 = 9;
 }
 
 /// A command, who gives it and why, and everything about the moment that the leader decided for all nodes.

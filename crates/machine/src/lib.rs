@@ -12,6 +12,7 @@
 mod apply;
 mod change;
 pub mod command;
+mod diagnostics;
 mod effect;
 pub mod elevation;
 mod envelope;

@@ -38,6 +38,13 @@ pub enum Target {
 }
 
 impl Precondition {
+    pub(crate) fn target(&self) -> Option<&Target> {
+        match self {
+            Self::Exists(target) | Self::Missing(target) | Self::At(target, _) => Some(target),
+            Self::OnlyAdds | Self::RightsSince(_) | Self::HoldingsSince(..) => None,
+        }
+    }
+
     pub(crate) fn check<S: State>(&self, state: &S, tenant: &TenantId, command: &Command) -> Result<(), Stop> {
         let (target, expected) = match self {
             Self::OnlyAdds => return command.check_only_adds(state, tenant),
@@ -93,7 +100,7 @@ impl Target {
         })
     }
 
-    fn refusal(&self, expected: Expected) -> Refusal {
+    pub(crate) fn refusal(&self, expected: Expected) -> Refusal {
         match self {
             Self::Role(role) => Refusal::PreconditionFailed { what: format!("role `{role}`"), expected },
             Self::Grant(grant) => Refusal::PreconditionFailed { what: format!("grant `{grant}`"), expected },

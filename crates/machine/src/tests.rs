@@ -1,6 +1,7 @@
 //! Cases that scripts and histories made at random do not reach.
 
 mod coverage;
+mod diagnostics;
 mod elevation;
 mod footprints;
 mod histories;
@@ -65,8 +66,10 @@ fn a_filter_revokes_so_many_grants_and_no_more() {
     }));
     let script = "\
 revoke-by-filter role viewer -> 1: REFUSED FILTER_TOO_WIDE: the filter selects more than 100000: narrow it
-revoke-grants g000000 -> 2: g000000
-revoke-by-filter role viewer -> 3: g000001 … g100000, 100000 in all
+create-role viewer -> 2: written
+elevated-only yes update-role viewer -> 3: REFUSED TOO_MANY: `viewer` has more than 100000 grants, which is too much to change at once: revoke some of them first
+revoke-grants g000000 -> 4: g000000
+revoke-by-filter role viewer -> 5: g000001 … g100000, 100000 in all
 show live -> nothing
 ";
     assert_eq!(play(script, || state(effects)).unwrap(), script);

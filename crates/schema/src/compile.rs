@@ -1,5 +1,7 @@
 //! From text to schema.
 
+use portcullis_caveat::Edition;
+
 use crate::check::check;
 use crate::excerpt::Found;
 use crate::limit;
@@ -10,13 +12,18 @@ use crate::schema::Schema;
 
 /// Parses and checks a text. On failure nothing of it may be used; correct it and compile again.
 pub fn compile(text: &str) -> Result<Schema, Problems> {
+    compile_in(Edition::LATEST, text)
+}
+
+/// Like [`compile`], but refuses what was added to the language after `edition`.
+pub fn compile_in(edition: Edition, text: &str) -> Result<Schema, Problems> {
     let mut found = Found::new();
     let mut schema = None;
     if text.len() > limit::TEXT_BYTES_MAX {
         let kind = ProblemKind::TextTooLong { length: text.len(), most: limit::TEXT_BYTES_MAX };
         found.add(Place::default(), kind);
     } else {
-        let file = parse(text, &mut found);
+        let file = parse(edition, text, &mut found);
         schema = check(file, &mut found);
     }
     found.into_result(text)?;

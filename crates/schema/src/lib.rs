@@ -32,15 +32,17 @@ mod syntax;
 #[cfg(test)]
 mod tests;
 mod token;
+mod wording_v8;
 
 pub use caveat::{Caveat, Parameter, ParameterType};
-pub use compile::compile;
+pub use compile::{compile, compile_in};
 pub use dependency::Reference;
 pub use diff::{Change, ChangeKind, diff};
 pub use expression::{Arrow, Expression, Mode, Step};
 pub use lint::{Warning, WarningKind, lint};
 pub use name::CaveatName;
 pub use place::Place;
+pub use portcullis_caveat::Edition;
 pub use print::print;
 pub use problem::{Problem, ProblemKind, Problems};
 pub use schema::{AllowedSubject, Definition, Directive, Item, Member, Permission, Relation, Schema, SubjectKind};

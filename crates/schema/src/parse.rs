@@ -11,6 +11,7 @@ mod comments;
 mod expression;
 mod member;
 
+use portcullis_caveat::Edition;
 use portcullis_model::TypeName;
 
 use crate::caveat::scan;
@@ -20,8 +21,14 @@ use crate::problem::ProblemKind;
 use crate::syntax::{Block, BlockMember, File, Item};
 use crate::token::{Token, TokenKind, Tokens};
 
-/// What `use` can switch on.
-pub(crate) const FEATURES: [&str; 5] = ["expiration", "import", "partial", "self", "typechecking"];
+/// What `use` can switch on, each with the first edition that has it.
+const FEATURES: [(&str, Edition); 5] = [
+    ("expiration", Edition::V8),
+    ("import", Edition::V8),
+    ("partial", Edition::V8),
+    ("self", Edition::V8),
+    ("typechecking", Edition::V8),
+];
 
 /// Words that are never names.
 const RESERVED: [&str; 6] = ["definition", "caveat", "relation", "permission", "nil", "with"];
@@ -29,11 +36,17 @@ const RESERVED: [&str; 6] = ["definition", "caveat", "relation", "permission", "
 /// Those of them that begin something.
 const STARTS: [&str; 4] = ["definition", "caveat", "relation", "permission"];
 
+/// Returns what `use` can switch on in an edition.
+pub(crate) fn features(edition: Edition) -> impl Iterator<Item = &'static str> {
+    FEATURES.into_iter().filter(move |(_, since)| *since <= edition).map(|(name, _)| name)
+}
+
 /// Parses a text. What is wrong with it is noted, and left out of the result.
-pub(crate) fn parse(text: &str, found: &mut Found) -> File {
+pub(crate) fn parse(edition: Edition, text: &str, found: &mut Found) -> File {
     let mut tokens = Tokens::of(text);
     let current = tokens.next(found);
     let mut parser = Parser {
+        edition,
         text,
         tokens,
         current,
@@ -49,6 +62,7 @@ pub(crate) fn parse(text: &str, found: &mut Found) -> File {
 }
 
 struct Parser<'t, 'f> {
+    edition: Edition,
     text: &'t str,
     tokens: Tokens<'t>,
     /// The token that is looked at.
@@ -158,7 +172,7 @@ impl<'t> Parser<'t, '_> {
         let place = self.current.place;
         self.advance();
         let late = self.file.items.iter().any(|item| !matches!(item, Item::Partial(_)));
-        match FEATURES.iter().find(|feature| **feature == name) {
+        match features(self.edition).find(|feature| *feature == name) {
             None => drop(self.found.add(place, ProblemKind::UnknownFeature { name })),
             Some(feature) => {
                 if !self.file.features.insert(feature) {
@@ -319,7 +333,7 @@ impl<'t> Parser<'t, '_> {
 
     fn is_reserved(&self, word: &str) -> bool {
         RESERVED.contains(&word)
-            || (FEATURES.contains(&word) && self.uses(word))
+            || (features(self.edition).any(|feature| feature == word) && self.uses(word))
             || (word == "and" && self.uses("expiration"))
     }
 

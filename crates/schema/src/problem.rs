@@ -3,10 +3,11 @@
 use std::fmt;
 use std::ops::Range;
 
+use portcullis_caveat::Edition;
 use portcullis_model::NameError;
 
 use crate::excerpt::Excerpt;
-use crate::limit;
+use crate::{limit, wording_v8};
 
 /// One thing that is wrong. Correct the text and compile again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,7 +93,7 @@ pub enum ProblemKind {
     },
 
     /// A `use` of what is not there.
-    #[error("`use {name}` is unknown: there are {}", crate::parse::FEATURES.join(", "))]
+    #[error("`use {name}` is unknown: there are {}", crate::parse::features(Edition::LATEST).collect::<Vec<_>>().join(", "))]
     UnknownFeature {
         /// The word after `use`.
         name: String,
@@ -344,6 +345,11 @@ impl Problems {
     /// Whether the search ended before the end of the text because there were too many.
     pub fn more(&self) -> bool {
         self.more
+    }
+
+    /// Returns what `Display` shows, as an edition words it.
+    pub fn message(&self, edition: Edition) -> String {
+        if edition == Edition::V8 { wording_v8::problems(self) } else { self.to_string() }
     }
 }
 

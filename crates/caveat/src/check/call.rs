@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::{Checker, Part, constant};
 use crate::apply::range_of;
 use crate::error::{Error, PatternProblem, shortened};
-use crate::function::{Function, SIGNATURES, Signature, Target};
+use crate::function::{Function, Signature, Target, signatures};
 use crate::kind::Kind;
 use crate::limit;
 use crate::moment::zone_seconds;
@@ -34,7 +34,7 @@ impl Checker<'_> {
         }
         let parts: Vec<Part> = receiver.into_iter().chain(arguments).map(|given| self.part(given)).collect();
         let (nodes, kinds): (Vec<Node>, Vec<Kind>) = parts.into_iter().unzip();
-        let mut named = SIGNATURES.iter().filter(|signature| signature.name == name.text).peekable();
+        let mut named = signatures(self.edition).filter(|signature| signature.name == name.text).peekable();
         if named.peek().is_none() {
             return self.unknown_function(name);
         }
@@ -86,7 +86,7 @@ impl Checker<'_> {
         if name.text == "now" {
             return self.refused(&name.span, ProblemKind::Clock);
         }
-        let similar = similar(&name.text, SIGNATURES.iter().map(|signature| signature.name)).map(str::to_owned);
+        let similar = similar(&name.text, signatures(self.edition).map(|signature| signature.name)).map(str::to_owned);
         self.refused(&name.span, ProblemKind::UnknownFunction { name: name.text.clone(), similar })
     }
 
@@ -94,7 +94,8 @@ impl Checker<'_> {
         let mut names = kinds.iter().map(Kind::to_string);
         let receiver = if method { names.next().map(|kind| format!("{kind}.")) } else { None };
         let given = format!("{}{}({})", receiver.unwrap_or_default(), name.text, names.collect::<Vec<_>>().join(", "));
-        let accepted = SIGNATURES.iter().filter(|signature| signature.name == name.text).map(Signature::form).collect();
+        let accepted =
+            signatures(self.edition).filter(|signature| signature.name == name.text).map(Signature::form).collect();
         self.refused(&name.span, ProblemKind::WrongArguments { name: name.text.clone(), given, accepted })
     }
 }

@@ -1,6 +1,7 @@
 //! The commands, one file each.
 
 use portcullis_model::{Actor, Clock, Reason, Revision, TenantId};
+use portcullis_schema::Edition;
 use serde::{Deserialize, Serialize};
 
 use crate::elevation::Elevation;
@@ -200,6 +201,13 @@ pub(crate) struct Context<'a, S> {
     pub(crate) reason: Option<&'a Reason>,
     pub(crate) revision: Revision,
     pub(crate) clock: Clock,
+}
+
+impl<S> Context<'_, S> {
+    /// Returns the edition in which the command's schemas and conditions are compiled.
+    pub(crate) fn edition(&self) -> Edition {
+        Edition::of(self.version)
+    }
 }
 
 /// What a command decided.

@@ -1,12 +1,17 @@
 //! What may be stored under a schema.
 
 use portcullis_model::{Qualifier, Relationship, Subject, Tuple};
-use portcullis_schema::{AllowedSubject, Member, Relation, Schema, SubjectKind};
+use portcullis_schema::{AllowedSubject, Edition, Member, Relation, Schema, SubjectKind};
 
 use crate::Refusal;
 
 /// Refuses a tuple that the schema does not allow: its relation, its subject, or what it holds under.
 pub fn check_tuple(schema: &Schema, tuple: &Tuple) -> Result<(), Refusal> {
+    check_tuple_in(Edition::LATEST, schema, tuple)
+}
+
+/// Like [`check_tuple`], with the diagnostics of an edition.
+pub(super) fn check_tuple_in(edition: Edition, schema: &Schema, tuple: &Tuple) -> Result<(), Refusal> {
     let Tuple { relationship, qualifier } = tuple;
     let relation = relation(schema, relationship)?;
     let allowed: Vec<&AllowedSubject> =
@@ -20,7 +25,7 @@ pub fn check_tuple(schema: &Schema, tuple: &Tuple) -> Result<(), Refusal> {
     known.program().check_context(&caveat.context).map_err(|error| Refusal::CaveatContext {
         relationship: Box::new(relationship.clone()),
         caveat: caveat.name.clone(),
-        problem: error.to_string(),
+        problem: error.message(edition),
     })
 }
 

@@ -112,7 +112,7 @@ impl WriteRelationships {
                 Some(qualifier) => {
                     let tuple = Tuple { relationship: relationship.clone(), qualifier: qualifier.clone() };
                     match &schema {
-                        Some(schema) => typed::check_tuple(schema, &tuple)?,
+                        Some(schema) => typed::check_tuple_in(context.edition(), schema, &tuple)?,
                         None => schemaless::check_tuple(&tuple)?,
                     }
                     created += u64::from(before.is_none());

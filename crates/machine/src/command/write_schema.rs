@@ -1,5 +1,5 @@
 use portcullis_model::{TenantId, Tuple, TupleFilter};
-use portcullis_schema::{Relation, Schema, compile};
+use portcullis_schema::{Relation, Schema, compile_in};
 use serde::{Deserialize, Serialize};
 
 use super::typed::{check_subject, check_tuple};
@@ -28,7 +28,9 @@ impl WriteSchema {
         if context.version >= since::CALLERS && **tenant == TenantId::system() {
             return Err(Refusal::SchemaOfSystem.into());
         }
-        let schema = compile(&self.text).map_err(|problems| Refusal::SchemaInvalid(problems.to_string()))?;
+        let edition = context.edition();
+        let schema =
+            compile_in(edition, &self.text).map_err(|problems| Refusal::SchemaInvalid(problems.message(edition)))?;
         let old = state.schema(tenant)?;
         if old.as_ref() == Some(&schema) {
             return Ok((Outcome::Done, Vec::new()));

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use portcullis_caveat::{Program, Type, Verdict, compile};
+use portcullis_caveat::{Edition, Program, Type, Verdict, compile_in};
 use portcullis_model::{AccessRequest, Context, Policy, RiskScore, SUBJECT_RISK, Timestamp, Value};
 
 use super::Refusal;
-use crate::{Read, State, VERSION_SUPPORTED, since};
+use crate::{Read, State, since};
 
 /// What a condition may ask about. What the caller did not prove is missing, and then the condition does not hold.
 fn parameters(version: u32) -> Vec<(String, Type)> {
@@ -48,7 +48,7 @@ pub(super) fn check_all(policy: &Policy, version: u32) -> Result<(), Refusal> {
         }
     }
     if let portcullis_model::Justification::Ticket(pattern) = &policy.justification {
-        ticket_matches(pattern, "")
+        ticket_matches(Edition::of(version), pattern, "")
             .map_err(|problem| Refusal::ConditionInvalid { name: "ticket".to_owned(), problem })?;
     }
     Ok(())
@@ -57,11 +57,12 @@ pub(super) fn check_all(policy: &Policy, version: u32) -> Result<(), Refusal> {
 /// Evaluates a condition on a request, as things are.
 pub(super) fn ask<S: State>(context: &super::Context<'_, S>, condition: &str, request: &AccessRequest) -> Read<Answer> {
     let risk = context.state.risk(context.tenant, &request.beneficiary)?;
-    Ok(answer(condition, request, context.clock.reading, risk.map(|risk| risk.score)))
+    Ok(answer(context.version, condition, request, context.clock.reading, risk.map(|risk| risk.score)))
 }
 
-fn answer(condition: &str, request: &AccessRequest, now: Timestamp, risk: Option<RiskScore>) -> Answer {
-    let program = match compiled(condition, VERSION_SUPPORTED) {
+fn answer(version: u32, condition: &str, request: &AccessRequest, now: Timestamp, risk: Option<RiskScore>) -> Answer {
+    // Builds of version 8 evaluate every entry with all of their parameters, whatever its version.
+    let program = match compiled(condition, version.max(since::RISK_SCORES)) {
         Ok(program) => program,
         Err(problem) => return Answer::Unclear(problem),
     };
@@ -72,31 +73,32 @@ fn answer(condition: &str, request: &AccessRequest, now: Timestamp, risk: Option
             let names: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
             Answer::Unclear(format!("it is not known of the caller: {}", names.join(", ")))
         }
-        Some(Err(error)) => Answer::Unclear(error.to_string()),
+        Some(Err(error)) => Answer::Unclear(error.message(Edition::of(version))),
         None => Answer::Unclear("what is known of the request is too much".to_owned()),
     }
 }
 
 /// Whether a ticket matches a pattern as a whole; an error says what is wrong with the pattern.
-pub(super) fn ticket_matches(pattern: &str, ticket: &str) -> Result<bool, String> {
+pub(super) fn ticket_matches(edition: Edition, pattern: &str, ticket: &str) -> Result<bool, String> {
     let text = Value::Text(format!("^(?:{pattern})$").into()).to_string();
-    let program = compile(&[("ticket".to_owned(), Type::String)], &format!("ticket.matches({text})"))
-        .map_err(|problems| problems_of(&problems))?;
+    let program = compile_in(edition, &[("ticket".to_owned(), Type::String)], &format!("ticket.matches({text})"))
+        .map_err(|problems| problems_of(edition, &problems))?;
     let known = Context::new(BTreeMap::from([(Arc::from("ticket"), Value::Text(ticket.into()))]));
     let verdict = known.map(|known| program.evaluate(&known, &Context::default()));
     match verdict {
         Ok(Ok(verdict)) => Ok(verdict == Verdict::Holds),
-        Ok(Err(error)) => Err(error.to_string()),
+        Ok(Err(error)) => Err(error.message(edition)),
         Err(error) => Err(error.to_string()),
     }
 }
 
 fn compiled(text: &str, version: u32) -> Result<Program, String> {
-    compile(&parameters(version), text).map_err(|problems| problems_of(&problems))
+    let edition = Edition::of(version);
+    compile_in(edition, &parameters(version), text).map_err(|problems| problems_of(edition, &problems))
 }
 
-fn problems_of(problems: &[portcullis_caveat::Problem]) -> String {
-    problems.iter().map(|problem| problem.kind.to_string()).collect::<Vec<_>>().join("; ")
+fn problems_of(edition: Edition, problems: &[portcullis_caveat::Problem]) -> String {
+    problems.iter().map(|problem| problem.kind.message(edition)).collect::<Vec<_>>().join("; ")
 }
 
 fn facts(request: &AccessRequest, now: Timestamp, risk: Option<RiskScore>) -> Option<Context> {

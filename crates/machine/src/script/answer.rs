@@ -8,7 +8,7 @@ use portcullis_model::{
 };
 
 use super::elevation;
-use crate::{Applied, Effect, Outcome};
+use crate::{Applied, Effect, Outcome, Refusal};
 
 /// Longer lists are written by their ends.
 const LISTED_MAX: usize = 20;
@@ -21,7 +21,9 @@ pub(super) fn applied(applied: &Applied) -> String {
     };
     let decided_at = applied.change.repeats.unwrap_or(applied.change.revision);
     assert_eq!(applied.revision, decided_at, "INVARIANT: a repeated call has the revision of the first");
-    assert_eq!(applied.result, applied.change.result, "INVARIANT: the record says what the caller is told");
+    let [replied, stored] =
+        [&applied.result, &applied.change.result].map(|result| result.as_ref().map_err(Refusal::reason));
+    assert_eq!(replied, stored, "INVARIANT: the record and the reply differ in diagnostic text only");
     match &applied.result {
         Ok(outcome) => format!("{repeats}{}", self::outcome(outcome)),
         // Those that show a schema have several lines.

@@ -45,7 +45,10 @@ fn records_tell_what_happened() {
             prop_assert!(before.last_stamp().unwrap() <= change.at);
             prop_assert!(change.at.0 >= envelope.stamp.reading_ms);
             prop_assert_eq!(after.last_stamp().unwrap(), change.at);
-            prop_assert_eq!((&change.command, &change.result), (&envelope.command, &applied.result));
+            prop_assert_eq!(&change.command, &envelope.command);
+            let [stored, replied] =
+                [&change.result, &applied.result].map(|result| result.as_ref().map_err(Refusal::reason));
+            prop_assert_eq!(stored, replied);
             copy.carry_out(change);
             let effects = || change.effects.iter().filter(|effect| !is_about_calls(effect));
             let footprint = envelope.command.footprint(&envelope.tenant);
@@ -278,7 +281,7 @@ fn calls_with_a_key_are_carried_out_once() {
                 match calls.get(&name).filter(|(_, _, at, _)| change.at.0 - at < day) {
                     Some((digest, revision, _, result)) if *digest == idempotency.digest => {
                         prop_assert_eq!((applied.revision, change.repeats), (*revision, Some(*revision)));
-                        prop_assert_eq!(&applied.result, result);
+                        prop_assert_eq!(&change.result, result);
                         coverage.count(if result.is_ok() { "repeated" } else { "refused again" });
                     }
                     Some(_) => {
@@ -289,7 +292,7 @@ fn calls_with_a_key_are_carried_out_once() {
                     None => {
                         prop_assert_eq!((applied.revision, change.repeats), (change.revision, None));
                         coverage.count(if calls.contains_key(&name) { "outdated" } else { "first" });
-                        let call = (idempotency.digest, change.revision, change.at.0, applied.result.clone());
+                        let call = (idempotency.digest, change.revision, change.at.0, change.result.clone());
                         calls.insert(name, call);
                     }
                 }
