@@ -10,7 +10,7 @@ pub mod binary;
 pub mod cluster;
 pub mod dev;
 pub mod node;
-mod ports;
+pub mod ports;
 mod proving;
 pub mod requests;
 pub mod schedule;

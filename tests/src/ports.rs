@@ -20,7 +20,7 @@ const ATTEMPTS_MAX: usize = 1_000;
 static TAKEN: LazyLock<Mutex<HashSet<u16>>> = LazyLock::new(Mutex::default);
 
 /// Returns a port that nobody listens at and that was not returned before.
-pub(crate) fn free() -> anyhow::Result<u16> {
+pub fn free() -> anyhow::Result<u16> {
     let end = ephemeral().max(LOWEST + 1);
     let mut taken = TAKEN.lock().expect("INVARIANT: nothing panics while holding the ports");
     for _ in 0..ATTEMPTS_MAX {

@@ -34,6 +34,7 @@ mod quotas;
 mod races;
 mod readme;
 mod rejoining;
+mod releases;
 mod replays;
 mod reports;
 mod retries;

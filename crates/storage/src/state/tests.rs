@@ -10,6 +10,7 @@ mod foresight;
 mod history;
 mod lists;
 mod moments;
+mod releases;
 mod requests;
 mod scripts;
 mod sides;

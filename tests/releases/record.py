@@ -1,0 +1,383 @@
+#!/usr/bin/env python3
+"""Records what a release stores and offers, for the compatibility tests. See docs/compatibility.md.
+
+usage: record.py NAME CHECKOUT BINARY [logs] [nodes] [names]
+
+CHECKOUT is a checkout of the release and BINARY its `portcullis`. Writes to tests/releases/NAME; by default all three parts.
+Needs cargo, rustfmt, tar, xz, and curl with HTTP/2.
+"""
+import base64, contextlib, json, os, re, shlex, shutil, subprocess, sys, tempfile, time
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+RECORDER = HERE.parent.parent / 'crates/storage/src/state/tests/releases/recorder.rs'
+# The enums of which every variant has to appear in a log.
+KINDS = ('Command', 'Elevation', 'Refusal', 'Elevation/Refusal', 'AccessReview/Refusal', 'Witnessed/Refusal', 'ParametersError')
+START = 'clock 2026-12-01T12:00:00Z 50\nin system\ninitialise 00112233445566778899aabbccddeeff 1\nin default\n'
+PORT = 27620
+# Tokens, cursors and decisions have to outlive the default retention.
+FLAGS = ['--history-retention-s', '3000000000', '--decision-log-days', '30000', '--decision-log', '*', '--signals', 'off',
+         '--clock-sync', 'ignore']
+
+SCHEMA = '''use expiration
+caveat office(ip ipaddress, net string) { ip.in_cidr(net) }
+definition user {}
+definition group {
+  relation member: user | group#member
+}
+definition document {
+  relation viewer: user | user:* | group#member | user with office | user with expiration
+  relation banned: user
+  permission view = viewer - banned
+}
+'''
+# A line that begins with `!` is refused, which is stored too.
+WRITES = '''role create viewer --permission document#view
+role create editor --permission document#edit --inherits viewer
+role create auditor --permission log#read
+role create root --permission server#* --elevated-only
+relationship create document:plan#parent@folder:q3 group:eng#member@user:ann group:leads#member@user:lea
+grant group:eng#member editor folder:q3 --id eng --reason "team folder"
+grant user:bob viewer document:plan --id bob --until 2099-01-01T00:00:00Z --tag audit
+grant user:cy viewer document:plan --id later --from 2098-01-01T00:00:00Z
+grant user:eve viewer document:plan --id eve
+grant user:fay viewer document:plan --id fay
+revoke fay --reason left
+lock add user:eve --id stolen --reason laptop
+sod create apart --roles root,auditor --static
+entitlement create logs --role auditor --scope log:prod --who group:eng#member --max 1h --approve "1 of group:leads#member"
+--as user:ann request create logs --for 20m --reason incident --id r1
+--as user:lea review approve r1
+--as user:ann relinquish r1
+external add user:max --sponsor user:lea --until 2099-01-01T00:00:00Z --reason contract
+risk set user:bob 40
+!grant user:ann nosuchrole folder:q3
+!entitlement create bad --role auditor --scope log:prod --who user:ann --max 1h --auto-approve-if "duratoin > 1"
+tenant create docs
+--tenant docs schema write schema.zed
+--tenant docs relationship create document:a#viewer@group:all#member group:all#member@user:ann document:b#viewer@user:* document:b#banned@user:bob
+--tenant docs relationship create 'document:c#viewer@user:ann[office:{"net":"10.0.0.0/8"}]' document:d#viewer@user:ann[expiration:2099-01-01T00:00:00Z]
+!--tenant docs relationship create document:a#nosuch@user:ann
+!--tenant docs relationship create 'document:e#viewer@user:ann[office:{"nett":"10.0.0.0/8"}]' '''
+READS = '''role list
+grants list
+grants get bob
+lock list
+sod list
+entitlement list
+request get r1
+external list
+risk list
+relationship export
+check user:ann edit document:plan
+check user:bob view document:plan --consistency fail_closed
+check user:cy view document:plan --consistency minimize_latency
+check user:dee view document:plan
+check user:eve view document:plan
+lookup permissions user:ann document:plan
+--tenant docs schema read
+--tenant docs relationship export
+--tenant docs lookup resources user:ann view document
+--tenant docs lookup subjects view document:b user
+--tenant docs check user:bob view document:b
+--tenant docs check user:ann view document:c
+--tenant docs check user:ann view document:c --context '{"ip":"10.1.2.3"}' '''
+
+
+def pack(folder, archive):
+    for path in list(Path(folder).rglob('*')):
+        if path.is_file() and re.fullmatch(r'LOG|LOG\.old\..*|LOCK|OPTIONS-\d+', path.name):
+            path.unlink()
+    subprocess.run(['tar', '--sort=name', '--owner=0', '--group=0', '--numeric-owner', '-cJf', archive, '-C', folder,
+                    *sorted(os.listdir(folder))], check=True, env={**os.environ, 'XZ_OPT': '-9e'})
+
+
+def language_script(checkout, inputs):
+    """Returns a script that writes every schema and caveat of the release's own tests, valid or not."""
+    lines, count = [], iter(range(1, 10**6))
+
+    def schema(text):
+        name = f'schema-{next(count)}'
+        (inputs / name).write_text(text)
+        lines.append(f'write-schema @{name}')
+
+    for path in sorted(checkout.glob('crates/schema/testscripts/*')):
+        for block in re.findall(r'^schema\n((?:\|.*\n)+)', path.read_text(), re.M):
+            schema(re.sub(r'^\| ?', '', block, flags=re.M))
+    for path in sorted(checkout.glob('fuzz/corpus/schema/*')):
+        with contextlib.suppress(UnicodeDecodeError):
+            schema(path.read_text())
+    for line in (HERE / 'later-syntax.txt').read_text().splitlines():
+        if not line.startswith('#'):
+            schema(line)
+    for path in sorted(checkout.glob('crates/caveat/testscripts/*')):
+        for line in path.read_text().splitlines():
+            word, _, rest = line.rsplit(' ->', 1)[0].partition(' ')
+            if word == 'caveat':
+                parameters, _, expression = rest.partition(')')
+                lines.append('delete-relationships doc')
+                schema(f'caveat c{parameters}) {{\n{expression}\n}}\ndefinition doc {{ relation r: doc with c }}')
+            elif word in ('write', 'evaluate') and ' with ' not in rest and ' -> error: ' in line:
+                # A context that does not fit its parameters is refused when it is written. Scripts split words at spaces.
+                context = json.dumps(json.loads(rest), separators=(',', ':')).replace(' ', '\\u0020')
+                lines.append(f'write-relationships touch doc:a#r@doc:b[c:{context}]')
+    return START + '\n'.join(lines) + '\n'
+
+
+def record_logs(checkout, out, scratch):
+    """Has the release's own crates apply its scripts, which reach commands and refusals that no client can."""
+    inputs, recordings = scratch / 'inputs', scratch / 'recordings'
+    inputs.mkdir()
+    scripts = {path.stem: path.read_text() for path in checkout.glob('crates/machine/testscripts/*.txt')}
+    # The rest of this script stores 100,000 relationships.
+    scripts['limits'] = scripts['limits'].split('# Relationships that one filter deletes.')[0]
+    scripts['extra'] = (HERE / 'extra-script.txt').read_text()
+    scripts['language'] = language_script(checkout, inputs)
+    for name, script in scripts.items():
+        (inputs / f'{name}.script').write_text(script)
+
+    # As a second binary of the main package it reuses the dependencies that were built for the release.
+    program = checkout / 'crates/portcullis/src/bin/record-logs'
+    program.mkdir(parents=True)
+    try:
+        shutil.copy(RECORDER, program)
+        (program / 'main.rs').write_text('''//! Records one script.
+mod recorder;
+use portcullis_storage::{codec, log, state};
+fn main() {
+    let paths: Vec<std::path::PathBuf> = std::env::args_os().skip(1).map(Into::into).collect();
+    recorder::record(&std::fs::read_to_string(&paths[0]).unwrap(), paths[0].parent().unwrap(), &paths[1]);
+}
+''')
+        built = subprocess.run(['cargo', 'build', '--locked', '--workspace', '--bin', 'record-logs',
+                                '--message-format=json-render-diagnostics'], cwd=checkout, check=True, stdout=subprocess.PIPE)
+    finally:
+        shutil.rmtree(program)
+    recorder = next(filter(None, (json.loads(line).get('executable') for line in built.stdout.splitlines())))
+    for name in sorted(scripts):
+        subprocess.run([recorder, inputs / f'{name}.script', recordings / name], check=True)
+    pack(recordings, out / 'logs.tar.xz')
+
+    # The release's frozen samples have every variant; the byte after the format version is its position.
+    samples = (checkout / 'crates/storage/frozen/values-v1.txt').read_text()
+    kinds = [f'{of}::{name} {int(position, 16)}\n' for of, name, position in re.findall(r'^(\S+)::(\w+) ..(..)', samples, re.M)
+             if of in KINDS]
+    assert {kind.split('::')[0] for kind in kinds} == set(KINDS), 'the frozen samples have other names'
+    (out / 'kinds.txt').write_text(''.join(kinds))
+
+
+class Node:
+    """A one-node cluster of the release in a folder, and the answers that a later build has to repeat."""
+
+    def __init__(self, binary, folder, flags, client_flags):
+        folder.mkdir(parents=True)
+        self.binary, self.folder, self.flags, self.client_flags = binary, folder, FLAGS + flags, client_flags
+        self.commands, self.calls = [], []
+
+    @contextlib.contextmanager
+    def running(self):
+        addresses = [part for nth, flag in enumerate(['--listen', '--peer-listen', '--http-listen'])
+                     for part in (flag, f'127.0.0.1:{PORT + nth}')]
+        process = subprocess.Popen([self.binary, 'serve', '--node-id', '1', '--data-dir', 'data', *addresses, *self.flags],
+                                   cwd=self.folder, stderr=subprocess.DEVNULL)
+        try:
+            yield
+        finally:
+            process.terminate()
+            process.wait()
+
+    def run(self, args):
+        return subprocess.run([self.binary, '--endpoint', f'127.0.0.1:{PORT}', *args], cwd=self.folder, capture_output=True, text=True)
+
+    def ok(self, line, tries=1):
+        for _ in range(tries):
+            if (done := self.run(self.client_flags + shlex.split(line))).returncode == 0:
+                return done
+            time.sleep(0.2)
+        sys.exit(f'`{line}` failed: {done.stderr}')
+
+    def keep(self, line, status=(0, 1, 3), client_flags=None):
+        args = (self.client_flags if client_flags is None else client_flags) + ['-o', 'json', *shlex.split(line)]
+        done = self.run(args)
+        assert done.returncode in status and (done.stdout or done.returncode == 2), (line, done)
+        rows = [json.loads(row) if row.startswith('{') else row for row in done.stdout.splitlines()]
+        self.commands.append({'args': args, 'status': done.returncode, 'stdout': rows})
+
+    def call(self, method, request, keep=True):
+        """Calls what the command line does not offer. Returns the response, in protobuf like the request."""
+        framed = subprocess.run(['curl', '-sS', '--noproxy', '*', '--http2-prior-knowledge', '-H', 'content-type: application/grpc',
+                                 '--data-binary', '@-', f'http://127.0.0.1:{PORT}/portcullis.v1.{method}'], check=True,
+                                input=b'\0' + len(request).to_bytes(4, 'big') + request, stdout=subprocess.PIPE).stdout
+        assert len(framed) > 5, f'{method} was refused'
+        if keep:
+            self.calls.append({'method': method, 'request': base64.b64encode(request).decode(),
+                               'response': base64.b64encode(framed[5:]).decode()})
+        return framed[5:]
+
+    def keep_audit_log(self):
+        (self.folder / 'head.txt').write_text(self.ok('audit head').stdout)
+        self.ok('audit export --out audit.jsonl')
+        self.keys = [part for line in self.ok('-o json audit keys --all').stdout.splitlines()
+                     for part in ('--key', json.loads(line)['publicKey'])]
+        self.keep(f'audit verify audit.jsonl {shlex.join(self.keys)} --previous-head head.txt', status=(0,))
+
+    def finish(self):
+        (self.folder / 'recorded.json').write_text(json.dumps({
+            'serve_flags': self.flags, 'client_flags': self.client_flags, 'audit_keys': self.keys,
+            'commands': self.commands, 'calls': self.calls}, indent=1))
+
+
+def fields(message):
+    """Returns the encoded fields of a protobuf message, without their tags, by their numbers."""
+    def varint(at):
+        end = next(end for end in range(at, len(message)) if message[end] < 128) + 1
+        return sum((byte & 127) << 7 * nth for nth, byte in enumerate(message[at:end])), end
+
+    found, at = {}, 0
+    while at < len(message):
+        tag, start = varint(at)
+        length, at = varint(start)
+        at += length if tag & 7 == 2 else 0
+        found[tag >> 3] = message[start:at]
+    return found
+
+
+def record_plain(binary, folder):
+    node = Node(binary, folder, [], [])
+    (folder / 'schema.zed').write_text(SCHEMA)
+    with node.running():
+        node.ok('cluster init', tries=50)
+        for line in WRITES.splitlines():
+            if line.startswith('!'):
+                assert node.run(shlex.split(line[1:])).returncode == 2, line
+            else:
+                node.ok(line)
+    # After a restart the rows so far are in tables, and the later ones in the write-ahead log.
+    with node.running():
+        node.ok('role list', tries=50)
+        node.ok('grant user:dee viewer document:plan --id dee')
+        token = re.search(r'"token":"(.+?)"', node.ok('-o json check user:dee view document:plan').stdout)[1]
+        node.ok('revoke dee')
+        lookup = '--tenant docs lookup resources user:ann view document'
+        cursor = node.ok(f'{lookup} --limit 1').stderr.split()[-1]
+        node.ok('--tenant docs relationship create document:z#viewer@user:ann')
+        for line in READS.splitlines():
+            node.keep(line)
+        node.keep(f'check user:dee view document:plan --at {token}', status=(0,))
+        node.keep(f'check user:dee view document:plan --consistency at_least_as_fresh --token {token}', status=(1,))
+        node.keep(f'{lookup} --cursor {cursor}', status=(0,))
+        # A first page of one row, and then the page after its token.
+        for method, page_size, page_token in [('Grants/ListGrants', 5, 6), ('Relationships/ReadRelationships', 4, 5)]:
+            first = fields(node.call(method, bytes([page_size << 3, 1]), keep=False))
+            node.call(method, bytes([page_token << 3 | 2]) + first[2])
+        node.keep_audit_log()
+        node.call('Cluster/StateHash', bytes([1 << 3]) + fields(node.call('Cluster/StateHash', b'', keep=False))[1])
+    node.ok('audit decisions export --data-dir data --out decisions.jsonl')
+    node.keep('audit decisions verify decisions.jsonl', status=(0,))
+    node.finish()
+
+
+def record_erased(binary, folder):
+    """An erasure takes a snapshot and purges the log, so this state cannot be rebuilt."""
+    node = Node(binary, folder, [], [])
+    with node.running():
+        node.ok('cluster init', tries=50)
+        for line in ['role create viewer --permission document#view', 'grant user:bob viewer document:plan --id bob',
+                     'grant user:fay viewer document:plan --id fay', 'revoke fay --reason left', 'audit erase user:fay']:
+            node.ok(line)
+        node.keep('grants list', status=(0,))
+        node.keep_audit_log()
+    node.finish()
+
+
+def record_tls(binary, folder):
+    trust = ['--ca-file', 'ca.crt']
+    node = Node(binary, folder, ['--tls'], ['--ca-file', 'data/tls/ca.crt'])
+
+    def key(name, line, tries=1):
+        (folder / name).touch(0o600)
+        (folder / name).write_text(node.ok(line, tries).stdout)
+        return trust + ['--api-key-file', name]
+
+    with node.running():
+        node.client_flags = key('root.key', 'cluster init --admin user:root', tries=50)
+        shutil.copy(folder / 'data/tls/ca.crt', folder)
+        for line in ['role create viewer --permission document#view', 'grant user:bob viewer document:plan --id bob',
+                     '--tenant system grant service:web reader tenant:default', 'audit rotate-key']:
+            node.ok(line)
+        web, revoked = key('web.key', 'key create service:web'), key('revoked.key', 'key create service:web')
+        node.ok('key revoke ' + (folder / 'revoked.key').read_text().split('_')[1])
+        for line in ['whoami', 'cluster authority list', 'audit keys --all']:
+            node.keep(line, status=(0,))
+        node.keep('check user:bob view document:plan', status=(0,), client_flags=web)
+        node.keep('revoke bob', status=(2,), client_flags=web)
+        node.keep('check user:bob view document:plan', status=(2,), client_flags=revoked)
+        node.keep_audit_log()
+    node.finish()
+
+
+def record_names(checkout, out):
+    """Lists what the source of the release names: metrics, error reasons and the public items of its libraries."""
+    def source(pattern):
+        return ''.join(path.read_text().split('#[cfg(test)]\nmod tests {')[0] for path in sorted(checkout.glob(pattern))
+                       if 'tests' not in path.relative_to(checkout).with_suffix('').parts)
+
+    product = source('crates/*/src/**/*.rs')
+    reasons = set(re.findall(r'"([A-Z][A-Z_]+)"', product)) & set(re.findall(r'`(\w+)`', (checkout / 'docs/errors.md').read_text()))
+    literals = sorted(set(re.findall(r'"(portcullis_[a-z_0-9]+)"', product))) + sorted(reasons)
+    (out / 'literals.txt').write_text(''.join(f'{literal}\n' for literal in literals))
+
+    def exported(crate):
+        lists = re.findall(r'^pub use \w+::\{?([\w\s,]+)\}?;', source(f'crates/{crate}/src/lib.rs'), re.M)
+        return [name for names in lists for name in re.findall(r'\w+', names)]
+
+    def items(pattern):
+        return re.findall(r'^pub (?:const fn|const|fn|struct|enum|trait|type) (\w+)', source(pattern), re.M)
+
+    globbed = re.findall(r'^pub use (\w+)::\*;', source('crates/wire/src/lib.rs'), re.M)
+    imports = {
+        'client': exported('client'),
+        'model': exported('model'),
+        'model::limit': items('crates/model/src/limit.rs'),
+        'wire': exported('wire') + [name for module in ['lib', *globbed] for name in items(f'crates/wire/src/{module}.rs')],
+        'wire::json': items('crates/wire/src/json.rs'),
+    }
+    functions = ['portcullis_client::Client::' + name for name in re.findall(r'^        (\w+): \w+Client,', source('crates/client/src/calls.rs'), re.M)]
+    for crate in ('client', 'model'):
+        for of, body in re.findall(r'^impl (\w+) \{\n(.*?)^\}', source(f'crates/{crate}/src/*.rs'), re.M | re.S):
+            if of in imports[crate]:
+                # A generic function cannot be named without its type arguments.
+                plain = re.findall(r'^    pub (?:const )?fn (\w+)\((?![^{]*?impl [^{]*\) ->)', body, re.M)
+                functions += [f'portcullis_{crate}::{of}::{name}' for name in plain]
+    text = '//! Generated by `record.py`: public items of the release\'s libraries, which have to keep their names.\n\n'
+    for module, names in imports.items():
+        text += f'#[expect(unused_imports, reason = "only the names are checked")]\nmod {module.replace("::", "_")} {{\n'
+        text += f'use portcullis_{module}::{{{", ".join(sorted(set(names)))}}};\n}}\n\n'
+    text += ''.join(f'const _: () = {{\n{"".join(f"let _ = {name};" for name in functions[at:at + 60])}}};\n\n'
+                    for at in range(0, len(functions), 60))
+    (out / 'names.rs').write_text(text)
+    subprocess.run(['rustfmt', '--edition', '2024', out / 'names.rs'], check=True)
+
+
+def main():
+    if len(sys.argv) < 4 or not set(sys.argv[4:]) <= {'logs', 'nodes', 'names'}:
+        sys.exit(__doc__)
+    out, checkout, binary = HERE / sys.argv[1], Path(sys.argv[2]).resolve(), Path(sys.argv[3]).resolve()
+    parts = sys.argv[4:] or ['logs', 'nodes', 'names']
+    out.mkdir(exist_ok=True)
+    for name in [name for name in os.environ if name.startswith('PORTCULLIS_')]:
+        del os.environ[name]
+    with tempfile.TemporaryDirectory() as scratch:
+        scratch = Path(scratch)
+        if 'logs' in parts:
+            record_logs(checkout, out, scratch)
+        if 'nodes' in parts:
+            record_plain(binary, scratch / 'nodes/plain')
+            record_erased(binary, scratch / 'nodes/erased')
+            record_tls(binary, scratch / 'nodes/tls')
+            pack(scratch / 'nodes', out / 'nodes.tar.xz')
+        if 'names' in parts:
+            record_names(checkout, out)
+
+
+main()

@@ -1,0 +1,153 @@
+//! Data folders that the binary of a release wrote, with its tokens, cursors, API keys, certificates and exports.
+
+use std::path::Path;
+
+use anyhow::{Context, bail, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use portcullis_client::{Client, Options, v1};
+use prost::Message;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::server::Server;
+
+/// JSON fields that describe the call and not its answer.
+const VARYING: [&str; 3] = ["evaluation", "position", "visited"];
+
+/// What `record.py` keeps beside a data folder.
+#[derive(Deserialize)]
+struct Recorded {
+    serve_flags: Vec<String>,
+    client_flags: Vec<String>,
+    /// The `--key` flags of `audit verify`.
+    audit_keys: Vec<String>,
+    commands: Vec<RecordedCommand>,
+    calls: Vec<RecordedCall>,
+}
+
+#[derive(Deserialize)]
+struct RecordedCommand {
+    args: Vec<String>,
+    status: i32,
+    stdout: Value,
+}
+
+/// A gRPC call; both messages are in base64.
+#[derive(Deserialize)]
+struct RecordedCall {
+    method: String,
+    request: String,
+    response: String,
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_released_data_folder_gives_the_same_answers() -> anyhow::Result<()> {
+    check_all("plain", &[false, true]).await?;
+    // Its log was purged, so its state cannot be rebuilt.
+    check_all("erased", &[false]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn released_certificates_and_api_keys_stay_valid() -> anyhow::Result<()> {
+    check_all("tls", &[false, true]).await
+}
+
+#[test]
+fn an_answer_may_gain_fields_and_nothing_else() {
+    let old = json!([{"id": "a", "tags": ["x"], "position": 1}]);
+    assert!(extends(&json!([{"id": "a", "tags": ["x"], "position": 2, "new": true}]), &old));
+    assert!(!extends(&json!([{"id": "b", "tags": ["x"], "position": 1}]), &old));
+    assert!(!extends(&json!([{"id": "a", "tags": ["x", "y"], "position": 1}]), &old));
+    assert!(!extends(&json!([{"id": "a", "tags": ["x"]}]), &old));
+}
+
+/// Checks a node of every release, as stored or with its state rebuilt from the log.
+async fn check_all(node: &str, rebuild: &[bool]) -> anyhow::Result<()> {
+    for release in super::recorded()? {
+        for &rebuilt in rebuild {
+            let unpacked = tempfile::tempdir()?;
+            let mut tar = std::process::Command::new("tar");
+            tar.args(["--no-same-owner", "-xJf"]).arg(release.join("nodes.tar.xz")).arg("-C").arg(unpacked.path());
+            ensure!(tar.status().context("`tar` and `xz` are needed")?.success(), "{tar:?}");
+            let folder = unpacked.path().join(node);
+            if rebuilt {
+                std::fs::remove_dir_all(folder.join("data/state"))?;
+            }
+            check(&folder)
+                .await
+                .with_context(|| format!("{}, state rebuilt from the log: {rebuilt}", release.display()))?;
+        }
+    }
+    Ok(())
+}
+
+async fn check(folder: &Path) -> anyhow::Result<()> {
+    let recorded: Recorded = serde_json::from_slice(&std::fs::read(folder.join("recorded.json"))?)?;
+    let args = |args: &[&str]| -> Vec<String> {
+        recorded.client_flags.iter().cloned().chain(args.iter().map(|arg| (*arg).to_owned())).collect()
+    };
+    let mut server = Server::start(folder, &recorded.serve_flags).await?;
+    // A node whose certificate has expired since the recording renews it first.
+    server.until_succeeds(&args(&["check", "user:bob", "view", "document:plan"])).await?;
+
+    ensure!(!recorded.commands.is_empty(), "no answers are recorded");
+    for RecordedCommand { args, status, stdout } in &recorded.commands {
+        let ran = server.run(args).await?;
+        let row = |line: &str| if line.starts_with('{') { serde_json::from_str(line) } else { Ok(json!(line)) };
+        let rows = Value::Array(ran.stdout.lines().map(row).collect::<Result<_, _>>()?);
+        ensure!(ran.status == Some(*status) && extends(&rows, stdout), "{args:?} gave {status}, {stdout}; now {ran:?}");
+    }
+    for call in &recorded.calls {
+        repeat(&Client::new(Options::new([&server.endpoint]))?, call).await.context(call.method.clone())?;
+    }
+
+    // It takes writes, and its audit log extends the head that the release signed.
+    let verify = args(&["audit", "verify", "now.jsonl", "--previous-head", "head.txt"]);
+    let verify = [verify, recorded.audit_keys.clone()].concat();
+    for command in [args(&["revoke", "bob"]), args(&["audit", "export", "--out", "now.jsonl"]), verify] {
+        let ran = server.run(&command).await?;
+        ensure!(ran.status == Some(0), "{command:?}: {ran:?}");
+    }
+    let ran = server.run(&args(&["check", "user:bob", "view", "document:plan"])).await?;
+    ensure!(ran.status == Some(1), "the revoked grant still allows: {ran:?}");
+    let ran = server.run(&["audit", "decisions", "verify", "data"]).await?;
+    ensure!(ran.status == Some(0), "the decision log does not verify: {ran:?}");
+    Ok(())
+}
+
+async fn repeat(client: &Client, call: &RecordedCall) -> anyhow::Result<()> {
+    fn decode<M: Message + Default>(text: &str) -> anyhow::Result<M> {
+        Ok(M::decode(BASE64_STANDARD.decode(text)?.as_slice())?)
+    }
+    let RecordedCall { method, request, response } = call;
+    let (new, old) = match method.as_str() {
+        "Cluster/StateHash" => {
+            let old: v1::StateHashResponse = decode(response)?;
+            (vec![client.state_hash(decode(request)?).await?.hash], vec![old.hash])
+        }
+        "Grants/ListGrants" => {
+            let ids = |page: v1::ListGrantsResponse| page.grants.into_iter().map(|grant| grant.id).collect();
+            (ids(client.list_grants(decode(request)?).await?), ids(decode(response)?))
+        }
+        "Relationships/ReadRelationships" => {
+            let old: v1::ReadRelationshipsResponse = decode(response)?;
+            (client.read_relationships(decode(request)?).await?.relationships, old.relationships)
+        }
+        _ => bail!("the recorder makes a call that this test does not know"),
+    };
+    ensure!(!old.is_empty() && new == old, "it gave {old:?}; now {new:?}");
+    Ok(())
+}
+
+/// Whether an answer has every field of the recorded one, with the same value.
+fn extends(new: &Value, old: &Value) -> bool {
+    match (new, old) {
+        (Value::Object(new), Value::Object(old)) => old
+            .iter()
+            .all(|(key, old)| new.get(key).is_some_and(|new| VARYING.contains(&key.as_str()) || extends(new, old))),
+        (Value::Array(new), Value::Array(old)) => {
+            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| extends(new, old))
+        }
+        _ => new == old,
+    }
+}
