@@ -285,6 +285,11 @@ def record_erased(binary, folder):
         for line in ['role create viewer --permission document#view', 'grant user:bob viewer document:plan --id bob',
                      'grant user:fay viewer document:plan --id fay', 'revoke fay --reason left', 'audit erase user:fay']:
             node.ok(line)
+        metrics = ['curl', '-sS', '--noproxy', '*', f'http://127.0.0.1:{PORT + 2}/metrics']
+        deadline = time.monotonic() + 60
+        while not re.search(r'^portcullis_raft_purged_index\S* [1-9]', subprocess.check_output(metrics, text=True), re.M):
+            assert time.monotonic() < deadline, 'the log was not purged'
+            time.sleep(0.2)
         node.keep('grants list', status=(0,))
         node.keep_audit_log()
     node.finish()
