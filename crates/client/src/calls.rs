@@ -447,6 +447,14 @@ impl Client {
         /// Changes how read leases are granted.
         set_lease_config: ClusterClient, SetLeaseConfigRequest => SetLeaseConfigResponse, call, key
     );
+    method!(
+        /// Returns the regions in which the leader should be.
+        get_leader_preference: ClusterClient, GetLeaderPreferenceRequest => GetLeaderPreferenceResponse, call
+    );
+    method!(
+        /// Sets the regions in which the leader should be.
+        set_leader_preference: ClusterClient, SetLeaderPreferenceRequest => SetLeaderPreferenceResponse, call, key
+    );
 
     method!(
         /// Makes a token that lets one node in, and is shown once. When it is tried again, it may make another, which nobody knows.

@@ -3,8 +3,8 @@
 use portcullis_lease::Configuration;
 use portcullis_model::{
     Alert, ClusterId, DeadLetter, EventPlace, Grant, IdempotencyKey, Lock, LockId, LockTarget, NodeId, Object, Quotas,
-    Relationship, Revision, Risk, Role, RoleId, SigningKeys, Subject, Tenant, TenantId, Timestamp, Trust, Tuple,
-    Webhook, WebhookId, WebhookProgress, WitnessedHead,
+    Region, Relationship, Revision, Risk, Role, RoleId, SigningKeys, Subject, Tenant, TenantId, Timestamp, Trust,
+    Tuple, Webhook, WebhookId, WebhookProgress, WitnessedHead,
 };
 use serde::{Deserialize, Serialize};
 
@@ -187,6 +187,8 @@ pub enum Effect {
     },
     /// Something was taken away here that somebody had in a tenant, or may have been: what was found about that before counts no more.
     HoldingsReduced(TenantId, Revision),
+    /// The regions in which the leader should be, best first.
+    LeaderPreference(Vec<Region>),
 }
 
 impl Effect {

@@ -47,6 +47,8 @@ pub mod since {
     pub const HOLDINGS: u32 = 8;
     /// Refusals are stored without their diagnostic text.
     pub const UNSTORED_DIAGNOSTICS: u32 = 9;
+    /// The cluster has a preference for the region of its leader.
+    pub const LEADER_PREFERENCE: u32 = 9;
 }
 
 /// A command, who gives it and why, and everything about the moment that the leader decided for all nodes.

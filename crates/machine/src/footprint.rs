@@ -250,6 +250,7 @@ fn is_declared<'a>(effect: &Effect, adds: &mut Declared<'a>, removes: &mut Decla
         | Effect::EraseSubject { .. }
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
+        | Effect::LeaderPreference(_)
         | Effect::WitnessHead(_)
         | Effect::RightsReduced(_)
         | Effect::HoldingsReduced(..)

@@ -79,7 +79,7 @@ impl Memory {
             Effect::RightsReduced(revision) => self.rights_reduced = *revision,
             Effect::HoldingsReduced(tenant, revision) => self.contents_mut(tenant).holdings_reduced = *revision,
             // What is kept of the past decides nothing.
-            Effect::Alert { .. } | Effect::EraseSubject { last: false, .. } => {}
+            Effect::Alert { .. } | Effect::EraseSubject { last: false, .. } | Effect::LeaderPreference(_) => {}
             Effect::PutNotBefore { subject, time } => drop(self.not_before.insert(subject.clone(), *time)),
             Effect::HistoryFloor(floor) => self.history_floor = *floor,
             Effect::EraseSubject { subject, last: true, .. } => drop(self.not_before.remove(subject)),

@@ -54,6 +54,7 @@ fn takes_away<'a>(effect: &'a Effect, system: &'a TenantId) -> Option<&'a Tenant
         | Effect::EraseSubject { .. }
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
+        | Effect::LeaderPreference(_)
         | Effect::WitnessHead(_)
         | Effect::RightsReduced(_)
         | Effect::HoldingsReduced(..)

@@ -239,6 +239,9 @@ impl Node {
                 Some(failed) => return failed,
             },
             Change::Promote { id } => {
+                if let Err(why) = self.check_promotable(id).await {
+                    return Answer::Failed(why);
+                }
                 let promoted = self.group.promote(id).await;
                 self.points.wait(Point::MembershipPromoted).await;
                 promoted

@@ -7,8 +7,8 @@ use portcullis_machine::command::{
     AdmitByToken, AdmitNode, Annotated, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken, CreateLock,
     CreateRole, CreateTenant, CreateWebhook, DeleteLock, DeleteRelationships, DeleteRole, DeleteTenant, DeleteTuples,
     DeleteWebhook, DropAuthority, End, EraseSubject, Initialise, InstallAuthority, RaiseAlert, RaiseVersion,
-    RedeliverEvents, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey, SetNotBefore,
-    SetRisk, SettleLeases, Update, UpdateRole, WitnessHead, WriteRelationships, WriteSchema,
+    RedeliverEvents, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey, SetLeaderPreference,
+    SetNotBefore, SetRisk, SettleLeases, Update, UpdateRole, WitnessHead, WriteRelationships, WriteSchema,
 };
 use portcullis_machine::elevation::{Elevation, RoleContents, WriteRole};
 use portcullis_machine::{Command, Envelope, Idempotency, Precondition, Stamp, Target, since};
@@ -167,6 +167,8 @@ pub enum Action {
     WitnessHead(WitnessHead),
     /// Says how risky a subject is.
     SetRisk(SetRisk),
+    /// Sets the regions in which the leader should be.
+    SetLeaderPreference(SetLeaderPreference),
 }
 
 /// Whether an action adds to what is stored.
@@ -206,7 +208,11 @@ impl Draft {
     /// The version that the cluster has to have for it.
     pub(crate) fn since(&self) -> u32 {
         let is_qualified = |update: &Update| matches!(update, Update::CreateQualified(_) | Update::TouchQualified(_));
-        let of_action = match &self.action {
+        let (of_metadata, action) = match &self.action {
+            Action::Annotated(_, action) => (since::TUPLE_FILTERS, &**action),
+            action => (1, action),
+        };
+        let of_action = match action {
             Action::WriteRelationships(updates) if updates.iter().any(is_qualified) => since::SCHEMAS,
             Action::WriteSchema(_) => since::SCHEMAS,
             Action::DeleteTuples(_) | Action::Annotated(..) => since::TUPLE_FILTERS,
@@ -224,6 +230,7 @@ impl Draft {
             Action::RaiseAlert(_) => since::ALERTS,
             Action::WitnessHead(_) => since::WITNESSED_HEADS,
             Action::SetRisk(_) => since::RISK_SCORES,
+            Action::SetLeaderPreference(_) => since::LEADER_PREFERENCE,
             _ => 1,
         };
         let of_precondition = |precondition: &Precondition| match precondition {
@@ -242,7 +249,7 @@ impl Draft {
             Verified::Internal | Verified::Assumed => 1,
             Verified::ApiKey(_) | Verified::Certificate | Verified::Token => since::CALLERS,
         };
-        of_action.max(of_preconditions).max(of_actor)
+        of_action.max(of_metadata).max(of_preconditions).max(of_actor)
     }
 
     /// What makes two requests the same: everything but the name of the call and who calls it, which are the key.
@@ -334,6 +341,7 @@ impl Action {
             | Self::RotateSigningKey(_)
             | Self::EraseSubject(_)
             | Self::RaiseAlert(_)
+            | Self::SetLeaderPreference(_)
             | Self::WitnessHead(_) => Adds::Not,
         }
     }
@@ -408,6 +416,7 @@ impl Action {
             Self::RaiseAlert(alert) => Command::RaiseAlert(RaiseAlert { alert }),
             Self::WitnessHead(command) => Command::WitnessHead(command),
             Self::SetRisk(command) => Command::SetRisk(command),
+            Self::SetLeaderPreference(command) => Command::SetLeaderPreference(command),
         }
     }
 }

@@ -6,7 +6,7 @@ use portcullis_consensus::{Ack, Acked, Proposed, Reply};
 use portcullis_lease::Roster;
 use portcullis_machine::command::{
     AdmitByToken, ConfigureLeases, ConfigureTenant, CreateJoinToken, CreateWebhook, DeleteTuples, DeleteWebhook, End,
-    EraseSubject, RedeliverEvents, RotateSigningKey, SetNotBefore, SetRisk, Update, WitnessHead,
+    EraseSubject, RedeliverEvents, RotateSigningKey, SetLeaderPreference, SetNotBefore, SetRisk, Update, WitnessHead,
 };
 use portcullis_machine::elevation::{DeleteEntitlement, Elevation};
 use portcullis_machine::{Outcome, Precondition, Target};
@@ -157,7 +157,10 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
         Some(Action::WitnessHead(_)) => {
             Action::SetRisk(SetRisk { subject: "user:a".parse().unwrap(), score: 80.try_into().ok() })
         }
-        Some(Action::SetRisk(_)) => return None,
+        Some(Action::SetRisk(_)) => {
+            Action::SetLeaderPreference(SetLeaderPreference { regions: vec!["a".parse().unwrap()] })
+        }
+        Some(Action::SetLeaderPreference(_)) => return None,
     })
 }
 

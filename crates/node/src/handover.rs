@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::administer::{AdministerError, LEADER_PAUSE};
 use crate::internal::{Answer, Change, Message};
 use crate::node::Node;
+use crate::placement::rank;
 
 /// How long a voter may take to lead before it is asked again.
 const TRANSFER_PAUSE: Duration = Duration::from_millis(250);
@@ -98,7 +99,11 @@ impl Node {
     /// The follower that is wanted, or else the one that is furthest, if it and a majority with it take part in elections. Once
     /// leadership is on its way no write is taken, so it is not sent where the election would be lost.
     async fn electable(&self, mut followers: Vec<NodeStatus>, wanted: Option<NodeId>) -> Option<NodeId> {
-        followers.sort_by_key(|node| std::cmp::Reverse((Some(node.id) == wanted, node.matched)));
+        // The preference only breaks ties, so a handover does not depend on reading it.
+        let preference = self.reader.leader_preference().unwrap_or_default();
+        followers.sort_by_key(|node| {
+            (std::cmp::Reverse((Some(node.id) == wanted, node.matched)), rank(&preference, node.peer.region.as_ref()))
+        });
         // With this node they are a majority.
         let needed = followers.len().div_ceil(2);
         let mut able = Vec::new();
@@ -117,7 +122,7 @@ impl Node {
 
     /// Asks a voter whether it takes part in elections: one that was started a moment ago does not. A node that does not know the
     /// question is taken to.
-    async fn may_lead(&self, voter: &NodeStatus) -> bool {
+    pub(crate) async fn may_lead(&self, voter: &NodeStatus) -> bool {
         let message = codec::encode(&Message::MayLead);
         let answer = self.group.call(voter.id, &voter.peer, message, self.config.timing.query_timeout()).await.ok();
         match answer.and_then(|answer| codec::decode(&answer).ok()) {

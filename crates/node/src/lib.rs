@@ -28,6 +28,7 @@ mod moment;
 mod node;
 mod over;
 mod past;
+mod placement;
 mod proofs;
 mod quota;
 mod recovery;

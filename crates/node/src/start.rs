@@ -26,6 +26,7 @@ use crate::identity::Identity;
 use crate::lane::Lane;
 use crate::node::Node;
 use crate::past::Remade;
+use crate::placement::follow_leader_preference;
 use crate::proofs::Uses;
 use crate::recovery::Pending;
 use crate::replication::{RaisedAlarms, monitor_replication};
@@ -151,6 +152,7 @@ impl Node {
             tokio::spawn(keep_history_short(Arc::downgrade(&node)));
             tokio::spawn(leave_nothing(Arc::downgrade(&node)));
             tokio::spawn(look_around(Arc::downgrade(&node)));
+            tokio::spawn(follow_leader_preference(Arc::downgrade(&node)));
             tokio::spawn(monitor_replication(Arc::downgrade(&node)));
             tokio::spawn(keep_fresh(Arc::downgrade(&node)));
             tokio::spawn(keep_comparing(Arc::downgrade(&node)));

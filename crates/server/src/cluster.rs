@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 
 use crate::call::{Call, position};
 use crate::callers::Gate;
-use crate::{authorities, callers, credentials, error, join_tokens, lease_config};
+use crate::{authorities, callers, credentials, error, join_tokens, leader_preference, lease_config};
 
 pub(crate) struct Service {
     pub(crate) gate: Gate,
@@ -36,6 +36,10 @@ impl Cluster for Service {
         let founded = papers.and_then(|papers| Some((papers.name.cluster, papers.founding?)));
         let cluster = call.node.initialise(founded, admin.clone(), call.deadline).await;
         let cluster = cluster.map_err(|error| error::administer(&error))?;
+        // The cluster exists by now, and failing the call would lose its first API key.
+        if let Err(error) = call.node.configure_wide_area_leases(call.deadline).await {
+            tracing::warn!(%error, "the wide-area lease settings were not stored: set them with `cluster lease-config set`");
+        }
         let api_key = match admin.filter(|_| authenticated) {
             Some(admin) => credentials::first(&call, admin).await?,
             None => String::new(),
@@ -170,6 +174,20 @@ impl Cluster for Service {
         let position = Some(position(&self.gate.node, &written));
         let Outcome::Leases(leases) = written.outcome else { return Err(error::unexpected(&written.outcome)) };
         Ok(Response::new(v1::SetLeaseConfigResponse { config: Some(lease_config::wire(&leases)), position }))
+    }
+
+    async fn get_leader_preference(
+        &self,
+        request: Request<v1::GetLeaderPreferenceRequest>,
+    ) -> Result<Response<v1::GetLeaderPreferenceResponse>, Status> {
+        leader_preference::get(Call::new(&self.gate, request).await?).await.map(Response::new)
+    }
+
+    async fn set_leader_preference(
+        &self,
+        request: Request<v1::SetLeaderPreferenceRequest>,
+    ) -> Result<Response<v1::SetLeaderPreferenceResponse>, Status> {
+        leader_preference::set(Call::new(&self.gate, request).await?).await.map(Response::new)
     }
 
     async fn create_join_token(

@@ -26,6 +26,7 @@ mod grants;
 mod held;
 mod http;
 mod join_tokens;
+mod leader_preference;
 mod lease_config;
 mod listen;
 mod locks;

@@ -175,6 +175,8 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::ListWitnessedHeadsRequest: [];
     v1::GetLeaseConfigRequest: [Read];
     v1::SetLeaseConfigRequest: [Administer];
+    v1::GetLeaderPreferenceRequest: [Read];
+    v1::SetLeaderPreferenceRequest: [Administer];
     v1::CreateJoinTokenRequest: [Administer];
     v1::ListJoinTokensRequest: [Read];
     v1::RevokeJoinTokenRequest: [Administer];

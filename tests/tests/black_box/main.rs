@@ -29,6 +29,7 @@ mod locks;
 mod lookups;
 mod methods;
 mod minority;
+mod placement;
 mod proofs;
 mod quotas;
 mod races;

@@ -43,6 +43,7 @@ mod revoke_grants;
 mod revoke_join_token;
 mod rotate_signing_key;
 pub(crate) mod schemaless;
+mod set_leader_preference;
 mod set_not_before;
 mod set_risk;
 mod settle_leases;
@@ -89,6 +90,7 @@ pub use revoke_grants::RevokeGrants;
 pub(crate) use revoke_grants::revoke;
 pub use revoke_join_token::RevokeJoinToken;
 pub use rotate_signing_key::RotateSigningKey;
+pub use set_leader_preference::SetLeaderPreference;
 pub use set_not_before::SetNotBefore;
 pub use set_risk::SetRisk;
 pub use settle_leases::SettleLeases;
@@ -189,6 +191,8 @@ pub enum Command {
     WitnessHead(WitnessHead),
     /// Says how risky a subject is.
     SetRisk(SetRisk),
+    /// Sets the regions in which the leader should be.
+    SetLeaderPreference(SetLeaderPreference),
 }
 
 /// What a command decides with.
@@ -285,6 +289,7 @@ macro_rules! each {
             Command::RaiseAlert($command) => $body,
             Command::WitnessHead($command) => $body,
             Command::SetRisk($command) => $body,
+            Command::SetLeaderPreference($command) => $body,
         }
     };
 }
@@ -325,6 +330,7 @@ impl Command {
             | Self::NoteDeliveries(_)
             | Self::RotateSigningKey(_)
             | Self::EraseSubject(_)
+            | Self::SetLeaderPreference(_)
             | Self::WitnessHead(_) => true,
             Self::CreateRole(_)
             | Self::UpdateRole(_)

@@ -72,6 +72,7 @@ pub(super) fn effect(effect: &Effect) -> String {
         }
         Effect::Trust(trust) => format!("trust {}", self::trust(trust)),
         Effect::SigningKeys(keys) => format!("{} signing keys", keys.keys.len()),
+        Effect::LeaderPreference(regions) => format!("leader preference {}", listed(regions, " ")),
         Effect::WitnessHead(head) => format!("witness {} with {} leaves", head.log, head.size),
         Effect::RightsReduced(revision) => format!("rights reduced at {revision}"),
         Effect::HoldingsReduced(tenant, revision) => format!("{tenant}: reduced at {revision}"),

@@ -15,8 +15,8 @@ use crate::command::{
     CreateLock, CreateRole, CreateTenant, DeleteLock, DeleteRelationships, DeleteRole, DeleteTenant, DeleteTuples,
     DropAuthority, DueEnd, DueLock, DueRelationship, DueStart, End, EraseSubject, ExpireGrants, ExpireLocks,
     ExpireRelationships, Initialise, InstallAuthority, RaiseVersion, RetireNode, RevokeByFilter, RevokeGrants,
-    RevokeJoinToken, RotateSigningKey, SetNotBefore, SetRisk, SettleLeases, StartGrants, Update, UpdateRole,
-    WitnessHead, WriteRelationships, WriteSchema,
+    RevokeJoinToken, RotateSigningKey, SetLeaderPreference, SetNotBefore, SetRisk, SettleLeases, StartGrants, Update,
+    UpdateRole, WitnessHead, WriteRelationships, WriteSchema,
 };
 use crate::{Command, Envelope, Idempotency, Precondition, Target};
 
@@ -113,6 +113,10 @@ fn about_trust(words: &[&str]) -> Result<Option<Command>, Spoilt> {
             let keys = [key].into_iter().chain(keys).map(|key| digest(key)).collect();
             let (log, key, size, root) = ((*log).to_owned(), digest(key), number(size)?, digest(root));
             Command::WitnessHead(WitnessHead { log, key, keys, before, size, root })
+        }
+        ["set-leader-preference", regions @ ..] => {
+            let regions = regions.iter().map(|region| region.parse()).collect::<Result<_, _>>()?;
+            Command::SetLeaderPreference(SetLeaderPreference { regions })
         }
         ["install-authority", name] => Command::InstallAuthority(InstallAuthority { authority: authority(name) }),
         ["drop-authority", name] => Command::DropAuthority(DropAuthority { fingerprint: authority(name).fingerprint }),

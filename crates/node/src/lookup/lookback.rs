@@ -380,6 +380,7 @@ fn matters(basis: &Basis, effect: &Effect) -> bool {
         | Effect::EraseSubject { .. }
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
+        | Effect::LeaderPreference(_)
         | Effect::WitnessHead(_)
         | Effect::RightsReduced(_)
         | Effect::HoldingsReduced(..)

@@ -66,6 +66,7 @@ pub(crate) fn concerned(effect: &Effect) -> Option<&TenantId> {
         | Effect::EraseSubject { .. }
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
+        | Effect::LeaderPreference(_)
         | Effect::WitnessHead(_)
         | Effect::RightsReduced(_)
         | Effect::HoldingsReduced(..)
@@ -110,6 +111,7 @@ impl Wanted {
                 | Effect::EraseSubject { .. }
                 | Effect::Trust(_)
                 | Effect::SigningKeys(_)
+                | Effect::LeaderPreference(_)
                 | Effect::WitnessHead(_)
                 | Effect::RightsReduced(_)
                 | Effect::HoldingsReduced(..)

@@ -5,7 +5,7 @@ use portcullis_client::{Client, v1};
 use portcullis_model::Object;
 use portcullis_wire::json::to_json;
 
-use super::{authority, join_token, lease_config, recover};
+use super::{authority, join_token, leader_preference, lease_config, recover};
 use crate::args::Output;
 use crate::output;
 
@@ -36,7 +36,7 @@ pub(crate) enum Command {
         #[arg(long, default_value = "")]
         region: String,
     },
-    /// Let a learner vote.
+    /// Let a learner vote; refused while it is unreachable or far behind.
     Promote {
         /// Its id.
         id: u64,
@@ -55,6 +55,9 @@ pub(crate) enum Command {
     /// Show and change how read leases are granted, and to whom.
     #[command(subcommand)]
     LeaseConfig(lease_config::Command),
+    /// Show and change the regions in which the leader should be.
+    #[command(subcommand)]
+    LeaderPreference(leader_preference::Command),
     /// Hand leadership to another voter.
     TransferLeader {
         /// To whom; by default the voter that is furthest.
@@ -95,6 +98,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         Command::JoinToken(command) => join_token::run(client, output, command).await?,
         Command::Authority(command) => authority::run(client, output, command).await?,
         Command::LeaseConfig(command) => lease_config::run(client, output, command).await?,
+        Command::LeaderPreference(command) => leader_preference::run(client, output, command).await?,
         Command::TransferLeader { to } => {
             let answer = client.transfer_leader(v1::TransferLeaderRequest { to }).await?;
             output::one(output, &answer, |answer| format!("node {} leads", answer.leader));

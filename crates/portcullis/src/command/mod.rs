@@ -14,6 +14,7 @@ pub(crate) mod held;
 mod import;
 mod join_token;
 pub(crate) mod key;
+mod leader_preference;
 mod lease_config;
 pub(crate) mod lock;
 mod lookup;

@@ -61,6 +61,7 @@ pub(super) fn event(change: &Change, effect: u32) -> Option<Event<'_>> {
         | Effect::EraseSubject { .. }
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
+        | Effect::LeaderPreference(_)
         | Effect::WitnessHead(_)
         | Effect::PutRisk { .. }
         | Effect::DeleteRisk { .. }

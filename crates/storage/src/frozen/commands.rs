@@ -10,8 +10,8 @@ use portcullis_machine::command::{
     DeleteTuples, DeleteWebhook, Deliveries, DropAuthority, DueEnd, DueLock, DueRelationship, DueStart, End,
     EraseSubject, ExpireGrants, ExpireLocks, ExpireRelationships, Initialise, InstallAuthority, NoteDeliveries,
     RaiseAlert, RaiseVersion, RedeliverEvents, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken,
-    RotateSigningKey, SetNotBefore, SetRisk, SettleLeases, StartGrants, Update, UpdateRole, WitnessHead,
-    WriteRelationships, WriteSchema,
+    RotateSigningKey, SetLeaderPreference, SetNotBefore, SetRisk, SettleLeases, StartGrants, Update, UpdateRole,
+    WitnessHead, WriteRelationships, WriteSchema,
 };
 use portcullis_machine::{Command, Idempotency, Precondition, Target};
 use portcullis_model::{ClusterId, EventKind, GrantFilter, NodeId, Quota, Revision, Timestamp};
@@ -168,7 +168,10 @@ pub(super) fn after(previous: Option<&Command>) -> Option<Command> {
         Some(Command::WitnessHead(_)) => {
             Command::SetRisk(SetRisk { subject: "user:a".parse().unwrap(), score: 80.try_into().ok() })
         }
-        Some(Command::SetRisk(_)) => return None,
+        Some(Command::SetRisk(_)) => {
+            Command::SetLeaderPreference(SetLeaderPreference { regions: vec!["a".parse().unwrap()] })
+        }
+        Some(Command::SetLeaderPreference(_)) => return None,
     })
 }
 

@@ -108,7 +108,8 @@ fn effect_after(previous: Option<&Effect>) -> Option<Effect> {
             Effect::DeleteRisk { tenant: "t".parse().unwrap(), subject: "user:a".parse().unwrap() }
         }
         Some(Effect::DeleteRisk { .. }) => Effect::HoldingsReduced(tenant, Revision(300)),
-        Some(Effect::HoldingsReduced(..)) => return None,
+        Some(Effect::HoldingsReduced(..)) => Effect::LeaderPreference(vec!["a".parse().unwrap()]),
+        Some(Effect::LeaderPreference(_)) => return None,
     })
 }
 

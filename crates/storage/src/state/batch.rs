@@ -89,6 +89,7 @@ impl<'a> Batch<'a> {
             }
             Effect::Trust(trust) => self.put(None, Family::Cluster, keys.global(Family::Cluster).text("trust"), trust),
             Effect::SigningKeys(signing) => self.put(None, Family::Cluster, keys.signing_keys(), signing),
+            Effect::LeaderPreference(regions) => self.put(None, Family::Cluster, keys.leader_preference(), regions),
             Effect::WitnessHead(head) => self.put(None, Family::WitnessedHead, keys.witnessed_head(&head.log), head),
             Effect::PutNotBefore { subject, time } => self.put(None, Family::NotBefore, keys.not_before(subject), time),
             Effect::RightsReduced(revision) => self.put(None, Family::Cluster, keys.rights_reduced(), revision),

@@ -114,6 +114,7 @@ fn replaced(keys: Keys, effect: &Effect) -> Option<Key> {
         | Effect::EraseSubject { .. }
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
+        | Effect::LeaderPreference(_)
         | Effect::WitnessHead(_)
         | Effect::RightsReduced(_)
         | Effect::HoldingsReduced(..)

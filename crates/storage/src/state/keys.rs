@@ -437,6 +437,10 @@ impl Keys {
         self.of(tenant, Family::Cluster).text("holdings")
     }
 
+    pub(super) fn leader_preference(self) -> Key {
+        self.global(Family::Cluster).text("leader-preference")
+    }
+
     pub(super) fn signing_keys(self) -> Key {
         self.global(Family::Cluster).text("signing-keys")
     }

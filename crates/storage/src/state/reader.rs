@@ -10,7 +10,8 @@ use portcullis_machine::elevation::DueRequest;
 use portcullis_machine::elevation::access_review::CompleteReview;
 use portcullis_machine::{Change, Effect, MemoryKey, Read, Remembered, State};
 use portcullis_model::{
-    ClusterId, Grant, GrantId, GrantState, Lock, LockId, NodeId, Relationship, Revision, TenantId, Timestamp, Trust,
+    ClusterId, Grant, GrantId, GrantState, Lock, LockId, NodeId, Region, Relationship, Revision, TenantId, Timestamp,
+    Trust,
 };
 
 use super::compaction::{self, Ripe};
@@ -181,6 +182,11 @@ impl Reader {
     /// How leases are granted, and to whom.
     pub fn leases(&self) -> Read<Configuration> {
         self.reads().leases()
+    }
+
+    /// The regions in which the leader should be, best first.
+    pub fn leader_preference(&self) -> Result<Vec<Region>, StoreError> {
+        Ok(self.reads().get(&self.reads().keys.leader_preference())?.unwrap_or_default())
     }
 
     /// Who signs certificates of nodes, and who may become one.

@@ -378,6 +378,7 @@ pub(super) fn update(resident: &mut Resident, effect: &Effect) {
         | Effect::EraseSubject { last: false, .. }
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
+        | Effect::LeaderPreference(_)
         | Effect::WitnessHead(_)
         | Effect::RightsReduced(_)
         | Effect::HoldingsReduced(..)

@@ -113,6 +113,9 @@ fn touched(effect: &Effect, names: &mut Names<'_, '_>) -> Result<String, StoreEr
         Effect::PutRisk { risk, .. } => format!("risk score of {}: {}", names.somebody(&risk.subject)?, risk.score),
         Effect::DeleteRisk { subject, .. } => format!("risk score of {} deleted", names.somebody(subject)?),
         Effect::Leases(_) => "leases".to_owned(),
+        Effect::LeaderPreference(regions) => {
+            format!("leader preference [{}]", regions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
+        }
         Effect::HistoryFloor(revision) => format!("history before {revision} deleted"),
         Effect::Trust(_) => "authorities and join tokens".to_owned(),
         Effect::SigningKeys(keys) => {

@@ -1,0 +1,62 @@
+//! `portcullis cluster leader-preference`.
+
+use clap::Subcommand;
+use portcullis_client::{Client, v1};
+use portcullis_model::Region;
+
+use super::write_options;
+use crate::args::{Output, Write};
+use crate::output;
+
+/// `portcullis cluster leader-preference`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Show the preferred regions.
+    Get,
+    /// Keep the leader in the first of these regions that has a healthy voter.
+    Set {
+        /// The regions, best first.
+        #[arg(value_name = "REGION,…", value_delimiter = ',', required = true)]
+        regions: Vec<Region>,
+        #[command(flatten)]
+        write: Write,
+    },
+    /// Leave the leader wherever it is elected.
+    Clear {
+        #[command(flatten)]
+        write: Write,
+    },
+}
+
+/// Runs the command.
+pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
+    let (regions, write) = match command {
+        Command::Get => {
+            let answer = client.get_leader_preference(v1::GetLeaderPreferenceRequest::default()).await?;
+            output::one(output, &answer, |answer| describe(&answer.regions));
+            return Ok(());
+        }
+        Command::Set { regions, write } => (regions.iter().map(ToString::to_string).collect(), write),
+        Command::Clear { write } => (Vec::new(), write),
+    };
+    let request = v1::SetLeaderPreferenceRequest { regions: regions.clone(), options: Some(write_options(write)) };
+    output::one(output, &client.set_leader_preference(request).await?, |_| describe(&regions));
+    // The preference is stored by now, so a status that cannot be read only costs the warning.
+    if let Ok(status) = client.status(v1::StatusRequest {}).await {
+        let has_voter = |region: &String| {
+            status.nodes.iter().any(|node| node.region == *region && node.role() != v1::NodeRole::Learner)
+        };
+        for region in regions.iter().filter(|region| !has_voter(region)) {
+            eprintln!("warning: region `{region}` has no voter, so it is skipped until it has one");
+        }
+    }
+    Ok(())
+}
+
+fn describe(regions: &[String]) -> String {
+    if regions.is_empty() {
+        "no leader preference".to_owned()
+    } else {
+        format!("leader preference: {}", regions.join(", "))
+    }
+}
