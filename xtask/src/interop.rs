@@ -84,7 +84,7 @@ fn authzed_python(cargo: &Cargo) -> Result<()> {
             .context(
                 "cannot install the Python client; it needs Python 3.11 or later with `venv`, and access to PyPI",
             )?;
-    let mut tests = test::black_box(cargo, &["walk::", "readme::"])?;
+    let mut tests = test::black_box(cargo, &["walk::", "quickstart"])?;
     tests.env("PORTCULLIS_INTEROP_PYTHON", python(&folder));
     cargo::finish(tests)
 }
