@@ -1,9 +1,9 @@
-//! `portcullis demo`: shows that no node allows access after its revocation is acknowledged, even while nodes are killed.
+//! `portcullis demo`: shows that no node allows access after its revocation is acknowledged, even while nodes fail.
 //!
-//! Three real nodes hold a set of grants, and checkers query all of them continuously. Grants are revoked one at a time through
-//! different nodes, and after each acknowledgement all nodes are queried at once. Meanwhile a follower that holds a read lease
-//! is killed, and then the leader. An ALLOW for a check that was sent after the acknowledgement is stale, and a single one fails
-//! the demo. Errors and timeouts are counted separately.
+//! Real nodes in three simulated regions hold a set of grants, and checkers query all of them continuously. Grants are revoked
+//! one at a time through different nodes, and after each acknowledgement all nodes are queried at once. Meanwhile a follower
+//! that holds a read lease is killed, another is cut off, and the leader is killed. An ALLOW for a check that was sent after the
+//! acknowledgement is stale, and a single one fails the demo. Errors and timeouts are counted separately.
 //!
 //! The demo then shows just-in-time elevation and verifies the audit log.
 
@@ -29,12 +29,11 @@ use anyhow::Context;
 use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::confined;
 use crate::dev::cluster::{Cluster, Plan};
+use crate::dev::regions::Region;
+use crate::{confined, dev};
 use checkers::Checkers;
 use dataset::Dataset;
-
-const NODES: u16 = 3;
 
 /// `portcullis demo`.
 #[derive(Args, Debug)]
@@ -43,8 +42,11 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1_000..=1_000_000))]
     grants: u32,
     /// How many of them to revoke.
-    #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u32).range(10..=1_000))]
+    #[arg(long, value_name = "N", default_value_t = 60, value_parser = clap::value_parser!(u32).range(10..=1_000))]
     revocations: u32,
+    /// The simulated regions, in which at least three nodes are placed in turn. Within one region there is no delay.
+    #[arg(long, value_name = "REGION,…", value_delimiter = ',', default_value = "us-east,eu-west,ap-southeast")]
+    regions: Vec<Region>,
     /// Leave the cluster running at the end, until Ctrl-C.
     #[arg(long)]
     keep: bool,
@@ -58,7 +60,15 @@ pub(crate) async fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
     let mut hangup = signal(SignalKind::hangup())?;
     let folder = tempfile::Builder::new().prefix("portcullis-demo-").tempdir();
     let folder = folder.context("cannot create a temporary folder: set TMPDIR to a writable one")?;
-    let plan = Plan { nodes: NODES, base_port: 0, secure: false, authzed_key: None, inherit_settings: false };
+    let plan = Plan {
+        nodes: dev::node_count(None, &flags.regions)?,
+        regions: flags.regions.clone(),
+        link_mbit: None,
+        base_port: 0,
+        secure: false,
+        authzed_key: None,
+        inherit_settings: false,
+    };
     let mut cluster = Cluster::new(plan, folder.path());
     let dataset = Arc::new(Dataset::new(flags.grants));
 
@@ -86,7 +96,14 @@ pub(crate) async fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
 
 /// Runs every part, and returns whether all answers were correct.
 async fn show(flags: &Flags, cluster: &mut Cluster, dataset: &Arc<Dataset>) -> anyhow::Result<bool> {
-    say!("Starting {NODES} nodes on this machine.");
+    let regions = cluster.network().expect("INVARIANT: the demo has regions").regions();
+    say!("Starting {} nodes on this machine, with simulated links between their regions:", regions.len());
+    for (id, region) in (1..).zip(regions) {
+        let round_trip = 2 * region.one_way_to(regions[0]);
+        let distance =
+            if id == 1 { String::new() } else { format!(", {} ms round trip to node 1", round_trip.as_millis()) };
+        say!("  node {id} in {region}{distance}");
+    }
     cluster.start().await?;
     cluster.wait_for_leases().await?;
     dataset.load(cluster).await?;
@@ -110,4 +127,6 @@ fn suggest_commands(cluster: &Cluster, dataset: &Dataset) {
     say!("  {check} --explain");
     say!("  portcullis revoke {}", dataset::grant_id(last));
     say!("  {check}");
+    say!("  portcullis dev partition 3");
+    say!("  portcullis dev heal");
 }

@@ -1,29 +1,47 @@
 //! `portcullis dev`: a local cluster in which each node is a separate process.
 
 pub(crate) mod cluster;
+pub(crate) mod control;
+mod network;
 mod ports;
+pub(crate) mod regions;
 mod secured;
+mod socket_owner;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, bail};
-use clap::Args;
+use clap::{Args, Subcommand};
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::confined;
+use crate::args::{Global, Output};
 use crate::secret::Secret;
+use crate::{confined, output};
 use cluster::{Cluster, NodeInfo, Plan};
+use control::Request;
+use regions::Region;
 
+const NODES_DEFAULT: u16 = 3;
 const NODES_MAX: u16 = 9;
 
 /// `portcullis dev`.
 #[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Flags {
-    /// How many nodes.
-    #[arg(long, default_value_t = 3)]
-    nodes: u16,
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// How many nodes. The default is 3, or one per region if there are more.
+    #[arg(long)]
+    nodes: Option<u16>,
+    /// Place the nodes in these regions, in turn, and delay the traffic between them as on real links.
+    #[arg(long, value_name = "REGION,…", value_delimiter = ',', conflicts_with = "secure")]
+    regions: Vec<Region>,
+    /// Limit each direction of each link between regions to this bandwidth, in Mbit/s.
+    #[arg(long, value_name = "N", requires = "regions", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    link_mbit: Option<u32>,
     /// Keep data here; a second start finds it. Without, a temporary folder is removed at the end.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -41,14 +59,59 @@ pub(crate) struct Flags {
     ready_file: Option<PathBuf>,
 }
 
+/// Commands for the running `dev --regions` cluster that `--endpoint` names.
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Cut the links between some nodes and the rest of a `dev --regions` cluster; clients still reach every node.
+    Partition {
+        /// The ids of the nodes on one side. They replace those of an earlier partition.
+        #[arg(value_name = "NODE", required = true, value_delimiter = ',')]
+        nodes: Vec<u64>,
+    },
+    /// Restore all links of a `dev --regions` cluster.
+    Heal,
+}
+
 /// The contents of the ready file.
 #[derive(Debug, Serialize)]
 struct Ready<'a> {
     nodes: Vec<&'a NodeInfo>,
 }
 
+pub(crate) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<ExitCode> {
+    match &flags.command {
+        None => run_cluster(flags).await?,
+        Some(Command::Partition { nodes }) => change_links(global, nodes).await?,
+        Some(Command::Heal) => change_links(global, &[]).await?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Cuts these nodes off from the others, or restores all links if there are none.
+async fn change_links(global: &Global, isolated: &[u64]) -> anyhow::Result<()> {
+    let isolated: BTreeSet<u64> = isolated.iter().copied().collect();
+    let request = if isolated.is_empty() { Request::Heal } else { Request::Partition(isolated.clone()) };
+    control::call(&global.endpoint, &request).await?.with_context(|| {
+        format!(
+            "no cluster with simulated links runs at `{}`: start one with `portcullis dev --regions us-east,eu-west,ap-southeast`, \
+             or name one of its nodes with --endpoint",
+            global.endpoint.join(",")
+        )
+    })?;
+    let ids: Vec<String> = isolated.iter().map(u64::to_string).collect();
+    match global.output {
+        Output::Json => output::line(serde_json::json!({ "isolated": isolated })),
+        Output::Table | Output::Csv if ids.is_empty() => output::line("All links are up."),
+        Output::Table | Output::Csv => output::line(format_args!(
+            "Cut off from the other nodes: {}. `portcullis dev heal` restores the links.",
+            ids.join(", ")
+        )),
+    }
+    Ok(())
+}
+
 /// Runs the cluster until Ctrl-C.
-pub(crate) async fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
+async fn run_cluster(flags: &Flags) -> anyhow::Result<()> {
     let plan = plan(flags)?;
     confined::confine_files();
     let mut terminate = signal(SignalKind::terminate())?;
@@ -67,17 +130,35 @@ pub(crate) async fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
         _ = interrupt.recv() => Ok(()),
     };
     cluster.stop().await;
-    ended?;
-    Ok(ExitCode::SUCCESS)
+    ended
 }
 
 fn plan(flags: &Flags) -> anyhow::Result<Plan> {
-    let nodes = flags.nodes;
+    Ok(Plan {
+        nodes: node_count(flags.nodes, &flags.regions)?,
+        regions: flags.regions.clone(),
+        link_mbit: flags.link_mbit,
+        base_port: flags.base_port,
+        secure: flags.secure,
+        authzed_key: flags.authzed_key.clone(),
+        inherit_settings: true,
+    })
+}
+
+/// Returns the number of nodes to start, which gives every region at least one.
+pub(crate) fn node_count(requested: Option<u16>, regions: &[Region]) -> anyhow::Result<u16> {
+    let count = regions.len();
+    let Some(needed) = u16::try_from(count).ok().filter(|needed| *needed <= NODES_MAX) else {
+        bail!("--regions: {count} entries are too many: give at most {NODES_MAX}");
+    };
+    let nodes = requested.unwrap_or(needed.max(NODES_DEFAULT));
     if nodes == 0 || nodes > NODES_MAX {
         bail!("--nodes: `{nodes}` is not possible: give 1 to {NODES_MAX}");
     }
-    let authzed_key = flags.authzed_key.clone();
-    Ok(Plan { nodes, base_port: flags.base_port, secure: flags.secure, authzed_key, inherit_settings: true })
+    if nodes < needed {
+        bail!("--nodes: `{nodes}` leaves a region without a node: give at least {needed}, or fewer regions");
+    }
+    Ok(nodes)
 }
 
 /// Starts the nodes, prints their addresses, and reports those that exit. Returns only on an error.
@@ -98,8 +179,9 @@ fn announce(ready: &Ready<'_>) {
     println!("A cluster of {} nodes is ready; Ctrl-C stops it.", ready.nodes.len());
     for node in &ready.nodes {
         println!(
-            "  node {}  clients {}  http {}  pid {}  data {}",
+            "  node {}{}  clients {}  http {}  pid {}  data {}",
             node.id,
+            node.region.as_ref().map(|region| format!("  {region:<12}")).unwrap_or_default(),
             node.client,
             node.http,
             node.pid.unwrap_or(0),
@@ -107,6 +189,12 @@ fn announce(ready: &Ready<'_>) {
         );
     }
     println!("Try:  portcullis --endpoint {} cluster status", ready.nodes[0].client);
+    if let [first, .., last] = ready.nodes[..]
+        && first.region.is_some()
+    {
+        println!("      portcullis --endpoint {} bench revoke", first.client);
+        println!("      portcullis --endpoint {} dev partition {}", first.client, last.id);
+    }
 }
 
 /// Writes a file so that a process that waits for it never reads a part of it.

@@ -90,7 +90,7 @@ async fn do_command(global: Global, command: Command) -> anyhow::Result<ExitCode
     match command {
         Command::Serve(_) => unreachable!("INVARIANT: it has runtimes of its own"),
         Command::Demo(flags) => demo::run(&flags).await,
-        Command::Dev(flags) => dev::run(&flags).await,
+        Command::Dev(flags) => dev::run(&global, &flags).await,
         Command::Config(flags) => settings::print(flags, global.output),
         Command::Completion { shell } => {
             let mut script = Vec::new();

@@ -15,6 +15,7 @@ mod conformance;
 mod contention;
 mod crashes;
 mod decision_log;
+mod dev_regions;
 mod elevated_only;
 mod endpoint;
 mod erasures;

@@ -58,13 +58,20 @@ async fn the_demo_passes_outside_the_checkout_and_leaves_nothing_behind() -> any
     let _machine = schedule::exclusive().await;
     let folder = tempfile::tempdir()?;
     let mut demo = Command::new(binary::portcullis()?);
-    demo.args(["demo", "--grants", "1000", "--revocations", "16"]).current_dir(folder.path()).stdin(Stdio::null());
+    demo.args(["demo", "--grants", "1000", "--revocations", "10"]).current_dir(folder.path()).stdin(Stdio::null());
     // The demo must ignore settings that are meant for another cluster.
     demo.env("TMPDIR", folder.path()).env("PORTCULLIS_TENANT", "other").env("PORTCULLIS_TLS", "true");
     let output = demo.output().await?;
     let printed = String::from_utf8_lossy(&output.stdout);
     ensure!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
-    for part in ["killed the leader", "no node said yes", "Every node denies", "was changed"] {
+    for part in [
+        "ap-southeast",
+        "now refuses to answer",
+        "killed the leader",
+        "no node said yes",
+        "Every node denies",
+        "was changed",
+    ] {
         assert!(printed.contains(part), "`{part}` is missing from: {printed}");
     }
     assert_eq!(folder.path().read_dir()?.count(), 0);

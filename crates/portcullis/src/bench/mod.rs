@@ -13,6 +13,7 @@ mod neighbour;
 mod print;
 mod processor;
 mod reference;
+mod revoke;
 mod world;
 
 use std::process::ExitCode;
@@ -70,6 +71,9 @@ pub(crate) struct Flags {
     /// How many requests wait for somebody to agree, for `elevation`.
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
     requests: u32,
+    /// For `revoke`: also measure while an import runs at full speed. The imported relationships stay, in a tenant of their own.
+    #[arg(long)]
+    beside_import: bool,
     /// How long to measure.
     #[arg(long = "for", value_name = "DURATION", default_value = "10s", value_parser = duration)]
     period: Duration,
@@ -94,6 +98,8 @@ enum What {
     Elevation,
     /// The evaluation of checks alone, and one node's copy of the world, without a cluster.
     Evaluate,
+    /// Revocations at each endpoint, alone and back to back, beside the least time that the network allows.
+    Revoke,
 }
 
 /// What was measured, beside its reference.
@@ -113,11 +119,18 @@ struct Report {
 
 /// Measures, and prints what came of it.
 pub(crate) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCode> {
+    if flags.beside_import && flags.what != What::Revoke {
+        bail!("--beside-import applies to `bench revoke` only: leave it out");
+    }
     if flags.concurrency == 0 || flags.concurrency > CONCURRENCY_MAX {
         bail!("--concurrency: `{}` is not possible: give 1 to {CONCURRENCY_MAX}", flags.concurrency);
     }
     if flags.size == 0 || flags.size > world::SIZE_MAX {
         bail!("--size: `{}` is not possible: give 1 to {}", flags.size, world::SIZE_MAX);
+    }
+    if flags.what == What::Revoke {
+        revoke::run(global, &flags).await?;
+        return Ok(ExitCode::SUCCESS);
     }
     if flags.what == What::Neighbour {
         print::beside(global.output, &neighbour::run(global, &flags).await?)?;
@@ -143,7 +156,9 @@ pub(crate) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCod
         What::Mixed => (calls::mixed(&world), 1),
         What::Load => (calls::loads(), calls::LOADED),
         What::Lookup => (calls::lookups(&world), 1),
-        What::Evaluate | What::Neighbour | What::Elevation => unreachable!("INVARIANT: these were done above"),
+        What::Evaluate | What::Neighbour | What::Elevation | What::Revoke => {
+            unreachable!("INVARIANT: these were done above")
+        }
     };
     let mut measured = load.drive(&clients, &global.endpoint, call).await;
     let (reference, ratio_to_reference) = match flags.what {
@@ -152,7 +167,7 @@ pub(crate) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCod
             let ratio = measured.rate / reference.rate;
             (reference, ratio)
         }
-        What::Write | What::Load | What::Evaluate | What::Neighbour | What::Elevation => {
+        What::Write | What::Load | What::Evaluate | What::Neighbour | What::Elevation | What::Revoke => {
             let reference = reference::sync_loop(flags.period)?;
             let ratio = measured.rate / reference.rate;
             measured.rate *= f64::from(per_call);

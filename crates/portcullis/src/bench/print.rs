@@ -131,7 +131,7 @@ fn made_of(world: &Parts) -> String {
     format!("world: {}", parts.join(", "))
 }
 
-fn table() -> comfy_table::Table {
+pub(super) fn table() -> comfy_table::Table {
     let mut table = comfy_table::Table::new();
     table.load_preset(comfy_table::presets::NOTHING);
     table

@@ -12,7 +12,8 @@ use crate::dev::cluster::Cluster;
 
 const FOLDERS: u32 = 200;
 const ROLE: &str = "viewer";
-const CONCURRENT_WRITES: usize = 64;
+/// Enough to hide the round trips between regions.
+const CONCURRENT_WRITES: usize = 768;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What the demo knows about a grant.

@@ -17,19 +17,34 @@ use crate::dev::cluster::Cluster;
 const INTERVAL: Duration = Duration::from_millis(30);
 /// How long to try one node before the next.
 const NODE_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long to wait for a decision from a node that is cut off.
+const ISOLATED_NODE_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long to try all nodes before the demo fails.
 const REVOCATION_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Each event, and the percentage of the revocations that precede it.
-const SCHEDULE: &[(u32, Event)] =
-    &[(12, Event::KillFollower), (37, Event::Restart), (50, Event::KillLeader), (75, Event::Restart)];
+const SCHEDULE: &[(u32, Event)] = &[
+    (10, Event::Inject(Failure::KillFollower)),
+    (25, Event::Recover),
+    (40, Event::Inject(Failure::Partition)),
+    (55, Event::Recover),
+    (70, Event::Inject(Failure::KillLeader)),
+    (85, Event::Recover),
+];
 
 #[derive(Clone, Copy)]
 enum Event {
+    Inject(Failure),
+    /// Ends the last fault.
+    Recover,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Failure {
     KillFollower,
+    /// Cuts a follower off from the other nodes, but not from its clients.
+    Partition,
     KillLeader,
-    /// Restarts the node of the last fault.
-    Restart,
 }
 
 /// The results of the revocations.
@@ -51,6 +66,7 @@ pub(super) struct Revoked {
 pub(super) struct Fault {
     pub description: &'static str,
     pub node: u64,
+    failure: Failure,
     injected_at: Instant,
     /// From the fault to the next acknowledged revocation.
     pub writes_resumed_after: Option<Duration>,
@@ -63,46 +79,75 @@ pub(super) async fn run(dataset: &Dataset, cluster: &mut Cluster, count: u32) ->
     let bar = ProgressBar::new(count.into()).with_style(style);
     let mut pace = interval(INTERVAL);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut clients = cluster.clients(NODE_TIMEOUT)?;
+    let mut writers = cluster.clients(NODE_TIMEOUT)?;
+    let mut readers = writers.clone();
     for grant in 0..count {
         pace.tick().await;
+        let mut just_isolated = None;
         for (_, event) in SCHEDULE.iter().filter(|(percent, _)| count * percent / 100 == grant) {
-            let message = inject(*event, cluster, &mut seen.faults).await?;
+            let message = match *event {
+                Event::Inject(failure) => inject(failure, cluster, &mut seen.faults).await?,
+                Event::Recover => recover(cluster, &seen.faults).await?,
+            };
             bar.suspend(|| say!("{message}"));
-            clients = cluster.clients(NODE_TIMEOUT)?;
+            writers = cluster.clients(NODE_TIMEOUT)?;
+            readers = writers.clone();
+            if let (Event::Inject(Failure::Partition), Some(fault)) = (event, seen.faults.last()) {
+                writers.remove(&fault.node);
+                readers.insert(fault.node, cluster.client(fault.node, ISOLATED_NODE_TIMEOUT)?);
+                just_isolated = Some(fault.node);
+            }
         }
         dataset.record(grant, GrantState::Revoking);
         let started = Instant::now();
-        revoke(&clients, grant).await?;
+        revoke(&writers, grant).await?;
         dataset.record(grant, GrantState::Revoked);
         seen.latencies.record(started.elapsed());
         seen.acknowledged += 1;
         if let Some(fault) = seen.faults.last_mut() {
             fault.writes_resumed_after.get_or_insert(fault.injected_at.elapsed());
         }
-        check_everywhere(&clients, grant, &mut seen).await;
+        let refusals = check_everywhere(&readers, grant, &mut seen).await;
+        if let Some(node) = just_isolated.filter(|node| refusals.contains(node)) {
+            bar.suspend(|| say!("  Its lease has expired, so node {node} now refuses to answer."));
+        }
         bar.inc(1);
     }
     bar.finish_and_clear();
     Ok(seen)
 }
 
-/// Makes an event happen, and returns its announcement.
-async fn inject(event: Event, cluster: &mut Cluster, faults: &mut Vec<Fault>) -> anyhow::Result<String> {
+/// Injects a fault, and returns its announcement.
+async fn inject(failure: Failure, cluster: &mut Cluster, faults: &mut Vec<Fault>) -> anyhow::Result<String> {
+    cluster.wait_for_leases().await?;
     let leader = cluster.leader().await?;
-    let follower = cluster.running().map(|node| node.id).find(|id| *id != leader).context("no follower is running")?;
-    let (description, node) = match event {
-        Event::KillFollower => ("killed a lease holder", follower),
-        Event::KillLeader => ("killed the leader", leader),
-        Event::Restart => {
-            let node = faults.last().expect("INVARIANT: the schedule has a fault before each recovery").node;
-            cluster.restart(node).await?;
-            return Ok(format!("Node {node} is back."));
-        }
+    let followers: Vec<u64> = cluster.running().map(|node| node.id).filter(|id| *id != leader).collect();
+    let (description, node) = match failure {
+        Failure::KillFollower => ("killed a lease holder", followers[0]),
+        Failure::Partition => ("cut off a lease holder", followers[followers.len() - 1]),
+        Failure::KillLeader => ("killed the leader", leader),
     };
-    faults.push(Fault { description, node, injected_at: Instant::now(), writes_resumed_after: None });
-    cluster.kill(node).await?;
-    Ok(format!("Fault: {description}, node {node}, with SIGKILL."))
+    faults.push(Fault { description, node, failure, injected_at: Instant::now(), writes_resumed_after: None });
+    let network = cluster.network().expect("INVARIANT: the demo has regions");
+    let region = network.region_of(node);
+    match failure {
+        Failure::Partition => network.partition([node].into())?,
+        Failure::KillFollower | Failure::KillLeader => cluster.kill(node).await?,
+    }
+    Ok(format!("Fault: {description}, node {node} in {region}."))
+}
+
+/// Ends the last fault, and returns the announcement.
+async fn recover(cluster: &mut Cluster, faults: &[Fault]) -> anyhow::Result<String> {
+    let fault = faults.last().expect("INVARIANT: the schedule has a fault before each recovery");
+    match fault.failure {
+        Failure::Partition => {
+            cluster.network().expect("INVARIANT: the demo has regions").heal();
+            cluster.wait_for_reads(fault.node).await?;
+        }
+        Failure::KillFollower | Failure::KillLeader => cluster.restart(fault.node).await?,
+    }
+    Ok(format!("  Node {} is back.", fault.node))
 }
 
 /// Tries the nodes in turn until one acknowledges the revocation. Each grant starts at a different node.
@@ -120,11 +165,14 @@ async fn revoke(clients: &BTreeMap<u64, Client>, grant: u32) -> anyhow::Result<(
     bail!("no node is running")
 }
 
-async fn check_everywhere(clients: &BTreeMap<u64, Client>, grant: u32, seen: &mut Revoked) {
+/// Checks a revoked grant at every node, and returns the nodes that gave no decision.
+async fn check_everywhere(clients: &BTreeMap<u64, Client>, grant: u32, seen: &mut Revoked) -> Vec<u64> {
+    let mut refusals = Vec::new();
     let responses = join_all(clients.values().map(|client| client.check(dataset::check(grant)))).await;
     for (node, response) in clients.keys().zip(responses) {
         let Ok(response) = response else {
             seen.unanswered += 1;
+            refusals.push(*node);
             continue;
         };
         seen.answers += 1;
@@ -133,4 +181,5 @@ async fn check_everywhere(clients: &BTreeMap<u64, Client>, grant: u32, seen: &mu
             eprintln!("STALE: node {node} allows grant {grant} after its revocation was acknowledged");
         }
     }
+    refusals
 }

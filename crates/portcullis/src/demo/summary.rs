@@ -72,13 +72,17 @@ pub(super) fn print(revoked: &Revoked, checked: &Checked, read_paths: &[ReadPath
     for (system, delay) in OTHER_SYSTEMS {
         say!("  {system:<18}{delay}");
     }
-    let passed = stale == 0 && checked.wrongly_denied == 0;
+    let passed = all_correct(revoked, checked);
     if passed {
         say!("\nOnce a revocation was acknowledged, no node said yes.");
     } else {
         say!("\nFAILED: {stale} stale answers, {} wrong denials.", checked.wrongly_denied);
     }
     passed
+}
+
+fn all_correct(revoked: &Revoked, checked: &Checked) -> bool {
+    revoked.stale == 0 && checked.stale == 0 && checked.wrongly_denied == 0
 }
 
 fn row(name: &str, value: impl Display) {
@@ -102,9 +106,9 @@ mod tests {
     #[test]
     fn one_wrong_decision_fails_the_demo() {
         let (revoked, checked) = (Revoked::default, Checked::default);
-        assert!(print(&revoked(), &Checked { unanswered: 1, ..checked() }, &[]));
-        assert!(!print(&Revoked { stale: 1, ..revoked() }, &checked(), &[]));
-        assert!(!print(&revoked(), &Checked { stale: 1, ..checked() }, &[]));
-        assert!(!print(&revoked(), &Checked { wrongly_denied: 1, ..checked() }, &[]));
+        assert!(all_correct(&revoked(), &Checked { unanswered: 1, ..checked() }));
+        assert!(!all_correct(&Revoked { stale: 1, ..revoked() }, &checked()));
+        assert!(!all_correct(&revoked(), &Checked { stale: 1, ..checked() }));
+        assert!(!all_correct(&revoked(), &Checked { wrongly_denied: 1, ..checked() }));
     }
 }

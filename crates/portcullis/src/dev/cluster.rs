@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -13,21 +14,29 @@ use portcullis_client::{Client, Kind, Options, v1};
 use serde::Serialize;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::ports;
+use super::network::{Network, RELAY_HOST};
+use super::regions::Region;
 use super::secured::{ADMIN, Secured};
+use super::{control, ports};
 use crate::secret::Secret;
 
 /// How long to wait for the cluster to reach a state.
 const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Records the region of each node in the folder of a cluster with simulated links.
+const REGIONS_FILE: &str = "regions";
 
 /// What to start.
 pub(crate) struct Plan {
     pub nodes: u16,
+    /// The regions in which the nodes are placed, in turn. If empty, the nodes connect to each other directly.
+    pub regions: Vec<Region>,
+    pub link_mbit: Option<u32>,
     /// The first port, or 0 for free ports.
     pub base_port: u16,
     /// Whether nodes and callers authenticate, over TLS.
@@ -44,6 +53,9 @@ pub(crate) struct Cluster {
     /// INVARIANT: node `id` is at index `id - 1`.
     nodes: Vec<Node>,
     secured: Option<Secured>,
+    network: Option<Arc<Network>>,
+    /// The relays and control sockets of the network, which stop when this is dropped.
+    tasks: JoinSet<()>,
 }
 
 /// The addresses and files of a node. The ready file of `dev` contains these fields.
@@ -55,6 +67,8 @@ pub(crate) struct NodeInfo {
     pub http: String,
     pub pid: Option<u32>,
     pub data_dir: PathBuf,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
 }
 
 struct Node {
@@ -69,11 +83,14 @@ impl Cluster {
     /// Prepares a cluster that keeps its data in `folder`, without starting it.
     pub(crate) fn new(plan: Plan, folder: &Path) -> Self {
         let secured = plan.secure.then(|| Secured::new(folder));
-        Self { plan, folder: folder.to_owned(), nodes: Vec::new(), secured }
+        let placement = plan.regions.iter().copied().cycle().take(plan.nodes.into());
+        let network = (!plan.regions.is_empty()).then(|| Network::new(placement.collect(), plan.link_mbit));
+        Self { plan, folder: folder.to_owned(), nodes: Vec::new(), secured, network, tasks: JoinSet::new() }
     }
 
     /// Starts the nodes, forms the cluster unless the folder already holds one, and waits until every node serves reads.
     pub(crate) async fn start(&mut self) -> anyhow::Result<()> {
+        self.record_regions()?;
         // With TLS, the other nodes need join tokens, so the cluster must exist before they start.
         let initialize_first = self.secured.as_ref().is_some_and(|secured| !secured.has_authority());
         for (id, ports) in (1..).zip(ports::assign(self.plan.base_port, self.plan.nodes)?) {
@@ -108,6 +125,11 @@ impl Cluster {
     /// Returns a separate client for each running node, by node id.
     pub(crate) fn clients(&self, timeout: Duration) -> anyhow::Result<BTreeMap<u64, Client>> {
         self.running().map(|node| Ok((node.id, self.client(node.id, timeout)?))).collect()
+    }
+
+    /// Returns the simulated network, if the plan has regions.
+    pub(crate) fn network(&self) -> Option<&Network> {
+        self.network.as_deref()
     }
 
     pub(super) fn secured(&self) -> Option<&Secured> {
@@ -146,7 +168,7 @@ impl Cluster {
 
     /// Starts a node that was killed, and waits until it serves reads.
     pub(crate) async fn restart(&mut self, id: u64) -> anyhow::Result<()> {
-        self.nodes[index(id)].spawn(&self.plan)?;
+        self.nodes[index(id)].spawn(&self.plan, self.network.as_deref())?;
         self.wait_for_reads(id).await
     }
 
@@ -183,17 +205,50 @@ impl Cluster {
         }
     }
 
+    /// The membership stores each node's region and advertised address, so an existing cluster must keep its placement.
+    fn record_regions(&self) -> anyhow::Result<()> {
+        let file = self.folder.join(REGIONS_FILE);
+        let regions: Vec<String> =
+            self.network().into_iter().flat_map(Network::regions).map(Region::to_string).collect();
+        let (wanted, recorded) = (regions.join(","), std::fs::read_to_string(&file).unwrap_or_default());
+        let only_adds_nodes = !recorded.is_empty() && wanted.starts_with(&recorded);
+        if wanted == recorded {
+            return Ok(());
+        }
+        if self.folder.join("node-1/log").exists() && !only_adds_nodes {
+            let how =
+                if recorded.is_empty() { "without --regions".to_owned() } else { format!("with --regions {recorded}") };
+            bail!(
+                "the cluster in `{}` was created {how}: start it the same way, or give another --data-dir",
+                self.folder.display()
+            );
+        }
+        std::fs::create_dir_all(&self.folder)
+            .and_then(|()| std::fs::write(&file, wanted))
+            .with_context(|| format!("cannot write `{}`", file.display()))
+    }
+
     async fn add(&mut self, id: u64, ports: [u16; 3]) -> anyhow::Result<()> {
         let [client, peer, http] = ports.map(|port| format!("127.0.0.1:{port}"));
-        let info = NodeInfo { id, client, peer, http, pid: None, data_dir: self.folder.join(format!("node-{id}")) };
+        let region = self.network().map(|network| network.region_of(id).to_string());
+        let data_dir = self.folder.join(format!("node-{id}"));
+        let info = NodeInfo { id, client, peer, http, pid: None, data_dir, region };
         let first = self.nodes.first().map(|first| first.info.client.as_str());
         let mut flags = match &self.secured {
             Some(secured) => secured.flags(&info, first).await?,
             None => Vec::new(),
         };
         flags.extend(first.map(|first| format!("--join={first}")));
+        if let Some(network) = &self.network {
+            network.relay(id, [ports[0], ports[1]], &mut self.tasks)?;
+            control::serve(network, ports[0], &mut self.tasks)?;
+            flags.extend([format!("--advertise={RELAY_HOST}"), format!("--region={}", network.region_of(id))]);
+            if network.regions().iter().any(|region| *region != network.region_of(id)) {
+                flags.push("--wide-area".to_owned());
+            }
+        }
         let mut node = Node { info, flags, process: None };
-        node.spawn(&self.plan)?;
+        node.spawn(&self.plan, self.network())?;
         self.nodes.push(node);
         Ok(())
     }
@@ -214,13 +269,15 @@ impl Cluster {
         }
     }
 
-    async fn wait_for_reads(&mut self, id: u64) -> anyhow::Result<()> {
+    /// Waits until a node serves linearizable reads.
+    pub(crate) async fn wait_for_reads(&mut self, id: u64) -> anyhow::Result<()> {
         let client = self.client(id, CALL_TIMEOUT)?;
         let read = async || client.list_tenants(v1::ListTenantsRequest::default()).await.ok().map(drop);
         self.wait(&format!("node {id} to answer reads"), read).await
     }
 
-    fn client(&self, id: u64, timeout: Duration) -> anyhow::Result<Client> {
+    /// Returns a client of one node.
+    pub(crate) fn client(&self, id: u64, timeout: Duration) -> anyhow::Result<Client> {
         let options = Options { timeout, ..Options::new([&self.nodes[index(id)].info.client]) };
         Ok(Client::new(match &self.secured {
             Some(secured) => secured.options(options)?,
@@ -253,7 +310,7 @@ impl Cluster {
 }
 
 impl Node {
-    fn spawn(&mut self, plan: &Plan) -> anyhow::Result<()> {
+    fn spawn(&mut self, plan: &Plan, network: Option<&Network>) -> anyhow::Result<()> {
         let info = &self.info;
         std::fs::create_dir_all(&info.data_dir)
             .with_context(|| format!("cannot create `{}`", info.data_dir.display()))?;
@@ -276,6 +333,9 @@ impl Node {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).process_group(0).kill_on_drop(true);
         let process = command.spawn().with_context(|| format!("cannot start node {}", info.id))?;
         self.info.pid = process.id();
+        if let (Some(network), Some(pid)) = (network, process.id()) {
+            network.register(self.info.id, pid);
+        }
         self.process = Some(process);
         Ok(())
     }
@@ -306,7 +366,8 @@ pub(crate) fn remove_settings(command: &mut Command) {
     }
 }
 
-fn index(id: u64) -> usize {
+/// Returns the position of a node in a list that is ordered by id.
+pub(super) fn index(id: u64) -> usize {
     usize::try_from(id - 1).expect("INVARIANT: a local cluster has few nodes")
 }
 
