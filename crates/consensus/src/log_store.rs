@@ -20,8 +20,8 @@ use crate::peer::{Position, WireVote};
 use crate::types::{Entry, LogId, Proposal, Types, Vote};
 
 /// How many bytes of entries are read for one message to a follower; one entry always is. A follower acknowledges nothing of a
-/// message before it has all of it.
-const READ_BYTES_MAX: usize = 128 * 1_024;
+/// message before it has all of it, so larger ones would make entries travel in convoys and leave the link idle in between.
+pub(crate) const READ_BYTES_MAX: usize = 32 * 1_024;
 /// How many entries are fetched from the log at a time, at most. Their size is not known beforehand.
 const FETCH_ENTRIES_MAX: u64 = 64;
 

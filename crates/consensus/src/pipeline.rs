@@ -17,13 +17,14 @@ use portcullis_fault::Point;
 use portcullis_storage::codec;
 
 use crate::convert;
-use crate::log_store::LogStore;
+use crate::log_store::{LogStore, READ_BYTES_MAX};
 use crate::network::Link;
 use crate::peer::{Append, Request, Response};
 use crate::types::{Types, Vote};
 
 /// Bounds on the requests in flight. Between them, one is allowed for each millisecond of the round trip: enough that a write need
-/// not wait on a long link, and few enough on a short one that concurrent writes share a request.
+/// not wait on a long link, and few enough on a short one that concurrent writes share a request. After a
+/// full request there is nothing to gain by waiting, so the upper bound applies.
 const DEPTH_MIN: usize = 4;
 const DEPTH_MAX: usize = 512;
 /// Bounds the memory of the requests in flight. The transport decides how much of it is on the wire.
@@ -114,6 +115,9 @@ impl Pipeline {
         let is_first = self.in_flight.is_empty();
         let message = codec::encode(&Request::Append(convert::wire_append(request)));
         let (bytes, sent) = (message.len(), append(&link, message));
+        if bytes > READ_BYTES_MAX / 2 {
+            self.depth = DEPTH_MAX;
+        }
         let reply = async move {
             match sent.await? {
                 AppendEntriesResponse::Conflict if previous.map(|id| id.index) <= acknowledged => {

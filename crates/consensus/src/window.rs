@@ -40,6 +40,8 @@ pub struct Window {
     target: TargetDelay,
     limit_bytes: usize,
     in_flight_bytes: usize,
+    /// The most bytes in flight since the base latency was last measured.
+    peak_bytes: usize,
     base: Duration,
     /// When the last measurement of the base latency began.
     measured_at: Option<Instant>,
@@ -59,7 +61,14 @@ pub struct InFlight {
 impl Window {
     /// A window with nothing in flight, at its lowest limit.
     pub fn new(target: TargetDelay) -> Self {
-        Self { target, limit_bytes: LIMIT_BYTES_MIN, in_flight_bytes: 0, base: BASE_MAX, measured_at: None }
+        Self {
+            target,
+            limit_bytes: LIMIT_BYTES_MIN,
+            in_flight_bytes: 0,
+            peak_bytes: 0,
+            base: BASE_MAX,
+            measured_at: None,
+        }
     }
 
     /// Whether a message of any size may be sent now. Always true while nothing is in flight.
@@ -72,10 +81,11 @@ impl Window {
         let measures_base = self.is_base_stale(now) && self.in_flight_bytes < DRAINED_BYTES;
         if measures_base {
             self.measured_at = Some(now);
-            // An empty path is refilled in one burst, all of which is queued at first.
-            self.limit_bytes = (self.limit_bytes / 2).max(LIMIT_BYTES_MIN);
+            // An empty path is refilled in one burst, all of which is queued at first. A limit that was not used may be outdated.
+            self.limit_bytes = (self.limit_bytes.min(std::mem::take(&mut self.peak_bytes)) / 2).max(LIMIT_BYTES_MIN);
         }
         self.in_flight_bytes += bytes;
+        self.peak_bytes = self.peak_bytes.max(self.in_flight_bytes);
         InFlight { sent_at: now, bytes, total_bytes: self.in_flight_bytes, measures_base }
     }
 
@@ -94,7 +104,9 @@ impl Window {
             TargetDelay::RoundTrip => self.base,
         };
         let target = self.base + delay.clamp(DELAY_MIN, DELAY_MAX);
-        let (limit, ideal) = (self.limit_bytes as f64, sent.total_bytes as f64 * target.div_duration_f64(latency));
+        // The latency of a few bytes says little about many, so the limit grows to at most twice what was in flight.
+        let gain = target.div_duration_f64(latency).min(2.0);
+        let (limit, ideal) = (self.limit_bytes as f64, sent.total_bytes as f64 * gain);
         let limit = if latency <= target {
             limit.max(ideal)
         } else {
@@ -183,6 +195,20 @@ mod tests {
         link.run(8, 300, Duration::from_secs(20));
         let (used, _) = link.run(8, 300, Duration::from_secs(20));
         assert!(used > 0.85, "farther: used {used}");
+    }
+
+    #[test]
+    fn a_limit_that_goes_unused_decays() {
+        let mut link = Link::new(TargetDelay::RoundTrip);
+        link.run(200, 216, Duration::from_secs(5));
+        assert!(link.window.limit_bytes > 50 * LIMIT_BYTES_MIN);
+        link.in_flight.drain(..).for_each(|(_, sent)| link.window.abandoned(sent));
+        for _ in 0..2 {
+            link.now += BASE_LIFETIME;
+            let sent = link.window.send(link.now, 300);
+            link.window.delivered(link.now, sent);
+        }
+        assert_eq!(link.window.limit_bytes, LIMIT_BYTES_MIN);
     }
 
     #[test]
