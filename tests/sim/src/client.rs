@@ -288,6 +288,6 @@ fn scope(key: Key) -> Object {
     parsed(&format!("document:d{}", key.0))
 }
 
-fn parsed<T: std::str::FromStr>(text: &str) -> T {
+pub(crate) fn parsed<T: std::str::FromStr>(text: &str) -> T {
     text.parse().ok().expect("INVARIANT: the name matches the grammar")
 }

@@ -15,6 +15,8 @@ use rand::{RngCore, SeedableRng};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::bandwidth::Bandwidth;
+use crate::bulk::Import;
 use crate::clocks::Clocks;
 use crate::disk::Disk;
 use crate::history::{Asked, Key};
@@ -53,6 +55,8 @@ pub enum Order {
     Remove(u64),
     /// Have leases changed through its node.
     Configure(ConfigureLeases),
+    /// Import relationships through its node.
+    Import(Import),
 }
 
 /// A machine.
@@ -67,6 +71,10 @@ pub struct Host {
     pub trap: Arc<Trap>,
     /// How many messages its node has sent to others.
     pub sent: AtomicU64,
+    /// The rate of its outgoing links.
+    pub bandwidth: Arc<Bandwidth>,
+    /// How many writes of imports have succeeded through its node.
+    pub imported: AtomicU64,
     folder: PathBuf,
     seed: u64,
     starts: AtomicU64,
@@ -97,6 +105,8 @@ impl Host {
             trap: Trap::new(&folder, &disk),
             disk,
             sent: AtomicU64::new(0),
+            bandwidth: Arc::default(),
+            imported: AtomicU64::new(0),
             folder,
             seed,
             starts: AtomicU64::new(0),
@@ -158,7 +168,7 @@ impl Host {
         self.trap.revive();
         let start = self.starts.fetch_add(1, Ordering::Relaxed);
         let seed = self.seed.wrapping_add(start.wrapping_mul(0x9E37_79B9_7F4A_7C15));
-        let transport = GrpcTransport::dialling(NodeId(self.id), dial(&self.trap));
+        let transport = GrpcTransport::dialling(NodeId(self.id), dial(&self));
         let seams = Seams {
             transport: Arc::new(Counted { transport: Arc::clone(&transport), host: Arc::clone(&self) }),
             clock: Arc::clone(&self.clocks) as Arc<_>,
@@ -175,7 +185,7 @@ impl Host {
         transport.identify(&node);
         *self.node.lock().expect("INVARIANT: nothing panics while holding the node") = Arc::downgrade(&node);
         let (stop, stopped) = watch::channel(false);
-        let serving = serve_peers(&node, listen(PEER_PORT, &self.trap).await?, stopped);
+        let serving = serve_peers(&node, listen(PEER_PORT, &self).await?, stopped);
         formation::take_part(&world, &self, &node);
         client::start(&world, &self, &node, seed);
         if world.shape.clients > 0 {
@@ -194,6 +204,7 @@ impl Host {
                     Some(Order::Promote(id)) => client::promote(&node, id),
                     Some(Order::Remove(id)) => client::remove(&node, id),
                     Some(Order::Configure(change)) => client::configure(&node, change),
+                    Some(Order::Import(import)) => import.start(&self, &node),
                     None => {}
                 }
             }

@@ -16,8 +16,10 @@ use portcullis_server::{Connection, Dial, GrpcTransport};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
+use crate::bandwidth::Bandwidth;
 use crate::host::Host;
 use crate::late::Sieve;
+use crate::time::pass;
 use crate::trap::Trap;
 
 /// Where a node listens for others.
@@ -63,15 +65,15 @@ impl Transport for Counted {
 }
 
 /// Connects to `host:port` by the names of the simulation.
-pub(crate) fn dial(trap: &Arc<Trap>) -> Dial {
-    let trap = Arc::clone(trap);
+pub(crate) fn dial(host: &Arc<Host>) -> Dial {
+    let host = Arc::clone(host);
     Arc::new(move |address: String| {
-        let trap = Arc::clone(&trap);
+        let from = Arc::clone(&host);
         async move {
             let place = address.rsplit_once(':').and_then(|(host, port)| Some((host.to_owned(), port.parse().ok()?)));
             let place: (String, u16) = place.ok_or_else(|| io::Error::other("it is no `host:port`"))?;
             let stream = TcpStream::connect(place).await?;
-            Ok(Box::new(Wire { stream, trap, sieve: None }) as Box<dyn Connection>)
+            Ok(Box::new(Wire::new(stream, &from, None)) as Box<dyn Connection>)
         }
         .boxed()
     })
@@ -80,13 +82,13 @@ pub(crate) fn dial(trap: &Arc<Trap>) -> Dial {
 /// Connections that come in at a port of the host that calls.
 pub(crate) async fn listen(
     port: u16,
-    trap: &Arc<Trap>,
+    host: &Arc<Host>,
 ) -> io::Result<impl Stream<Item = io::Result<Wire>> + Send + use<>> {
     let listener = TcpListener::bind(("0.0.0.0", port)).await?;
-    Ok(stream::unfold((listener, Arc::clone(trap)), async |(listener, trap)| {
-        let serving = |(stream, _)| Wire { stream, trap: Arc::clone(&trap), sieve: Some(Sieve::new()) };
+    Ok(stream::unfold((listener, Arc::clone(host)), async |(listener, host)| {
+        let serving = |(stream, _)| Wire::new(stream, &host, Some(Sieve::new()));
         let accepted = listener.accept().await.map(serving);
-        Some((accepted, (listener, trap)))
+        Some((accepted, (listener, host)))
     }))
 }
 
@@ -96,9 +98,17 @@ pub(crate) struct Wire {
     trap: Arc<Trap>,
     /// At the end that serves.
     sieve: Option<Sieve>,
+    bandwidth: Arc<Bandwidth>,
+    /// Lasts until the link has carried the last write.
+    transmitting: Option<BoxFuture<'static, ()>>,
 }
 
 impl Wire {
+    fn new(stream: TcpStream, host: &Host, sieve: Option<Sieve>) -> Self {
+        let (trap, bandwidth) = (Arc::clone(&host.trap), Arc::clone(&host.bandwidth));
+        Self { stream, trap, sieve, bandwidth, transmitting: None }
+    }
+
     /// The connection; none once the machine has died. Whoever waits is then gone before it could be woken.
     fn alive(self: Pin<&mut Self>) -> Poll<Pin<&mut TcpStream>> {
         let wire = self.get_mut();
@@ -128,7 +138,13 @@ impl AsyncRead for Wire {
 
 impl AsyncWrite for Wire {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        if let Some(transmitting) = &mut self.transmitting {
+            ready!(transmitting.poll_unpin(context));
+            self.transmitting = None;
+        }
+        let bytes = &bytes[..self.bandwidth.segment(bytes.len())];
         let written = ready!(ready!(self.as_mut().alive()).poll_write(context, bytes))?;
+        self.transmitting = self.bandwidth.sent(self.stream.peer_addr()?.ip(), written).map(|time| pass(time).boxed());
         if let Some(sieve) = &mut self.sieve {
             sieve.sent(&bytes[..written]);
         }

@@ -13,6 +13,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tempfile::TempDir;
 
+use crate::bulk;
 use crate::check::{Margin, Violation, check};
 use crate::clocks::{Clocks, PPM_MAX, Stood};
 use crate::coverage::Coverage;
@@ -251,12 +252,13 @@ pub fn run(seed: u64, chaos: Duration, faults: Faults) -> Result<Report> {
     run.form()?;
     let mut nemesis = Nemesis::new(seed);
     let end = run.sim.elapsed() + chaos;
-    while run.sim.elapsed() < end {
+    let live = if bulk::is_drawn(seed) { bulk::drive(&mut run, chaos) } else { Ok(()) };
+    while !bulk::is_drawn(seed) && run.sim.elapsed() < end {
         nemesis.act(&mut run);
         run.step()?;
     }
     nemesis.heal(&mut run);
-    let converged = run.converge().and_then(|agreed| {
+    let converged = live.and_then(|()| run.converge()).and_then(|agreed| {
         run.until("all watchers to be told", HEALING_MAX, |world| world.watchers.have_reached(agreed.0))?;
         Ok(agreed)
     });
@@ -265,7 +267,7 @@ pub fn run(seed: u64, chaos: Duration, faults: Faults) -> Result<Report> {
     // A wrong answer is worse than a cluster that stands still, and must not be hidden by it.
     let agreed = converged.with_context(|| {
         let wrong: Vec<&str> = violations.iter().map(|violation| violation.what.as_str()).collect();
-        format!("the cluster did not heal, and {} answers were wrong: {wrong:?}", wrong.len())
+        format!("the cluster stalled or did not heal, and {} answers were wrong: {wrong:?}", wrong.len())
     })?;
     let wrong = watcher::check(&run.world.watchers.told(), &run.world.written());
     violations.extend(wrong.into_iter().map(|what| Violation { what, calls: Vec::new() }));

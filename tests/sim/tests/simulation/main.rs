@@ -5,6 +5,7 @@ mod messages;
 mod power;
 mod regions;
 mod replay;
+mod slow_links;
 mod succession;
 
 use anyhow::Result;

@@ -19,7 +19,8 @@ fn a_revocation_takes_the_ways_that_it_needs_and_a_check_none() -> Result<()> {
                 assert!((least..=least * 112 / 100).contains(took), "{row:?}");
                 assert!(*took <= least + Duration::from_millis(10), "{row:?}");
             }
-            assert!(row.behind.iter().all(|took| *took < row.by_leader * 2), "{row:?}");
+            // Appends are pipelined, so a write does not wait for the round trip of the one before it.
+            assert!(row.behind.iter().all(|took| *took <= least + Duration::from_millis(10)), "{row:?}");
             for check in &row.others {
                 assert_eq!((check.outcome, check.took()), (Outcome::Allow(By::Lease), Some(Duration::ZERO)), "{check}");
             }
