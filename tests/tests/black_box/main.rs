@@ -38,6 +38,7 @@ mod readme;
 mod rejoining;
 mod releases;
 mod replays;
+mod replication;
 mod reports;
 mod retries;
 mod revocation;
