@@ -5,7 +5,7 @@ use std::time::Duration;
 use portcullis_client::{Client, Kind, Options, v1};
 use portcullis_tests::cluster::PATIENCE;
 use portcullis_tests::dev::Dev;
-use portcullis_tests::{requests, schedule, wait};
+use portcullis_tests::{binary, requests, schedule, wait};
 
 use crate::asking::{make_viewer, may_view, views};
 use crate::shell::run_in;
@@ -43,9 +43,12 @@ async fn a_partitioned_region_stops_answering_and_catches_up_when_healed() -> an
 async fn the_benchmark_finds_no_revocation_faster_than_the_links_allow() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let dev = Dev::start(&[THREE_REGIONS, ["--link-mbit", "8"]].concat()).await?;
-    let environment = [("PORTCULLIS_ENDPOINT", dev.nodes[1].client.as_str())];
-    let args = ["bench", "revoke", "--for", "2s", "--beside-import", "--output", "json"];
-    let rows: Vec<serde_json::Value> = serde_json::from_str(&run_in(&environment, &args).await?.done())?;
+    // Draining the import over slow links can take longer than `run_in` waits.
+    let mut bench = tokio::process::Command::new(binary::portcullis()?);
+    bench.args(["bench", "revoke", "--for", "2s", "--beside-import", "--output", "json"]);
+    let output = bench.env_clear().env("PORTCULLIS_ENDPOINT", &dev.nodes[1].client).output().await?;
+    assert!(output.status.success(), "{output:?}");
+    let rows: Vec<serde_json::Value> = serde_json::from_slice(&output.stdout)?;
     let scenarios: Vec<_> = rows.iter().map(|row| &row["scenario"]).collect();
     assert_eq!(scenarios, ["alone", "backToBack", "besideImport"]);
     for row in &rows {

@@ -6,9 +6,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use futures::future::try_join_all;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
 use portcullis_client::{Client, v1};
 use serde::Serialize;
 
@@ -166,12 +166,13 @@ async fn measure(grants: &mut Grants, scenario: Scenario, period: Duration) -> a
 async fn beside_import(client: &Client, grants: &mut Grants, period: Duration) -> anyhow::Result<Measured> {
     let importer = new_tenant(client, "import").await?;
     let written = AtomicU64::new(0);
+    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let import = async {
         let batch = |()| v1::ImportRelationshipsRequest {
             relationships: std::iter::repeat_with(random_relationship).take(IMPORT_BATCH_RELATIONSHIPS).collect(),
             ..Default::default()
         };
-        let mut progress = importer.import_relationships(stream::repeat(()).map(batch)).await?;
+        let mut progress = importer.import_relationships(stream::repeat(()).map(batch).take_until(stopped)).await?;
         while let Some(response) = progress.try_next().await? {
             written.store(response.written, Ordering::Relaxed);
         }
@@ -184,15 +185,12 @@ async fn beside_import(client: &Client, grants: &mut Grants, period: Duration) -
         let bits = (written.load(Ordering::Relaxed) - before) * 8 * random_relationship().len() as u64;
         #[expect(clippy::cast_precision_loss, reason = "a rate needs few digits")]
         let import_mbit = Some(bits as f64 / 1e6 / started.elapsed().as_secs_f64());
+        drop(stop);
         Ok(Measured { import_mbit, ..measured })
     };
-    tokio::select! {
-        measured = revoke => measured,
-        ended = import => {
-            ended.context("the import failed")?;
-            bail!("the import ended before the measurement: give a shorter --for")
-        }
-    }
+    // The import must finish before the next scenario starts. Dropping its responses would not end its requests.
+    let import = import.map_err(|error| anyhow::Error::new(error).context("the import failed"));
+    Ok(tokio::try_join!(revoke, import)?.0)
 }
 
 /// All have the same length, and ids as incompressible as UUIDs.
