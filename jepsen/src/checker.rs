@@ -15,6 +15,7 @@ pub mod exact;
 pub mod expiry;
 pub mod keys;
 pub mod linearizable;
+pub mod liveness;
 pub mod new_enemy;
 mod presence;
 pub mod retry;
@@ -135,11 +136,13 @@ pub enum Rule {
     Agreement,
     /// A node neither ends by itself nor reports an error.
     Health,
+    /// A connected majority acknowledges revocations.
+    Liveness,
 }
 
 impl Rule {
     /// All of them.
-    pub const ALL: [Self; 31] = [
+    pub const ALL: [Self; 32] = [
         Self::AllowAfterRevoke,
         Self::AllowAfterDeny,
         Self::AllowBeforeGrant,
@@ -171,6 +174,7 @@ impl Rule {
         Self::RevisionOrder,
         Self::Agreement,
         Self::Health,
+        Self::Liveness,
     ];
 }
 
@@ -208,6 +212,7 @@ impl fmt::Display for Rule {
             Self::RevisionOrder => "a revision that was overtaken before the call began",
             Self::Agreement => "nodes that differ at the same revision",
             Self::Health => "a node that ended by itself or reported an error",
+            Self::Liveness => "a connected majority that acknowledged no revocation",
         })
     }
 }

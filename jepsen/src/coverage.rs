@@ -125,10 +125,11 @@ impl Coverage {
     pub fn shortfalls(&self, history: &History) -> Vec<Shortfall> {
         let run = &history.run;
         let mut found = Vec::new();
-        if !history.events.is_empty() && self.written < run.revokes_min {
+        let counts_revocations = history.events.is_empty() || !history.operations.is_empty();
+        if !counts_revocations && self.written < run.revokes_min {
             found.push(Shortfall::Writes { acknowledged: self.written, least: run.revokes_min });
         }
-        if history.events.is_empty() && self.revoked < run.revokes_min {
+        if counts_revocations && self.revoked < run.revokes_min {
             found.push(Shortfall::Revocations { acknowledged: self.revoked, least: run.revokes_min });
         }
         if run.nemeses.is_empty() && !run.skipped.is_empty() {
@@ -210,7 +211,7 @@ impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { granted, revoked, written, read, unknown, allowed, denied, unanswered, .. } = self;
         let Self { faults, met_leader, met_holder, met_write, read_during, revoked_during, final_reads, .. } = self;
-        if *written + *read > 0 {
+        if *written + *read > 0 && *revoked == 0 {
             writeln!(f, "{written} writes acknowledged, {unknown} unknown")?;
             writeln!(f, "{read} reads answered, {unanswered} not, {final_reads} final reads")?;
             return write!(

@@ -64,9 +64,9 @@ impl Mutant {
     }
 }
 
-/// The violation by which a broken rule was noticed. That a node stopped itself is not for the harness to be proud of.
+/// The violation by which a broken rule was noticed. A node that stops itself, or a stall, is no wrong answer and does not count.
 pub fn noticed(violations: &[Violation]) -> Option<&Violation> {
-    violations.iter().find(|violation| violation.rule != Rule::Health)
+    violations.iter().find(|violation| ![Rule::Health, Rule::Liveness].contains(&violation.rule))
 }
 
 #[cfg(test)]

@@ -33,6 +33,7 @@ mod region;
 mod restart;
 mod slow;
 mod snapshot;
+mod wan;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -100,11 +101,13 @@ pub enum Nemesis {
     Region,
     /// Lets clocks drift further apart than leases reckon with.
     ClockWild,
+    /// Gives all links wide-area delay and bandwidth.
+    Wan,
 }
 
 impl Nemesis {
     /// All of them.
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 26] = [
         Self::Partition,
         Self::Kill,
         Self::Pause,
@@ -130,6 +133,7 @@ impl Nemesis {
         Self::Aimed,
         Self::Region,
         Self::ClockWild,
+        Self::Wan,
     ];
 
     /// What it is.
@@ -160,6 +164,7 @@ impl Nemesis {
             Self::Aimed => &aimed::Aimed,
             Self::Region => &region::Region,
             Self::ClockWild => &clock_wild::ClockWild,
+            Self::Wan => &wan::Wan,
         }
     }
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::checker::{Findings, Judge, Violation, agreement};
+use crate::checker::{Findings, Judge, Violation, agreement, liveness};
 use crate::coverage::{Coverage, Shortfall};
 use crate::history::{Action, History, Phase};
 use crate::nemesis::Nemesis;
@@ -61,7 +61,7 @@ pub fn judge(history: &History) -> Judgement {
     let coverage = Coverage::of(history);
     let mut shortfalls = coverage.shortfalls(history);
     let (mut violations, mut facts, mut margin_us) = (Vec::new(), Vec::new(), None);
-    for judge in judges.unwrap_or_default().iter().chain([&agreement::JUDGE]) {
+    for judge in judges.unwrap_or_default().iter().chain([&agreement::JUDGE, &liveness::JUDGE]) {
         let findings = as_promised(judge, history);
         violations.extend(findings.violations);
         doubts.extend(findings.doubts);

@@ -6,6 +6,7 @@
 
 pub mod append;
 pub mod audit;
+pub mod bulk;
 pub mod elevation;
 pub mod exact;
 pub mod expiry;
@@ -77,6 +78,7 @@ pub const ALL: &[Kind] = &[
     elevation::KIND,
     keys::KIND,
     audit::KIND,
+    bulk::KIND,
 ];
 
 /// What clients do in one run.

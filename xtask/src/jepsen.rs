@@ -21,6 +21,7 @@ pub(crate) const DEFAULT: Plan =
     Plan { name: "3-nodes", args: "--nodes 3 --nemesis partition,pause,kill --seed 7 --time 20" };
 pub(crate) const FIVE_NODES: Plan =
     Plan { name: "5-nodes", args: "--nodes 5 --nemesis partition,kill --seed 8 --time 20" };
+pub(crate) const BULK: Plan = Plan { name: "bulk", args: "--nodes 3 --workload bulk --nemesis wan --seed 1 --time 36" };
 pub(crate) const UPGRADE: Plan =
     Plan { name: "upgrade", args: "--nodes 3 --nemesis restart,partition --seed 9 --time 40" };
 

@@ -98,6 +98,7 @@ impl Run<'_> {
         if full {
             steps.check("mutants", || cargo::finish(sim::command(self.cargo, &["--mutants"])));
             steps.run("jepsen-5", || self.harness(&jepsen::FIVE_NODES, None));
+            steps.run("bulk", || self.harness(&jepsen::BULK, None));
             steps.run("upgrade", || self.harness(&jepsen::UPGRADE, Some(&previous_release::binary(self.checkout)?)));
             self.release(steps, &built);
         }

@@ -24,7 +24,11 @@ pub(crate) fn run() {
     }
     line("judges");
     let mut told = BTreeSet::new();
-    for judge in workload::ALL.iter().flat_map(|kind| kind.judges).chain([&agreement::JUDGE]) {
+    for judge in workload::ALL
+        .iter()
+        .flat_map(|kind| kind.judges)
+        .chain([&agreement::JUDGE, &portcullis_jepsen::checker::liveness::JUDGE])
+    {
         if told.insert(judge.name) {
             line(format_args!("  {:<12} {}", judge.name, judge.what));
         }

@@ -210,6 +210,12 @@ fn obstacle(workload: Kind, nemesis: Nemesis, acting: &[Nemesis]) -> Option<Stri
 
 /// What keeps somebody from acting beside those who act already, if anything does.
 fn conflict(nemesis: Nemesis, acting: &[Nemesis]) -> Option<String> {
+    let shapes = |other: Nemesis| [Nemesis::Slow, Nemesis::Bandwidth].contains(&other);
+    let clashes =
+        |other: &&Nemesis| (nemesis == Nemesis::Wan && shapes(**other)) || (**other == Nemesis::Wan && shapes(nemesis));
+    if let Some(first) = acting.iter().find(clashes) {
+        return Some(format!("it would undo the link settings of `{}`, which acts in this run", first.name()));
+    }
     let [wall, all] = [Facility::WallClocks, Facility::Clocks];
     let other = if nemesis.needs().contains(&wall) { all } else { wall };
     let moves = |nemesis: &Nemesis| nemesis.needs().iter().any(|need| [wall, all].contains(need));

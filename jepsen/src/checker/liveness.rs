@@ -1,0 +1,131 @@
+//! A connected majority keeps acknowledging revocations. In workloads without revocations, any write stands in for them.
+//!
+//! The run is cut into periods in which the same nodes are down or cut off. Each change may cost an election or a lease, so the
+//! bound starts again with each period. A period is exempt if half of the nodes are affected, or a fault is active under which
+//! progress is not promised.
+
+use std::collections::BTreeSet;
+
+use super::{Findings, Judge, Rule, Violation, about};
+use crate::history::{Action, Call, History, Phase, Strike};
+use crate::nemesis::Nemesis;
+
+/// The checker.
+pub const JUDGE: Judge =
+    Judge { name: "liveness", what: "a connected majority acknowledges a revocation at least every 8 s", judge: check };
+
+/// Covers an election, a lease and the transmission of a large entry.
+const STALL_US_MAX: u64 = 8_000_000;
+/// A stall is held against the cluster only if it was asked at least this often meanwhile.
+const ATTEMPTS_MIN: usize = 3;
+/// Faults that take their victims out of the cluster and leave the other nodes alone.
+const OUTAGES: [Nemesis; 6] =
+    [Nemesis::Kill, Nemesis::Pause, Nemesis::Stall, Nemesis::Partition, Nemesis::Power, Nemesis::Region];
+
+/// A time in which the same faults are active.
+struct Period {
+    from_us: u64,
+    until_us: u64,
+    affected: BTreeSet<u64>,
+}
+
+fn check(history: &History) -> Findings {
+    let revocations = history.operations.iter().filter(|operation| operation.action == Action::Revoke).map(Call::from);
+    let writes = history.calls().filter(|call| call.writes);
+    let calls: Vec<Call> = if history.operations.is_empty() { writes.collect() } else { revocations.collect() };
+    let (mut findings, mut longest_us) = (Findings::default(), 0);
+    for Period { from_us, until_us, affected } in periods(history) {
+        let acknowledged = calls.iter().filter(|call| call.answered).map(|call| call.completed_us);
+        let mut times: Vec<u64> =
+            acknowledged.filter(|at| (from_us..until_us).contains(at)).chain([from_us, until_us]).collect();
+        times.sort_unstable();
+        for gap in times.windows(2).map(|pair| pair[0]..pair[1]) {
+            let gap_us = gap.end - gap.start;
+            longest_us = longest_us.max(gap_us);
+            let is_attempt = |call: &&Call| gap.contains(&call.invoked_us) && !affected.contains(&call.node);
+            if gap_us > STALL_US_MAX && calls.iter().filter(is_attempt).count() >= ATTEMPTS_MIN {
+                let detail = format!("none for {} ms, from {} ms into the run", gap_us / 1_000, gap.start / 1_000);
+                findings.violations.push(Violation { detail, ..about(Rule::Liveness, &[]) });
+            }
+        }
+    }
+    findings.facts.push(format!("liveness: the longest pause with a connected majority was {} ms", longest_us / 1_000));
+    findings
+}
+
+/// The periods in which the cluster has to make progress.
+fn periods(history: &History) -> Vec<Period> {
+    let (Some(&start_us), Some(&end_us)) = (history.phases.get(&Phase::Traffic), history.phases.get(&Phase::Healed))
+    else {
+        return Vec::new();
+    };
+    let span = |strike: &Strike| strike.at_us..history.relief_us(strike.step).unwrap_or(end_us);
+    let faults: Vec<&Strike> = history.strikes.iter().filter(|strike| strike.nemesis != Nemesis::Wan.name()).collect();
+    let changes = faults.iter().flat_map(|strike| [span(strike).start, span(strike).end]).chain([start_us, end_us]);
+    let changes: Vec<u64> =
+        changes.filter(|at| (start_us..=end_us).contains(at)).collect::<BTreeSet<_>>().into_iter().collect();
+    let period = |pair: &[u64]| {
+        let active = || faults.iter().filter(|strike| span(strike).contains(&pair[0]));
+        let retired = history.retired.iter().filter(|retired| retired.at_us < pair[1]).map(|retired| retired.node);
+        let affected: BTreeSet<u64> = active().flat_map(|strike| strike.victims.clone()).chain(retired).collect();
+        let are_outages = active().all(|strike| OUTAGES.iter().any(|outage| outage.name() == strike.nemesis));
+        let is_minority = (affected.len() as u64) * 2 < history.run.nodes;
+        (are_outages && is_minority).then_some(Period { from_us: pair[0], until_us: pair[1], affected })
+    };
+    changes.windows(2).filter_map(period).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::history::Relief;
+    use crate::history::samples::{done, history, unknown};
+
+    const SECOND_US: u64 = 1_000_000;
+
+    /// Whether a run of 30 s fails in which node 1 is asked every second and acknowledges nothing during `stall`. Faults are the
+    /// nemesis, its victims, and its first and last second.
+    fn fails(stall: std::ops::Range<u64>, faults: &[(Nemesis, &[u64], u64, u64)]) -> bool {
+        let revocation = |second: u64| {
+            let at_us = second * SECOND_US;
+            if stall.contains(&second) {
+                unknown(Action::Revoke, at_us, at_us + 1)
+            } else {
+                done(Action::Revoke, at_us, at_us + 1, 1)
+            }
+        };
+        let mut history = history((0..30).map(revocation));
+        history.phases.extend([(Phase::Traffic, 0), (Phase::Healed, 30 * SECOND_US)]);
+        for (step, (nemesis, victims, from, until)) in (1..).zip(faults) {
+            let (nemesis, victims, at_us) = (nemesis.name().to_owned(), victims.to_vec(), from * SECOND_US);
+            history.strikes.push(Strike {
+                step,
+                at_us,
+                nemesis,
+                what: String::new(),
+                victims,
+                leader: None,
+                holders: Vec::new(),
+            });
+            history.reliefs.push(Relief { step, at_us: until * SECOND_US });
+        }
+        !check(&history).violations.is_empty()
+    }
+
+    #[test]
+    fn a_stall_fails_with_a_connected_majority_even_on_slow_links() {
+        assert!(!fails(10..16, &[]));
+        assert!(fails(10..20, &[]));
+        assert!(fails(21..30, &[]), "until the end");
+        assert!(fails(10..20, &[(Nemesis::Wan, &[1, 2, 3], 5, 14), (Nemesis::Wan, &[1, 2, 3], 16, 25)]));
+        assert!(fails(10..20, &[(Nemesis::Kill, &[3], 9, 25)]));
+    }
+
+    #[test]
+    fn a_stall_is_excused_where_progress_is_not_promised() {
+        assert!(!fails(10..20, &[(Nemesis::Kill, &[2], 9, 25), (Nemesis::Pause, &[3], 9, 25)]), "no majority");
+        assert!(!fails(10..20, &[(Nemesis::Kill, &[1], 9, 25)]), "only the dead node was asked");
+        assert!(!fails(10..20, &[(Nemesis::Bandwidth, &[3], 9, 25)]), "a link below 2 Mbit/s");
+        assert!(!fails(10..20, &[(Nemesis::Kill, &[2], 9, 14), (Nemesis::Kill, &[3], 15, 25)]), "two stalls");
+    }
+}

@@ -1,0 +1,74 @@
+//! `wan`: all links are long and narrow, within the limits that the default timing profile supports. Unlike `slow` and `bandwidth`,
+//! it does not excuse the cluster from the liveness check, and it outlasts that check's bound.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rand::Rng;
+use rand::rngs::StdRng;
+
+use super::loss::Links;
+use super::{Act, Bite, Blow, Facility, Fault, Kind, Ways};
+use crate::cluster::switch::Slowness;
+use crate::schedule::{Chooser, Whom};
+use crate::torment::Field;
+
+pub(super) struct Wan;
+
+#[derive(Clone, Copy, Debug)]
+struct Link {
+    one_way_ms: u32,
+    mbit: u32,
+}
+
+impl Kind for Wan {
+    fn name(&self) -> &'static str {
+        "wan"
+    }
+
+    fn describe(&self) -> &'static str {
+        "all nodes get a round trip of 20 to 120 ms and 8 to 20 Mbit/s; revocations must go on"
+    }
+
+    fn needs(&self) -> &'static [Facility] {
+        &[Facility::Namespaces, Facility::Switch, Facility::Bandwidth]
+    }
+
+    fn lasts_ms(&self) -> (u64, u64) {
+        (12_000, 15_000)
+    }
+
+    fn draw(&self, _whom: Whom, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+        Arc::new(Link { one_way_ms: dice.random_range(10..=60), mbit: dice.random_range(8..=20) })
+    }
+}
+
+impl Fault for Link {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+        let (victims, ways, _) = Links::All.aim(chooser);
+        let what = format!("give all nodes a round trip of {} ms and {} Mbit/s", self.one_way_ms * 2, self.mbit);
+        Blow { victims, what, act: Box::new(Shaping { link: *self, ways }) }
+    }
+}
+
+struct Shaping {
+    link: Link,
+    ways: Ways,
+}
+
+impl Act for Shaping {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+        let network = field.cluster.network();
+        let slowness = Slowness { delay_ms: self.link.one_way_ms, jitter_ms: 0, overtake_percent: 0, twice_percent: 0 };
+        network.slow(self.ways.iter().map(|way| (*way, slowness)).collect(), 0)?;
+        victims.iter().try_for_each(|node| network.limit(*node, Some(self.link.mbit * 1_000)))
+    }
+
+    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+        let network = field.cluster.network();
+        network.slow(BTreeMap::new(), 0)?;
+        victims.iter().try_for_each(|node| network.limit(*node, None))?;
+        // Both facilities were verified before the nodes started.
+        Ok(Bite::Bit)
+    }
+}
