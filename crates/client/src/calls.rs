@@ -129,12 +129,12 @@ impl Client {
     method!(
         /// Creates, touches and deletes relationships.
         write_relationships: RelationshipsClient,
-        WriteRelationshipsRequest => WriteRelationshipsResponse, call, tenant, key
+        WriteRelationshipsRequest => WriteRelationshipsResponse, write, tenant, key
     );
     method!(
         /// Deletes every relationship that matches.
         delete_relationships: RelationshipsClient,
-        DeleteRelationshipsRequest => DeleteRelationshipsResponse, call, tenant, key
+        DeleteRelationshipsRequest => DeleteRelationshipsResponse, write, tenant, key
     );
     method!(
         /// Lists relationships.
@@ -169,7 +169,7 @@ impl Client {
 
     method!(
         /// Gives a tenant a schema.
-        write_schema: SchemasClient, WriteSchemaRequest => WriteSchemaResponse, call, tenant, key
+        write_schema: SchemasClient, WriteSchemaRequest => WriteSchemaResponse, write, tenant, key
     );
     method!(
         /// Returns the schema of a tenant.
@@ -177,7 +177,7 @@ impl Client {
     );
     method!(
         /// Makes a role.
-        create_role: RolesClient, CreateRoleRequest => CreateRoleResponse, call, tenant, key
+        create_role: RolesClient, CreateRoleRequest => CreateRoleResponse, write, tenant, key
     );
     method!(
         /// Returns a role.
@@ -189,15 +189,15 @@ impl Client {
     );
     method!(
         /// Replaces what a role names and inherits.
-        update_role: RolesClient, UpdateRoleRequest => UpdateRoleResponse, call, tenant, key
+        update_role: RolesClient, UpdateRoleRequest => UpdateRoleResponse, write, tenant, key
     );
     method!(
         /// Deletes a role.
-        delete_role: RolesClient, DeleteRoleRequest => DeleteRoleResponse, call, tenant, key
+        delete_role: RolesClient, DeleteRoleRequest => DeleteRoleResponse, write, tenant, key
     );
     method!(
         /// Grants a role.
-        create_grant: GrantsClient, CreateGrantRequest => CreateGrantResponse, call, tenant, key
+        create_grant: GrantsClient, CreateGrantRequest => CreateGrantResponse, write, tenant, key
     );
     method!(
         /// Returns a grant.
@@ -209,33 +209,33 @@ impl Client {
     );
     method!(
         /// Revokes grants. Once it returns, no node answers ALLOW because of them.
-        revoke_grants: GrantsClient, RevokeGrantsRequest => RevokeGrantsResponse, call, tenant, key
+        revoke_grants: GrantsClient, RevokeGrantsRequest => RevokeGrantsResponse, write, tenant, key
     );
     method!(
         /// Revokes every live grant that matches.
         revoke_grants_by_filter: GrantsClient,
-        RevokeGrantsByFilterRequest => RevokeGrantsByFilterResponse, call, tenant, key
+        RevokeGrantsByFilterRequest => RevokeGrantsByFilterResponse, write, tenant, key
     );
     method!(
         /// Has a grant that was asked for last longer.
-        renew_grant: GrantsClient, RenewGrantRequest => RenewGrantResponse, call, tenant, key
+        renew_grant: GrantsClient, RenewGrantRequest => RenewGrantResponse, write, tenant, key
     );
     method!(
         /// Says that the holder of a grant is still there.
-        keep_grant_alive: GrantsClient, KeepGrantAliveRequest => KeepGrantAliveResponse, call, tenant, key
+        keep_grant_alive: GrantsClient, KeepGrantAliveRequest => KeepGrantAliveResponse, write, tenant, key
     );
     method!(
         /// Gives a grant back.
-        relinquish_grant: GrantsClient, RelinquishGrantRequest => RelinquishGrantResponse, call, tenant, key
+        relinquish_grant: GrantsClient, RelinquishGrantRequest => RelinquishGrantResponse, write, tenant, key
     );
     method!(
         /// Uses a grant once.
-        consume_grant: GrantsClient, ConsumeGrantRequest => ConsumeGrantResponse, call, tenant, key
+        consume_grant: GrantsClient, ConsumeGrantRequest => ConsumeGrantResponse, write, tenant, key
     );
     method!(
         /// Says who may ask for a role.
         create_entitlement: EntitlementsClient,
-        CreateEntitlementRequest => CreateEntitlementResponse, call, tenant, key
+        CreateEntitlementRequest => CreateEntitlementResponse, write, tenant, key
     );
     method!(
         /// Returns an entitlement.
@@ -248,17 +248,17 @@ impl Client {
     method!(
         /// Replaces an entitlement.
         update_entitlement: EntitlementsClient,
-        UpdateEntitlementRequest => UpdateEntitlementResponse, call, tenant, key
+        UpdateEntitlementRequest => UpdateEntitlementResponse, write, tenant, key
     );
     method!(
         /// Deletes an entitlement.
         delete_entitlement: EntitlementsClient,
-        DeleteEntitlementRequest => DeleteEntitlementResponse, call, tenant, key
+        DeleteEntitlementRequest => DeleteEntitlementResponse, write, tenant, key
     );
     method!(
         /// Registers a subject as external.
         create_external_subject: ExternalSubjectsClient,
-        CreateExternalSubjectRequest => CreateExternalSubjectResponse, call, tenant, key
+        CreateExternalSubjectRequest => CreateExternalSubjectResponse, write, tenant, key
     );
     method!(
         /// Returns an external subject.
@@ -273,16 +273,16 @@ impl Client {
     method!(
         /// Has a contract end at another time.
         update_external_subject: ExternalSubjectsClient,
-        UpdateExternalSubjectRequest => UpdateExternalSubjectResponse, call, tenant, key
+        UpdateExternalSubjectRequest => UpdateExternalSubjectResponse, write, tenant, key
     );
     method!(
         /// Has a subject be external no more.
         delete_external_subject: ExternalSubjectsClient,
-        DeleteExternalSubjectRequest => DeleteExternalSubjectResponse, call, tenant, key
+        DeleteExternalSubjectRequest => DeleteExternalSubjectResponse, write, tenant, key
     );
     method!(
         /// Separates roles.
-        create_separation: SeparationsClient, CreateSeparationRequest => CreateSeparationResponse, call, tenant, key
+        create_separation: SeparationsClient, CreateSeparationRequest => CreateSeparationResponse, write, tenant, key
     );
     method!(
         /// Lists what is separated.
@@ -290,12 +290,12 @@ impl Client {
     );
     method!(
         /// Has roles no longer separated.
-        delete_separation: SeparationsClient, DeleteSeparationRequest => DeleteSeparationResponse, call, tenant, key
+        delete_separation: SeparationsClient, DeleteSeparationRequest => DeleteSeparationResponse, write, tenant, key
     );
     method!(
         /// Asks for a role.
         create_access_request: AccessRequestsClient,
-        CreateAccessRequestRequest => CreateAccessRequestResponse, call, tenant, key
+        CreateAccessRequestRequest => CreateAccessRequestResponse, write, tenant, key
     );
     method!(
         /// Returns a request for access.
@@ -309,22 +309,22 @@ impl Client {
     method!(
         /// Agrees to a request, or refuses it.
         review_access_request: AccessRequestsClient,
-        ReviewAccessRequestRequest => ReviewAccessRequestResponse, call, tenant, key
+        ReviewAccessRequestRequest => ReviewAccessRequestResponse, write, tenant, key
     );
     method!(
         /// Takes back one's own request.
         withdraw_access_request: AccessRequestsClient,
-        WithdrawAccessRequestRequest => WithdrawAccessRequestResponse, call, tenant, key
+        WithdrawAccessRequestRequest => WithdrawAccessRequestResponse, write, tenant, key
     );
     method!(
         /// Ends somebody's request.
         cancel_access_request: AccessRequestsClient,
-        CancelAccessRequestRequest => CancelAccessRequestResponse, call, tenant, key
+        CancelAccessRequestRequest => CancelAccessRequestResponse, write, tenant, key
     );
     method!(
         /// Has people say which grants stay.
         create_access_review: AccessReviewsClient,
-        CreateAccessReviewRequest => CreateAccessReviewResponse, call, tenant, key
+        CreateAccessReviewRequest => CreateAccessReviewResponse, write, tenant, key
     );
     method!(
         /// Returns an access review, with its grants.
@@ -339,21 +339,21 @@ impl Client {
     method!(
         /// Certifies grants, or revokes them.
         decide_access_review: AccessReviewsClient,
-        DecideAccessReviewRequest => DecideAccessReviewResponse, call, tenant, key
+        DecideAccessReviewRequest => DecideAccessReviewResponse, write, tenant, key
     );
     method!(
         /// Ends an access review before it is due.
         complete_access_review: AccessReviewsClient,
-        CompleteAccessReviewRequest => CompleteAccessReviewResponse, call, tenant, key
+        CompleteAccessReviewRequest => CompleteAccessReviewResponse, write, tenant, key
     );
     method!(
         /// Gives an access review up.
         cancel_access_review: AccessReviewsClient,
-        CancelAccessReviewRequest => CancelAccessReviewResponse, call, tenant, key
+        CancelAccessReviewRequest => CancelAccessReviewResponse, write, tenant, key
     );
     method!(
         /// Locks a subject or an object. Once it returns, no node answers ALLOW to what the lock covers.
-        create_lock: LocksClient, CreateLockRequest => CreateLockResponse, call, tenant, key
+        create_lock: LocksClient, CreateLockRequest => CreateLockResponse, write, tenant, key
     );
     method!(
         /// Returns a lock.
@@ -365,11 +365,11 @@ impl Client {
     );
     method!(
         /// Deletes a lock before its end.
-        delete_lock: LocksClient, DeleteLockRequest => DeleteLockResponse, call, tenant, key
+        delete_lock: LocksClient, DeleteLockRequest => DeleteLockResponse, write, tenant, key
     );
     method!(
         /// Says how risky a subject is. Once it returns, no node decides by the score before it.
-        set_risk_score: RiskScoresClient, SetRiskScoreRequest => SetRiskScoreResponse, call, tenant, key
+        set_risk_score: RiskScoresClient, SetRiskScoreRequest => SetRiskScoreResponse, write, tenant, key
     );
     method!(
         /// Returns the risk score of a subject.
@@ -381,11 +381,11 @@ impl Client {
     );
     method!(
         /// Deletes the risk score of a subject.
-        delete_risk_score: RiskScoresClient, DeleteRiskScoreRequest => DeleteRiskScoreResponse, call, tenant, key
+        delete_risk_score: RiskScoresClient, DeleteRiskScoreRequest => DeleteRiskScoreResponse, write, tenant, key
     );
     method!(
         /// Makes a tenant.
-        create_tenant: TenantsClient, CreateTenantRequest => CreateTenantResponse, call, key
+        create_tenant: TenantsClient, CreateTenantRequest => CreateTenantResponse, write, key
     );
     method!(
         /// Lists tenants.
@@ -397,11 +397,11 @@ impl Client {
     );
     method!(
         /// Changes what a tenant may take.
-        configure_tenant: TenantsClient, ConfigureTenantRequest => ConfigureTenantResponse, call, key
+        configure_tenant: TenantsClient, ConfigureTenantRequest => ConfigureTenantResponse, write, key
     );
     method!(
         /// Deletes a tenant and everything in it.
-        delete_tenant: TenantsClient, DeleteTenantRequest => DeleteTenantResponse, call, key
+        delete_tenant: TenantsClient, DeleteTenantRequest => DeleteTenantResponse, write, key
     );
     method!(
         /// Makes a cluster of the node that is called.
@@ -445,7 +445,7 @@ impl Client {
     );
     method!(
         /// Changes how read leases are granted.
-        set_lease_config: ClusterClient, SetLeaseConfigRequest => SetLeaseConfigResponse, call, key
+        set_lease_config: ClusterClient, SetLeaseConfigRequest => SetLeaseConfigResponse, write, key
     );
     method!(
         /// Returns the regions in which the leader should be.
@@ -453,12 +453,12 @@ impl Client {
     );
     method!(
         /// Sets the regions in which the leader should be.
-        set_leader_preference: ClusterClient, SetLeaderPreferenceRequest => SetLeaderPreferenceResponse, call, key
+        set_leader_preference: ClusterClient, SetLeaderPreferenceRequest => SetLeaderPreferenceResponse, write, key
     );
 
     method!(
         /// Makes a token that lets one node in, and is shown once. When it is tried again, it may make another, which nobody knows.
-        create_join_token: ClusterClient, CreateJoinTokenRequest => CreateJoinTokenResponse, call
+        create_join_token: ClusterClient, CreateJoinTokenRequest => CreateJoinTokenResponse, write
     );
     method!(
         /// Shows which join tokens there are.
@@ -466,11 +466,11 @@ impl Client {
     );
     method!(
         /// Has a join token let nobody in any more.
-        revoke_join_token: ClusterClient, RevokeJoinTokenRequest => RevokeJoinTokenResponse, call, key
+        revoke_join_token: ClusterClient, RevokeJoinTokenRequest => RevokeJoinTokenResponse, write, key
     );
     method!(
         /// Has another authority sign the certificates of nodes. When it is tried again, it may be refused because it was done.
-        rotate_authority: ClusterClient, RotateAuthorityRequest => RotateAuthorityResponse, call
+        rotate_authority: ClusterClient, RotateAuthorityRequest => RotateAuthorityResponse, write
     );
     method!(
         /// Shows whose signatures count.
@@ -478,12 +478,12 @@ impl Client {
     );
     method!(
         /// Has the signatures of an authority count no more.
-        drop_authority: ClusterClient, DropAuthorityRequest => DropAuthorityResponse, call, key
+        drop_authority: ClusterClient, DropAuthorityRequest => DropAuthorityResponse, write, key
     );
 
     method!(
         /// Makes an API key, which is shown once. When it is tried again, it may make another, which nobody knows.
-        create_api_key: CredentialsClient, CreateApiKeyRequest => CreateApiKeyResponse, call
+        create_api_key: CredentialsClient, CreateApiKeyRequest => CreateApiKeyResponse, write
     );
     method!(
         /// Lists API keys that count.
@@ -491,15 +491,15 @@ impl Client {
     );
     method!(
         /// Gives an API key a second secret. When it is tried again, it may be refused because it was done.
-        rotate_api_key: CredentialsClient, RotateApiKeyRequest => RotateApiKeyResponse, call
+        rotate_api_key: CredentialsClient, RotateApiKeyRequest => RotateApiKeyResponse, write
     );
     method!(
         /// Revokes an API key. Once it returns, no node takes it.
-        revoke_api_key: CredentialsClient, RevokeApiKeyRequest => RevokeApiKeyResponse, call
+        revoke_api_key: CredentialsClient, RevokeApiKeyRequest => RevokeApiKeyResponse, write
     );
     method!(
         /// Has certificates and tokens of a caller count no more that were issued before a time.
-        set_not_before: CredentialsClient, SetNotBeforeRequest => SetNotBeforeResponse, call, key
+        set_not_before: CredentialsClient, SetNotBeforeRequest => SetNotBeforeResponse, write, key
     );
     method!(
         /// Says who calls, and what it may do.
@@ -509,7 +509,7 @@ impl Client {
     method!(
         /// Has an endpoint told what changes. When it is tried again, it may be refused because it was done; a secret that was made
         /// by the first attempt is known to nobody then, so delete the webhook and make it again.
-        create_webhook: WebhooksClient, CreateWebhookRequest => CreateWebhookResponse, call, tenant
+        create_webhook: WebhooksClient, CreateWebhookRequest => CreateWebhookResponse, write, tenant
     );
     method!(
         /// Returns a webhook.
@@ -521,7 +521,7 @@ impl Client {
     );
     method!(
         /// Has an endpoint told nothing more.
-        delete_webhook: WebhooksClient, DeleteWebhookRequest => DeleteWebhookResponse, call, tenant, key
+        delete_webhook: WebhooksClient, DeleteWebhookRequest => DeleteWebhookResponse, write, tenant, key
     );
     method!(
         /// Sends an event that tells nothing, and says what came of it.
@@ -533,7 +533,7 @@ impl Client {
     );
     method!(
         /// Has events told again that were given up.
-        redeliver_events: WebhooksClient, RedeliverEventsRequest => RedeliverEventsResponse, call, tenant, key
+        redeliver_events: WebhooksClient, RedeliverEventsRequest => RedeliverEventsResponse, write, tenant, key
     );
 
     method!(
@@ -558,15 +558,15 @@ impl Client {
     );
     method!(
         /// Has another key sign heads of the change log. When it is tried again, it may do so twice, which does no harm.
-        rotate_signing_key: AuditClient, RotateSigningKeyRequest => RotateSigningKeyResponse, call
+        rotate_signing_key: AuditClient, RotateSigningKeyRequest => RotateSigningKeyResponse, write
     );
     method!(
         /// Erases some more of who has nothing any more.
-        erase_subject: AuditClient, EraseSubjectRequest => EraseSubjectResponse, call
+        erase_subject: AuditClient, EraseSubjectRequest => EraseSubjectResponse, write
     );
     method!(
         /// Has the head of another change log kept. To send it again changes nothing.
-        witness_head: AuditClient, WitnessHeadRequest => WitnessHeadResponse, call
+        witness_head: AuditClient, WitnessHeadRequest => WitnessHeadResponse, write
     );
     method!(
         /// Lists the last heads of other change logs that were witnessed.

@@ -15,6 +15,7 @@ mod plain;
 mod tls;
 mod trouble;
 mod watch;
+mod write;
 
 pub use calls::{Messages, STREAM_TIMEOUT};
 pub use client::{Client, Options, OptionsError};

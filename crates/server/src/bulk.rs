@@ -9,6 +9,7 @@ use portcullis_machine::command::Update;
 use portcullis_model::{Context, IdempotencyKey, Reason, Right, TenantId, Tuple, limit};
 use portcullis_node::{Action, Draft, WriteError, Written};
 use portcullis_wire::{self as wire, FieldError, v1};
+use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 use tonic::{Response, Status, Streaming};
 
@@ -73,7 +74,7 @@ impl Import {
         nth: u64,
         progressed_at: &Mutex<Instant>,
     ) -> Result<Written, WriteError> {
-        let key = self.key.and_then(|key| IdempotencyKey::new(&format!("{key}-{nth}")).ok());
+        let key = self.key.map(|key| key_of_write(&key, nth));
         let draft = Draft {
             tenant: self.tenant,
             actor: call.admission.actor.clone(),
@@ -108,6 +109,14 @@ impl Import {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
+}
+
+/// The idempotency key of an import's `nth` write. A key that leaves no room for the number is replaced by its digest.
+fn key_of_write(key: &IdempotencyKey, nth: u64) -> IdempotencyKey {
+    IdempotencyKey::new(&format!("{key}-{nth}")).unwrap_or_else(|_| {
+        let hashed = format!("sha256-{:x}-{nth}", Sha256::digest(key.to_string()));
+        IdempotencyKey::new(&hashed).expect("INVARIANT: a digest and a number match the grammar")
+    })
 }
 
 /// Updates as so many writes as it takes.

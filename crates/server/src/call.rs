@@ -104,7 +104,13 @@ impl<T> Call<T> {
         self.node.source(freshness, self.deadline).await.map_err(|error| self.hinted(error::view(&error)))
     }
 
-    /// The same for what has no past.
+    /// Fails if the tenant does not exist. An empty list would make a misspelt tenant look like one without grants or locks.
+    pub(crate) fn require_tenant(&self, source: &Source, tenant: &TenantId) -> Result<(), Status> {
+        let read = self.node.tenant(source, tenant).map_err(|problem| error::view(&problem))?;
+        read.found.map(drop).ok_or_else(|| error::refused(&Refusal::TenantMissing(tenant.clone())))
+    }
+
+    /// The same as [`Call::source`] for what has no past.
     pub(crate) async fn source_of_now(&self, consistency: Option<&v1::Consistency>) -> Result<Source, Status> {
         let field = match wire::freshness(consistency) {
             Ok(wire::Freshness::Exactly(_)) => "consistency.at_exact",
@@ -191,7 +197,8 @@ impl<T> Call<T> {
             action: action.annotated(wire::metadata(options).map_err(error::field)?),
         };
         self.check_may_require(&draft).await?;
-        self.carry_out(draft).await.map_err(|error| self.hinted(error::write(&error)))
+        let to_status = if draft.idempotency_key.is_some() { error::keyed_write } else { error::write };
+        self.carry_out(draft).await.map_err(|error| self.hinted(to_status(&error)))
     }
 
     /// Whether a precondition holds tells what is in a tenant, so only who may read there may give one.

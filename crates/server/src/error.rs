@@ -12,6 +12,7 @@ use portcullis_node::{
 };
 use portcullis_webhook::send::SendError;
 use portcullis_wire::{Domain, FieldError};
+use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
@@ -126,8 +127,20 @@ pub(crate) fn denied(message: String) -> Status {
     status(Code::PermissionDenied, "PERMISSION_DENIED", message)
 }
 
-/// A write was not carried out, or may not have been.
+/// A write without an idempotency key of the caller's was not applied, or may not have been.
 pub(crate) fn write(error: &WriteError) -> Status {
+    let status = keyed_write(error);
+    if matches!(error, WriteError::Unknown(_)) { without_retry(status) } else { status }
+}
+
+/// Stops gRPC's own retry policy, which would apply the write a second time. A negative pushback means "do not retry" (gRFC A6).
+fn without_retry(mut status: Status) -> Status {
+    status.metadata_mut().insert("grpc-retry-pushback-ms", MetadataValue::from_static("-1"));
+    status
+}
+
+/// The same as [`write`] for a write that its caller can safely send again.
+pub(crate) fn keyed_write(error: &WriteError) -> Status {
     let message = error.to_string();
     match error {
         WriteError::Refused { refusal, .. } => refused(refusal),
@@ -252,7 +265,7 @@ pub(crate) fn administer(error: &AdministerError) -> Status {
         AdministerError::Initialised => status(Code::AlreadyExists, "ALREADY_INITIALISED", message),
         AdministerError::Refused(_) => status(Code::FailedPrecondition, "CLUSTER_CHANGE_REFUSED", message),
         AdministerError::NoLeader => status(Code::Unavailable, "NO_LEADER", message),
-        AdministerError::Unknown(_) => status(Code::Unavailable, "OUTCOME_UNKNOWN", message),
+        AdministerError::Unknown(_) => without_retry(status(Code::Unavailable, "OUTCOME_UNKNOWN", message)),
     }
 }
 

@@ -5,7 +5,7 @@ use portcullis_machine::Outcome;
 use portcullis_machine::command::{CreateGrant, End};
 use portcullis_machine::elevation::{Elevation, Ending, Extension, GrantLabelled, RevokeLabelled};
 use portcullis_model::{Grant, GrantId, Label, Right, TenantId, limit};
-use portcullis_node::{Action, Confirmation, Source, Standing, ViewError};
+use portcullis_node::{Action, Confirmation, Node, Source, Standing, ViewError};
 use portcullis_wire::v1::create_grant_request::Until;
 use portcullis_wire::v1::grants_server::Grants;
 use portcullis_wire::{self as wire, FieldError, v1};
@@ -66,18 +66,35 @@ impl Grants for Service {
         let message = &call.message;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
         let filter = wire::grant_filter(message.filter.as_ref()).map_err(error::field)?;
+        let labels = LabelFilter::parse(message.filter.as_ref()).map_err(error::field)?;
         let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
         let source = call.source(message.consistency.as_ref()).await?;
-        let read = if message.standing_only {
-            call.node.standing_grants(&source, &tenant, &filter, after.as_deref(), most)
-        } else {
-            call.node.grants(&source, &tenant, (&filter, message.active_only), after.as_deref(), most)
-        };
-        let read = read.map_err(|error| error::view(&error))?;
+        call.require_tenant(&source, &tenant)?;
+        let (mut grants, mut next) = (Vec::new(), after);
+        // Sessions and tags are not stored with the grant, so a page is filled from as many reads as it takes.
+        loop {
+            let (after, wanted) = (next.as_deref(), most - grants.len());
+            let read = if message.standing_only {
+                call.node.standing_grants(&source, &tenant, &filter, after, wanted)
+            } else {
+                call.node.grants(&source, &tenant, (&filter, message.active_only), after, wanted)
+            };
+            let page = read.map_err(|error| error::view(&error))?.found;
+            for grant in page.items {
+                if labels.selects(&call.node, &source, &tenant, &grant.id).map_err(|error| error::view(&error))? {
+                    grants.push(grant);
+                }
+            }
+            next = page.next;
+            if next.is_none() || grants.len() == most || labels.is_empty() {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
         Ok(Response::new(v1::ListGrantsResponse {
-            grants: shown(&call, &source, &tenant, &read.found.items).await?,
-            next_page_token: wire::page_token(read.found.next.as_deref()),
-            position: Some(wire::position(call.node.group_id(), read.revision)),
+            grants: shown(&call, &source, &tenant, &grants).await?,
+            next_page_token: wire::page_token(next.as_deref()),
+            position: Some(wire::position(call.node.group_id(), source.revision())),
         }))
     }
 
@@ -187,11 +204,39 @@ impl Labels {
     }
 }
 
+/// The parts of a `GrantFilter` that select by session and tag.
+struct LabelFilter {
+    session: Option<Label>,
+    tag: Option<Label>,
+}
+
+impl LabelFilter {
+    fn parse(given: Option<&v1::GrantFilter>) -> Result<Self, FieldError> {
+        let label = |name, text: fn(&v1::GrantFilter) -> &str| wire::optional(name, given.map_or("", text));
+        Ok(Self {
+            session: label("filter.session", |filter| &filter.session)?,
+            tag: label("filter.tag", |filter| &filter.tag)?,
+        })
+    }
+
+    fn is_empty(&self) -> bool {
+        self.session.is_none() && self.tag.is_none()
+    }
+
+    fn selects(&self, node: &Node, source: &Source, tenant: &TenantId, grant: &GrantId) -> Result<bool, ViewError> {
+        if self.is_empty() {
+            return Ok(true);
+        }
+        Ok(node.terms(source, tenant, grant)?.found.is_some_and(|terms| {
+            (self.session.is_none() || self.session == terms.session)
+                && self.tag.as_ref().is_none_or(|tag| terms.tags.contains(tag))
+        }))
+    }
+}
+
 fn revoke(given: Option<&v1::GrantFilter>) -> Result<Action, Status> {
     let filter = wire::grant_filter(given).map_err(error::field)?;
-    let label = |name, text: fn(&v1::GrantFilter) -> &str| wire::optional(name, given.map_or("", text));
-    let session: Option<Label> = label("filter.session", |filter| &filter.session).map_err(error::field)?;
-    let tag: Option<Label> = label("filter.tag", |filter| &filter.tag).map_err(error::field)?;
+    let LabelFilter { session, tag } = LabelFilter::parse(given).map_err(error::field)?;
     if session.is_some() || tag.is_some() {
         let step = Elevation::Revoke(RevokeLabelled { filter, session, tag });
         return Ok(Action::Elevate { step: Box::new(step), is_named: true });

@@ -61,6 +61,9 @@ impl Reading {
             Place::First(freshness) => (call.standing(freshness).await?, None),
             Place::Behind(token, after) => (token, Some(after)),
         };
+        // The tenant is read as of now, and the node has reached the token.
+        let source = call.node.source(Freshness::AtLeast(token), call.deadline).await;
+        call.require_tenant(&source.map_err(|problem| call.hinted(error::view(&problem)))?, &tenant)?;
         Ok(Self { call, tenant, filter, token, after, left: most, piece, is_done: false })
     }
 

@@ -50,6 +50,7 @@ mod serving;
 mod shell;
 mod signals;
 mod snapshots;
+mod stock_clients;
 mod story;
 mod strangers;
 mod tls;

@@ -1,0 +1,67 @@
+//! Writes. Once any attempt may have been applied, a later attempt that changed nothing does not make the write a failure.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tonic::transport::Channel;
+use tonic::{ConnectError, Request, Response, Status};
+
+use crate::client::Client;
+use crate::error::{Error, Kind};
+
+const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
+
+impl Client {
+    /// Like [`Client::call`], for a method that changes something.
+    pub(crate) async fn write<M, R, F, Fut>(&self, message: M, method: F) -> Result<R, Error>
+    where
+        M: Clone,
+        F: Fn(Channel, Request<M>) -> Fut,
+        Fut: Future<Output = Result<Response<R>, Status>>,
+    {
+        // An attempt counts from its start, so that one which is abandoned at its deadline stays counted.
+        let (uncertain, method) = (&AtomicUsize::new(0), &method);
+        let counted = |channel, request| async move {
+            uncertain.fetch_add(1, Ordering::Relaxed);
+            let result = method(channel, request).await;
+            if result.as_ref().is_err_and(changed_nothing) {
+                uncertain.fetch_sub(1, Ordering::Relaxed);
+            }
+            result
+        };
+        let result = self.call(message, counted).await;
+        result
+            .map_err(|error| if uncertain.load(Ordering::Relaxed) > 0 { after_uncertain_attempt(error) } else { error })
+    }
+}
+
+/// Whether the attempt never left this machine, or a node rejected it.
+fn changed_nothing(status: &Status) -> bool {
+    let mut causes = std::iter::successors(std::error::Error::source(status), |cause| cause.source());
+    let error = Error::answered(status);
+    causes.any(<dyn std::error::Error>::is::<ConnectError>)
+        || !matches!(error.kind(), Kind::Unavailable | Kind::Internal)
+        || !matches!(error.reason(), "" | OUTCOME_UNKNOWN | "DEADLINE_EXCEEDED" | "UNEXPECTED_OUTCOME")
+}
+
+/// The error of a write of which some attempt may have been applied.
+fn after_uncertain_attempt(last: Error) -> Error {
+    // A refusal by the state machine is the outcome stored under the write's key. Quotas, load and rights are checked before that.
+    let stands = match last.kind() {
+        Kind::Invalid | Kind::NotFound | Kind::AlreadyExists | Kind::Internal => true,
+        Kind::Refused => !matches!(last.reason(), "PERMISSION_DENIED" | "UNAUTHENTICATED"),
+        Kind::TooMuch | Kind::Unavailable => last.reason() == OUTCOME_UNKNOWN,
+    };
+    if stands {
+        return last;
+    }
+    let message = format!(
+        "the outcome is unknown: an attempt may have been applied, so read the state or retry with the same idempotency key; \
+         the last attempt ended with: {last}"
+    );
+    Error::Answered {
+        kind: Kind::Unavailable,
+        reason: OUTCOME_UNKNOWN.to_owned(),
+        message,
+        retry_after: last.retry_after(),
+    }
+}
