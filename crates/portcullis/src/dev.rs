@@ -33,8 +33,8 @@ const NODES_MAX: u16 = 9;
 pub(crate) struct Flags {
     #[command(subcommand)]
     command: Option<Command>,
-    /// How many nodes. The default is 3, or one per region if there are more.
-    #[arg(long)]
+    /// How many nodes. With more than three regions, the default is one per region.
+    #[arg(long, default_value = "3", default_value_if("regions", clap::builder::ArgPredicate::IsPresent, None))]
     nodes: Option<u16>,
     /// Place the nodes in these regions, in turn, and delay the traffic between them as on real links.
     #[arg(long, value_name = "REGION,…", value_delimiter = ',', conflicts_with = "secure")]
