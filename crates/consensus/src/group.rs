@@ -39,6 +39,7 @@ use crate::read_index::{self, ReadError, ReadIndex};
 use crate::snapshot::Receiver;
 use crate::state_machine::{self, StateMachine};
 use crate::status::{self, Status};
+use crate::tiebreak::Tiebreak;
 use crate::timing::Timing;
 use crate::transport::{Traffic, Transport, TransportError};
 use crate::types::{Peer, Raft, Runtime, Types};
@@ -115,6 +116,7 @@ pub struct Group {
     confirmer: Arc<Confirmer>,
     read_index: ReadIndex,
     gate: Arc<Gate>,
+    tiebreak: Arc<Tiebreak>,
     published: watch::Receiver<u64>,
     receiver: Arc<Receiver>,
     transport: Arc<dyn Transport>,
@@ -152,11 +154,13 @@ impl Group {
             let (tables, followers) = (log.tables(), Arc::<Followers>::default());
             let log_store = LogStore::new(log, Arc::clone(&leases));
             let log_sizes = Arc::clone(&log_store.sizes);
+            let tiebreak = Arc::new(Tiebreak::new(me, options.timing.round_trip_max()));
             let network = Network {
                 me,
                 transport: Arc::clone(&transport),
                 leases: Arc::clone(&leases),
                 followers: Arc::clone(&followers),
+                tiebreak: Arc::clone(&tiebreak),
                 log: log_store.clone(),
             };
             let raft = Raft::build(me, Arc::new(config), network, log_store, machine).await;
@@ -179,6 +183,7 @@ impl Group {
                 confirmer,
                 read_index,
                 gate,
+                tiebreak,
                 published: shown,
                 receiver,
                 transport,
@@ -318,7 +323,11 @@ impl Group {
                 Request::PreVote(ballot) => {
                     self.check_gate()?;
                     let answer = self.raft.pre_vote(convert::vote_request(&ballot)).await.map_err(stopped)?;
-                    Response::Vote(convert::ballot_answer(&answer, Duration::ZERO))
+                    let answer = convert::ballot_answer(&answer, Duration::ZERO);
+                    if answer.granted {
+                        self.tiebreak.granted(Instant::now(), &ballot, answer.last);
+                    }
+                    Response::Vote(answer)
                 }
                 Request::TransferLeader(transfer) => {
                     self.check_gate()?;

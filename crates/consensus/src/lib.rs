@@ -28,6 +28,7 @@ mod replication;
 mod snapshot;
 mod state_machine;
 mod status;
+mod tiebreak;
 mod timing;
 mod transport;
 mod types;

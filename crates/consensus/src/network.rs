@@ -17,6 +17,7 @@ use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use portcullis_fault::Point;
 use portcullis_model::NodeId;
 use portcullis_storage::codec;
+use tokio::time::Instant;
 
 use crate::convert::{self, log_id, position, vote, wire_vote};
 use crate::followers::{Follower, Followers};
@@ -26,6 +27,7 @@ use crate::log_store::LogStore;
 use crate::peer::{Request, Response, Transfer, TransferAnswer};
 use crate::pipeline;
 use crate::snapshot::{self, SnapshotData};
+use crate::tiebreak::Tiebreak;
 use crate::transport::{Traffic, Transport, TransportError};
 use crate::types::{Peer, Types, Vote};
 
@@ -35,6 +37,7 @@ pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) followers: Arc<Followers>,
+    pub(crate) tiebreak: Arc<Tiebreak>,
     pub(crate) log: LogStore,
 }
 
@@ -44,6 +47,7 @@ pub(crate) struct Connection {
     /// The log to replicate; `None` for a client that sends only heartbeats or snapshots.
     log: Option<LogStore>,
     heartbeats: Heartbeats,
+    tiebreak: Arc<Tiebreak>,
 }
 
 /// Sends requests to one peer.
@@ -66,7 +70,12 @@ impl Network {
             followers: Arc::clone(&self.followers),
             leases: Arc::clone(&self.leases),
         };
-        Connection { link: Arc::new(link), log, heartbeats: Heartbeats::default() }
+        Connection {
+            link: Arc::new(link),
+            log,
+            heartbeats: Heartbeats::default(),
+            tiebreak: Arc::clone(&self.tiebreak),
+        }
     }
 }
 
@@ -195,7 +204,10 @@ impl RaftNetworkV2<Types> for Connection {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         match self.link.call(RPCTypes::Vote, Request::PreVote(convert::ballot(&rpc)), option.hard_ttl()).await? {
-            Response::Vote(answer) => Ok(convert::vote_response(&answer)),
+            Response::Vote(mut answer) => {
+                answer.granted &= !self.tiebreak.has_withdrawn(Instant::now(), rpc.vote.leader_id.term);
+                Ok(convert::vote_response(&answer))
+            }
             _ => Err(self.link.unexpected_reply()),
         }
     }

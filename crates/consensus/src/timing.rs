@@ -21,9 +21,10 @@ impl Timing {
         election_max: Duration::from_millis(600),
     };
 
-    /// For nodes in several regions.
+    /// For nodes in several regions. openraft looks at the election timer once in one and a half heartbeats, so a longer heartbeat
+    /// would delay elections.
     pub const WAN: Self = Self {
-        heartbeat: Duration::from_millis(500),
+        heartbeat: Duration::from_millis(250),
         election_min: Duration::from_secs(1),
         election_max: Duration::from_millis(1_500),
     };

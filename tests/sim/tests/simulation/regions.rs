@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use portcullis_sim::fault::Fault;
 use portcullis_sim::history::{By, Outcome};
 use portcullis_sim::regions::{FIVE, THREE, measure, spread};
+use portcullis_sim::world::World;
 
 #[test]
 fn a_revocation_takes_the_ways_that_it_needs_and_a_check_none() -> Result<()> {
@@ -26,5 +28,29 @@ fn a_revocation_takes_the_ways_that_it_needs_and_a_check_none() -> Result<()> {
             }
         }
     }
+    Ok(())
+}
+
+#[test]
+fn the_loss_of_the_leaders_region_rarely_pauses_checks() -> Result<()> {
+    let mut paused = Vec::new();
+    for (seed, leading) in (1..=20).zip((0..3).cycle()) {
+        let mut run = spread(seed, &THREE, 3, leading, Duration::from_secs(5))?;
+        let lost = leading as u64 + 1;
+        run.pass(Duration::from_millis(1_000 + seed * 37))?;
+        run.begin(Fault::Isolate(lost));
+        let survivors_hold_leases = |world: &World| {
+            world
+                .hosts
+                .values()
+                .all(|host| host.id == lost || host.node().is_some_and(|node| node.lease().epoch.is_some()))
+        };
+        let end = run.sim.elapsed() + Duration::from_secs(6);
+        while run.sim.elapsed() < end && survivors_hold_leases(&run.world) {
+            run.step()?;
+        }
+        paused.extend((run.sim.elapsed() < end).then_some(seed));
+    }
+    assert!(paused.len() <= 2, "a survivor was without a lease with the seeds {paused:?}");
     Ok(())
 }
