@@ -25,6 +25,12 @@ pub enum ReadError {
     /// Nobody is known to lead.
     #[error("no leader is known: the cluster has lost its majority, or is electing")]
     NoLeader,
+    /// This node has neither been initialised nor joined a cluster.
+    #[error(
+        "it belongs to no cluster yet: check that its data folder is the right one, start it with `--join`, or run `cluster \
+         init` to create a cluster"
+    )]
+    NoCluster,
     /// This node does not lead.
     #[error("the node asked does not lead")]
     NotLeader,

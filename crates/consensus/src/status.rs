@@ -1,11 +1,16 @@
 //! What the group looks like from this node.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use portcullis_model::NodeId;
 use tokio::sync::watch;
 
 use crate::convert::position;
+use crate::group::Group;
 use crate::types::{Peer, Raft};
 
 /// What a node is to the group.
@@ -40,6 +45,8 @@ pub struct Status {
     pub purged: Option<u64>,
     /// The members.
     pub nodes: Vec<NodeStatus>,
+    /// The voters: one set, or the old and the new one during a change.
+    pub voters: Vec<BTreeSet<NodeId>>,
 }
 
 /// One member.
@@ -53,6 +60,17 @@ pub struct NodeStatus {
     pub role: NodeRole,
     /// The last entry that it is known to have, where this node leads.
     pub matched: Option<u64>,
+}
+
+impl Group {
+    /// Returns the members according to the log, or none if the group has stopped. The status lags behind it at start-up.
+    pub fn members(&self) -> BoxFuture<'_, BTreeMap<NodeId, Peer>> {
+        let members = self.raft.with_raft_state(|state| {
+            let nodes = state.membership_state.effective().membership().nodes();
+            nodes.map(|(id, peer)| (NodeId(*id), peer.clone())).collect::<BTreeMap<_, _>>()
+        });
+        members.map(Result::unwrap_or_default).boxed()
+    }
 }
 
 /// Whether a node is no member by what is committed. What is only in its log may still come to nothing.
@@ -79,6 +97,7 @@ pub(crate) fn status(raft: &Raft, published: &watch::Receiver<u64>) -> Status {
             .and_then(|replication| replication.get(id))
             .and_then(|matched| matched.as_ref().map(|id| id.index)),
     };
+    let sets = metrics.membership_config.membership().get_joint_config();
     Status {
         me: NodeId(metrics.id),
         leads: metrics.state == ServerState::Leader,
@@ -90,5 +109,6 @@ pub(crate) fn status(raft: &Raft, published: &watch::Receiver<u64>) -> Status {
         applied: metrics.last_applied.map(|id| id.index.min(*published.borrow())),
         purged: metrics.purged.map(|id| id.index),
         nodes: metrics.membership_config.nodes().map(node).collect(),
+        voters: sets.iter().map(|set| set.iter().copied().map(NodeId).collect()).collect(),
     }
 }

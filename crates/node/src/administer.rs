@@ -1,9 +1,11 @@
 //! Changes of the cluster.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use portcullis_consensus::{Ack, MembershipError, NodeRole, Peer};
 use portcullis_fault::Point;
+use portcullis_machine::Refusal;
 use portcullis_machine::command::{AdmitByToken, End};
 use portcullis_model::{
     Actor, Authority, BuiltInRole, ClusterId, GrantFilter, IdempotencyKey, NodeId, Object, Region, Right, Subject,
@@ -62,6 +64,11 @@ pub struct Newcomer {
 }
 
 impl Node {
+    /// Records that this node is to join an existing cluster, so that it refuses to create one.
+    pub fn expect_join(&self) {
+        self.must_join.store(true, Ordering::Release);
+    }
+
     /// Makes a cluster of this node alone: of a certain identity, whose nodes prove who they are, if it is `founded` so; and
     /// makes `admin` its administrator. One that has no administrator yet may be given one by the same call later.
     pub async fn initialise(
@@ -74,6 +81,12 @@ impl Node {
         // A node that died between these steps goes on where it stopped.
         let cluster = if let Some(cluster) = self.cluster() {
             cluster
+        } else if self.must_join.load(Ordering::Acquire) {
+            return Err(AdministerError::Refused(
+                "this node was started with `--join` and waits to join that cluster: run `cluster init` on a node that was \
+                 started without `--join`"
+                    .to_owned(),
+            ));
         } else {
             let identity = identity.unwrap_or_else(|| ClusterId(self.entropy.bytes()));
             self.adopt(identity).map_err(AdministerError::Refused)?
@@ -212,6 +225,7 @@ impl Node {
                 | Answer::TooManyPending(_) => {
                     return Err(AdministerError::Unknown("the leader changed meanwhile".to_owned()));
                 }
+                Answer::NotLeader if self.cluster().is_none() => return Err(AdministerError::NotInitialised),
                 Answer::NotLeader if Instant::now() >= deadline => return Err(AdministerError::NoLeader),
                 Answer::NotLeader => tokio::time::sleep(LEADER_PAUSE).await,
             }
@@ -226,12 +240,12 @@ impl Node {
             }
             Change::JoinUnder { id, peer, client, region, command_version, key } => {
                 let peer = Peer { peer, client, region };
-                let draft = Draft { idempotency_key: Some(key), ..self.own_draft(Action::AdmitNode(id)) };
+                let draft = self.join_draft(Action::AdmitNode(id), Some(key));
                 return self.join_as_leader(id, peer, command_version, draft).await;
             }
             Change::JoinByToken { id, peer, client, region, command_version, key, admission } => {
                 let peer = Peer { peer, client, region };
-                let draft = Draft { idempotency_key: key, ..self.own_draft(Action::AdmitByToken(admission)) };
+                let draft = self.join_draft(Action::AdmitByToken(admission), key);
                 return self.join_as_leader(id, peer, command_version, draft).await;
             }
             Change::AddNode { id, peer, client, region } => match self.refuse_retired(id) {
@@ -239,7 +253,9 @@ impl Node {
                 Some(failed) => return failed,
             },
             Change::Promote { id } => {
-                if let Err(why) = self.check_promotable(id).await {
+                let (quorum, promotable) =
+                    futures::future::join(self.check_quorum(None), self.check_promotable(id)).await;
+                if let Err(why) = quorum.and(promotable) {
                     return Answer::Failed(why);
                 }
                 let promoted = self.group.promote(id).await;
@@ -252,6 +268,13 @@ impl Node {
         self.administered(done)
     }
 
+    /// Idempotency keys are scoped to the caller. Joins have a fixed one, so that a retry is recognised by the next leader too.
+    fn join_draft(&self, action: Action, idempotency_key: Option<IdempotencyKey>) -> Draft {
+        let mut draft = Draft { idempotency_key, ..self.own_draft(action) };
+        draft.actor.caller = "node:join".parse().expect("INVARIANT: this is a subject");
+        draft
+    }
+
     /// The id is taken before the node becomes a member, so that no second node can come under it. Whoever asks again under the
     /// same key is the same.
     async fn join_as_leader(&self, id: NodeId, peer: Peer, version: u32, draft: Draft) -> Answer {
@@ -259,11 +282,21 @@ impl Node {
             return Answer::Failed(why);
         }
         match self.write_as_leader(draft, None).await {
-            Answer::Wrote(proposed) => {
-                if let Err(refusal) = proposed.reply.result {
-                    return Answer::Failed(refusal.to_string());
+            Answer::Wrote(proposed) => match proposed.reply.result {
+                Ok(_) => {}
+                // A repeated request gets the stored refusal, and the node may have been removed since.
+                Err(Refusal::NodeAdmitted(_)) if self.reader.is_retired(id).is_ok_and(|retired| retired) => {
+                    return Answer::Failed(Refusal::NodeRetired(id).to_string());
                 }
-            }
+                // The refusal's own advice is `remove-node`, which only works for members.
+                Err(Refusal::NodeAdmitted(_)) if !self.group.status().nodes.iter().any(|node| node.id == id) => {
+                    return Answer::Failed(format!(
+                        "node id {id} was taken by a join that did not finish: start the node with an empty data folder and \
+                         an id that was never used"
+                    ));
+                }
+                Err(refusal) => return Answer::Failed(refusal.to_string()),
+            },
             other => return other,
         }
         // A request that comes again is told what was so when it first came: the node may have been removed since.
@@ -307,6 +340,9 @@ impl Node {
         if !self.group.status().nodes.iter().any(|node| node.id == id) {
             return Answer::Failed(MembershipError::NotMember(id).to_string());
         }
+        if let Err(why) = self.check_quorum(Some(id)).await {
+            return Answer::Failed(why);
+        }
         if id == self.id() {
             return self.make_way().await;
         }
@@ -316,6 +352,13 @@ impl Node {
                 self.points.wait(Point::MembershipRetired).await;
                 self.wait_for_lease_end(id).await;
                 self.points.wait(Point::MembershipBeforeRemoval).await;
+                let _exclusive = self.removal.lock().await;
+                // A voter may have failed, or been removed, while the lease ran out.
+                if let Err(why) = self.check_quorum(Some(id)).await {
+                    return Answer::Failed(format!(
+                        "{why}; node {id} is already retired, so repeat its removal afterwards"
+                    ));
+                }
                 let removed = self.group.remove(id).await;
                 self.points.wait(Point::MembershipRemoved).await;
                 self.administered(removed)

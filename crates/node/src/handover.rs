@@ -1,5 +1,6 @@
 //! Handing leadership to another voter, so that writes wait neither for an election nor for a fence.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -13,6 +14,7 @@ use crate::administer::{AdministerError, LEADER_PAUSE};
 use crate::internal::{Answer, Change, Message};
 use crate::node::Node;
 use crate::placement::rank;
+use crate::quorum::is_quorum;
 
 /// How long a voter may take to lead before it is asked again.
 const TRANSFER_PAUSE: Duration = Duration::from_millis(250);
@@ -97,24 +99,31 @@ impl Node {
     }
 
     /// The follower that is wanted, or else the one that is furthest, if it and a majority with it take part in elections. Once
-    /// leadership is on its way no write is taken, so it is not sent where the election would be lost.
+    /// leadership is on its way no write is taken, so it is not sent where the election would be lost. A voter that is
+    /// being removed may vote, but is never chosen.
     async fn electable(&self, mut followers: Vec<NodeStatus>, wanted: Option<NodeId>) -> Option<NodeId> {
         // The preference only breaks ties, so a handover does not depend on reading it.
         let preference = self.reader.leader_preference().unwrap_or_default();
         followers.sort_by_key(|node| {
             (std::cmp::Reverse((Some(node.id) == wanted, node.matched)), rank(&preference, node.peer.region.as_ref()))
         });
-        // With this node they are a majority.
-        let needed = followers.len().div_ceil(2);
-        let mut able = Vec::new();
+        let voters = self.group.status().voters;
+        let stays = |id: NodeId| {
+            voters.last().is_some_and(|new| new.contains(&id))
+                && self.reader.is_retired(id).is_ok_and(|retired| !retired)
+        };
+        let (mut able, mut chosen) = (BTreeSet::from([self.id()]), None);
         for follower in &followers {
             if self.may_lead(follower).await {
-                able.push(follower.id);
-            } else if Some(follower.id) == wanted {
+                able.insert(follower.id);
+                chosen = chosen.or(Some(follower.id).filter(|id| stays(*id)));
+            }
+            // The wanted follower is first in the list.
+            if wanted.is_some() && chosen != wanted {
                 return None;
             }
-            if able.len() == needed {
-                return able.first().copied();
+            if chosen.is_some() && is_quorum(&voters, &able) {
+                return chosen;
             }
         }
         None

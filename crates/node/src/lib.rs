@@ -5,6 +5,7 @@
 
 mod access_reviews;
 mod accounts;
+mod address;
 mod administer;
 mod bucket;
 mod check;
@@ -30,6 +31,7 @@ mod over;
 mod past;
 mod placement;
 mod proofs;
+mod quorum;
 mod quota;
 mod recovery;
 mod replication;
@@ -38,6 +40,7 @@ mod rights;
 mod settle;
 mod signals;
 mod start;
+mod supervise;
 mod suspended;
 mod timekeeper;
 mod trace;
@@ -53,6 +56,7 @@ mod write_budget;
 #[cfg(test)]
 mod frozen;
 
+pub use address::Occupant;
 pub use administer::{AdministerError, Newcomer};
 pub use check::{Answer, CheckError, Decision, Pair, Permissions, Question, Why};
 pub use config::{ClockSync, Config, Databases};

@@ -1,12 +1,13 @@
 //! The node itself.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{join, join_all};
 use portcullis_consensus::clock::{Clock, Reading};
-use portcullis_consensus::{AnswerError, Group, LeaseStatus, NodeRole, NodeStatus, Status};
+use portcullis_consensus::{AnswerError, CallError, Group, LeaseStatus, NodeRole, NodeStatus, Status, TransportError};
 use portcullis_fault::Points;
 use portcullis_lease::Faults;
 use portcullis_model::{Clock as WallClock, ClusterId, GroupId, IdempotencyKey, NodeId, Timestamp};
@@ -65,6 +66,12 @@ pub struct Node {
     pub(crate) faults: Faults,
     /// Why this node must not go on: its copy was found to be wrong, or it was removed.
     pub(crate) astray: SetOnce<String>,
+    /// Whether it was started to join an existing cluster, and so must not create one.
+    pub(crate) must_join: AtomicBool,
+    /// Whether a call from its own id has arrived; see [`Self::probe_own_address`].
+    pub(crate) was_called_by_own_id: AtomicBool,
+    /// Held from the quorum check of a removal until its end, so that two removals do not count on each other's voters.
+    pub(crate) removal: tokio::sync::Mutex<()>,
 }
 
 /// A member, and what it says of itself.
@@ -88,6 +95,8 @@ pub struct MemberStatus {
     pub lease: Option<Lease>,
     /// Until when its certificate is good, if it has one.
     pub certificate_ends: Option<Timestamp>,
+    /// Why the process at its address refused the query, such as that it belongs to another cluster.
+    pub refusal: Option<String>,
 }
 
 /// A node's read lease, as it says itself.
@@ -218,9 +227,9 @@ impl Node {
     }
 
     async fn member_status(&self, node: NodeStatus) -> MemberStatus {
-        let about = if node.id == self.id() { Some(self.about()) } else { self.ask_about(&node).await };
+        let about = if node.id == self.id() { Ok(self.about()) } else { self.query_about(&node).await };
         match about {
-            Some(about) => MemberStatus {
+            Ok(about) => MemberStatus {
                 node,
                 last_log: about.last_log,
                 applied: about.applied,
@@ -230,8 +239,9 @@ impl Node {
                 alarms: about.alarms,
                 lease: Some(about.lease),
                 certificate_ends: None,
+                refusal: None,
             },
-            None => MemberStatus {
+            Err(error) => MemberStatus {
                 last_log: node.matched,
                 node,
                 applied: None,
@@ -241,16 +251,24 @@ impl Node {
                 alarms: Vec::new(),
                 lease: None,
                 certificate_ends: None,
+                refusal: match error {
+                    CallError::Transport(TransportError::Refused { why, .. }) => Some(why),
+                    CallError::Transport(_) | CallError::Confused(_) => None,
+                },
             },
         }
     }
 
     pub(crate) async fn ask_about(&self, node: &NodeStatus) -> Option<About> {
+        self.query_about(node).await.ok()
+    }
+
+    async fn query_about(&self, node: &NodeStatus) -> Result<About, CallError> {
         let message = codec::encode(&Message::About);
-        let answer = self.group.call(node.id, &node.peer, message, self.config.timing.query_timeout()).await.ok()?;
-        match codec::decode(&answer).ok()? {
-            Answer::About(about) => Some(about),
-            _ => None,
+        let answer = self.group.call(node.id, &node.peer, message, self.config.timing.query_timeout()).await?;
+        match codec::decode(&answer) {
+            Ok(Answer::About(about)) => Ok(about),
+            _ => Err(CallError::Confused("it is not a status".to_owned())),
         }
     }
 
@@ -287,6 +305,9 @@ impl Node {
     }
 
     async fn answer_message(&self, from: NodeId, body: &[u8]) -> Answer {
+        if from == self.id() {
+            self.was_called_by_own_id.store(true, Ordering::Release);
+        }
         match codec::decode(body) {
             Ok(Message::Write(draft, ticket)) => {
                 self.write_as_leader(*draft, ticket.map(|ticket| (from, ticket))).await

@@ -54,11 +54,18 @@ pub(crate) struct Uses {
 }
 
 impl Uses {
-    /// Reads what the file of a data folder says. One that cannot be read says nothing.
+    /// Reads what the file of a data folder says. One that cannot be read is reported and ignored.
     pub(crate) fn read(data_dir: &Path) -> Self {
         let path = data_dir.join(FILE);
-        let known: Vec<(KeyId, Timestamp)> =
-            fs::read(&path).ok().and_then(|bytes| codec::decode(&bytes).ok()).unwrap_or_default();
+        let known: Result<Vec<(KeyId, Timestamp)>, String> = match fs::read(&path) {
+            Ok(bytes) => codec::decode(&bytes).map_err(|error| error.to_string()),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
+            Err(error) => Err(error.to_string()),
+        };
+        let known = known.unwrap_or_else(|error| {
+            tracing::warn!(error, file = %path.display(), "cannot read when API keys were last used");
+            Vec::new()
+        });
         let by_key = known.into_iter().map(|(key, at)| (key, AtomicI64::new(at.0))).collect();
         Self { path, by_key: RwLock::new(by_key), ..Self::default() }
     }

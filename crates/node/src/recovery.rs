@@ -6,7 +6,7 @@
 
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -41,18 +41,39 @@ pub struct Recovery {
 pub(crate) struct Pending(Mutex<Option<Recovery>>);
 
 impl Recovery {
-    /// Has the node of a data folder ask for it when it is started.
+    /// Has the node of a data folder ask for it when it is started. The file gets the folder's owner, so that the node can read
+    /// one that root wrote.
     pub fn write(&self, data_dir: &Path) -> io::Result<()> {
-        let mut options = fs::File::options();
-        let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(data_dir.join(FILE))?;
-        file.write_all(serde_json::to_string(self)?.as_bytes())
+        let (path, folder) = (data_dir.join(FILE), fs::metadata(data_dir)?);
+        // Always a new file: root must not follow a link that the folder's owner has put there.
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
+        let mut file = fs::File::options().write(true).create_new(true).mode(0o600).open(&path)?;
+        if file.metadata()?.uid() != folder.uid() {
+            fchown(&file, Some(folder.uid()), Some(folder.gid()))?;
+        }
+        file.write_all(serde_json::to_string(self)?.as_bytes())?;
+        file.sync_all()
     }
 }
 
 impl Pending {
     /// Reads what the file of a data folder says. One that is none is said to be, and does nothing.
     pub(crate) fn read(data_dir: &Path) -> Self {
-        let Ok(text) = fs::read_to_string(data_dir.join(FILE)) else { return Self::default() };
+        let text = match fs::read_to_string(data_dir.join(FILE)) {
+            Ok(text) => text,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Self::default(),
+            Err(error) => {
+                tracing::error!(
+                    %error,
+                    file = FILE,
+                    "cannot read the file, so no administrator is recovered: give it to the node's user, and restart"
+                );
+                return Self::default();
+            }
+        };
         let recovery = serde_json::from_str(&text);
         if let Err(error) = &recovery {
             tracing::error!(%error, file = FILE, "no administrator is recovered by this file: write it again");

@@ -1,7 +1,8 @@
 //! Starting a node, and stopping it. Futures are boxed so that they are compiled here, and not again in the binary.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -41,6 +42,16 @@ use crate::write_budget::WriteBudget;
 /// How often a node makes sure that it is fresh, so that reads of any age know theirs.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 
+/// RocksDB's messages for failures that leave the data intact, and the remedy for each.
+const INTACT_FAILURES: [(&str, &str); 6] = [
+    ("Permission denied", "give the node's user access to every file in the data folder, for example with `chown -R`"),
+    ("Too many open files", "raise the limit on open files, for example with `ulimit -n` or `LimitNOFILE`"),
+    ("No space left", "free some space on the disk"),
+    ("Disk quota exceeded", "raise the disk quota, or free some space"),
+    ("Read-only file system", "mount the file system for writing"),
+    ("While lock file", "is another process using it? stop that process, or give this node its own data folder"),
+];
+
 /// What a node takes from its surroundings.
 pub struct Seams {
     /// The way to other nodes.
@@ -79,6 +90,16 @@ pub enum StartError {
         /// Why.
         #[source]
         source: std::io::Error,
+    },
+    /// A database does not open, for a reason other than damage.
+    #[error("the database in `{}` does not open ({cause}): {remedy}", path.display())]
+    Inaccessible {
+        /// Its folder.
+        path: PathBuf,
+        /// RocksDB's message.
+        cause: String,
+        /// What to do.
+        remedy: &'static str,
     },
     /// The log does not open.
     #[error(transparent)]
@@ -146,16 +167,19 @@ impl Node {
                 replication_alarms: RaisedAlarms::default(),
                 faults,
                 astray: SetOnce::new(),
+                must_join: AtomicBool::new(false),
+                was_called_by_own_id: AtomicBool::new(false),
+                removal: tokio::sync::Mutex::new(()),
             });
-            tokio::spawn(settle_leases(Arc::downgrade(&node)));
-            tokio::spawn(keep_time(Arc::downgrade(&node)));
-            tokio::spawn(keep_history_short(Arc::downgrade(&node)));
-            tokio::spawn(leave_nothing(Arc::downgrade(&node)));
-            tokio::spawn(look_around(Arc::downgrade(&node)));
-            tokio::spawn(follow_leader_preference(Arc::downgrade(&node)));
-            tokio::spawn(monitor_replication(Arc::downgrade(&node)));
-            tokio::spawn(keep_fresh(Arc::downgrade(&node)));
-            tokio::spawn(keep_comparing(Arc::downgrade(&node)));
+            node.spawn_essential("lease settlement", settle_leases(Arc::downgrade(&node)).boxed());
+            node.spawn_essential("scheduler", keep_time(Arc::downgrade(&node)).boxed());
+            node.spawn_essential("history retention", keep_history_short(Arc::downgrade(&node)).boxed());
+            node.spawn_essential("erasure", leave_nothing(Arc::downgrade(&node)).boxed());
+            node.spawn_essential("health", look_around(Arc::downgrade(&node)).boxed());
+            node.spawn_essential("leader preference", follow_leader_preference(Arc::downgrade(&node)).boxed());
+            node.spawn_essential("replication monitor", monitor_replication(Arc::downgrade(&node)).boxed());
+            node.spawn_essential("freshness", keep_fresh(Arc::downgrade(&node)).boxed());
+            node.spawn_essential("state comparison", keep_comparing(Arc::downgrade(&node)).boxed());
             Ok(node)
         }
         .boxed()
@@ -193,7 +217,11 @@ fn open(
         points: points.clone(),
         ..log::Options::default()
     };
-    let log = log::Log::open(&log_folder, &options, log::Owner { group: GroupId::FIRST.0, node: config.id.0 })?;
+    let log = log::Log::open(&log_folder, &options, log::Owner { group: GroupId::FIRST.0, node: config.id.0 });
+    let log = log.map_err(|error| {
+        let log::OpenError::RocksDb { path, source } = &error else { return error.into() };
+        inaccessible(path, source.to_string()).unwrap_or_else(|| error.into())
+    })?;
     let mut progress = |rows: u64| tracing::info!(rows, "loading the state");
     let options = state::Options {
         memory_budget_bytes: config.memory_budget_bytes,
@@ -204,12 +232,21 @@ fn open(
         faults,
         ..state::Options::new(GroupId::FIRST)
     };
-    let store = state::Store::open(&state_folder, &options, &mut progress)?;
+    let store = state::Store::open(&state_folder, &options, &mut progress).map_err(|error| {
+        let state::OpenError::RocksDb { path, source } = &error else { return error.into() };
+        inaccessible(path, source.to_string()).unwrap_or_else(|| error.into())
+    })?;
     let applied = store.applied().map_or(0, |applied| applied.index);
     match log.bounds().purged.map(|purged| purged.index).filter(|purged| *purged > applied) {
         Some(purged) => Err(StartError::StateLost { path: state_folder, applied, purged }),
         None => Ok((log, store)),
     }
+}
+
+/// The error for a failure that is known not to be damage, so that nobody is advised to wipe intact data.
+fn inaccessible(path: &Path, cause: String) -> Option<StartError> {
+    let (_, remedy) = INTACT_FAILURES.into_iter().find(|(message, _)| cause.contains(message))?;
+    Some(StartError::Inaccessible { path: path.to_owned(), cause, remedy })
 }
 
 /// Proves now and then that the copy is fresh.

@@ -229,7 +229,8 @@ impl Node {
     /// A version that the leader's word proves fresh, for a node that has no lease.
     pub(crate) async fn view_without_lease(&self, deadline: Instant) -> Result<Served, ViewError> {
         let asked = self.clock.read();
-        self.group.wait_fresh(deadline).await?;
+        let fresh = self.group.wait_fresh(deadline).await;
+        fresh.map_err(|error| if self.cluster().is_some() { error } else { ReadError::NoCluster })?;
         self.was_fresh(asked);
         Ok(self.newest(ServedBy::Leader))
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_consensus::{
-    Ack, Acked, CallError, Group, ProposeError, Proposed, Reply, Ticket, Timing, Traffic, TransportError,
+    Ack, Acked, CallError, Group, ProposeError, Proposed, ReadError, Reply, Ticket, Timing, Traffic, TransportError,
 };
 use portcullis_fault::Point;
 use portcullis_lease::Fault;
@@ -165,6 +165,9 @@ impl Node {
                 }
             }
             if Instant::now() + LEADER_PAUSE >= deadline {
+                if self.cluster().is_none() {
+                    return Err(WriteError::Failed(ReadError::NoCluster.to_string()));
+                }
                 return Err(unknown.map_or(WriteError::NoLeader, WriteError::Unknown));
             }
             tokio::time::sleep(LEADER_PAUSE).await;
