@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::ExitStatus;
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -207,6 +207,11 @@ impl Cluster {
     /// Starts a node that was killed or stopped, without waiting for anything.
     pub fn restart_unready(&mut self, id: u64) -> anyhow::Result<()> {
         self.node_mut(id).start()
+    }
+
+    /// The same, after `adjust` has changed the command for this start, such as its environment or its standard error.
+    pub fn restart_adjusted(&mut self, id: u64, adjust: impl FnOnce(&mut Command)) -> anyhow::Result<()> {
+        self.node_mut(id).start_adjusted(adjust)
     }
 
     /// Gives a node other flags from its next start on.

@@ -29,7 +29,8 @@ pub struct Node {
     pub data_dir: PathBuf,
     /// Where it serves HTTP.
     pub http_address: String,
-    peer_address: String,
+    /// Where other nodes reach it.
+    pub peer_address: String,
     log_path: PathBuf,
     /// Whom it asks to let it in.
     join: Option<String>,
@@ -164,6 +165,11 @@ impl Node {
 
     /// Starts the process. It may not answer yet on return.
     pub(crate) fn start(&mut self) -> anyhow::Result<()> {
+        self.start_adjusted(|_| {})
+    }
+
+    /// The same, after `adjust` has changed the command.
+    pub(crate) fn start_adjusted(&mut self, adjust: impl FnOnce(&mut Command)) -> anyhow::Result<()> {
         ensure!(self.process.is_none(), "node {} is running already", self.id);
         let log = File::options().create(true).append(true).open(&self.log_path)?;
         let mut command = Command::new(binary::portcullis()?);
@@ -179,6 +185,7 @@ impl Node {
         }
         // It stays in this process group, so that Ctrl-C on a terminal reaches it too and leaves nothing behind.
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        adjust(&mut command);
         self.process = Some(command.spawn().context("a node cannot be started")?);
         self.paused = false;
         Ok(())

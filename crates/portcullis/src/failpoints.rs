@@ -33,6 +33,7 @@ mod told {
     struct Plans(Vec<Plan>);
 
     /// A folder in which a file with the name of a point has the node freeze there, once. So whoever is outside can aim at a moment.
+    /// If the file contains `panic`, the task panics there instead.
     struct Tripwires(PathBuf);
 
     pub(super) fn points(text: &str) -> anyhow::Result<Points> {
@@ -47,7 +48,11 @@ mod told {
 
     impl Hook for Tripwires {
         fn pass(&self, point: Point) -> Deed {
-            if std::fs::remove_file(self.0.join(point.name())).is_ok() {
+            let path = self.0.join(point.name());
+            if let Ok(contents) = std::fs::read(&path)
+                && std::fs::remove_file(&path).is_ok()
+            {
+                assert!(contents != b"panic", "a tripwire at {point} asks for a panic");
                 // Sent to the process, the signal could let this thread go on for a moment.
                 raise(Signal::SIGSTOP).expect("INVARIANT: a process may stop itself");
             }
@@ -69,6 +74,7 @@ mod told {
                 }
                 Act::Exit => {
                     tracing::warn!(%point, "this node ends here on purpose");
+                    crate::logging::flush();
                     // Nothing is closed in order.
                     kill(Pid::this(), Signal::SIGKILL).expect("INVARIANT: a process may end itself");
                     Deed::Nothing

@@ -1,20 +1,111 @@
 //! Logs: for people on a terminal, as JSON elsewhere.
+//!
+//! One thread writes to standard error. Tasks only queue their lines, so a reader that is slow, stuck or gone never blocks or fails
+//! them. Lines that do not fit in the queue or cannot be written are dropped and counted.
 
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal, Write};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::time::Duration;
 
+use anyhow::Context;
 use tracing_subscriber::EnvFilter;
 
 /// What openraft may say beside ours. As errors of `openraft::raft` it logs what it returns to us, and we handle; of a node
 /// that is down its heartbeats speak ten times a second, and replication once.
 const OPENRAFT: &str = "openraft=warn,openraft::raft=off,openraft::core::heartbeat=error";
+/// How much output may wait for the reader.
+const QUEUED_BYTES_MAX: usize = 4 * 1_024 * 1_024;
+/// How long a process that exits waits for the reader.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+
+static QUEUE: OnceLock<Sender<Item>> = OnceLock::new();
+static QUEUED_BYTES: AtomicUsize = AtomicUsize::new(0);
+static DROPPED_LINES: AtomicU64 = AtomicU64::new(0);
+
+enum Item {
+    Line(Vec<u8>),
+    /// Acknowledged once all earlier lines are written.
+    Flush(Sender<()>),
+}
+
+/// Queues each write as one line; the subscriber writes an event in one call.
+struct QueueWriter;
 
 /// Starts logging to standard error. `RUST_LOG` overrides the level.
-pub(crate) fn start(level: &str) {
+pub(crate) fn start(level: &str) -> anyhow::Result<()> {
+    let (sender, receiver) = mpsc::channel();
+    let writer = std::thread::Builder::new().name("log-output".to_owned()).spawn(move || write_queued(&receiver));
+    writer.context("cannot start the thread that writes the log")?;
+    QUEUE.set(sender).expect("INVARIANT: logging starts once");
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(format!("{level},{OPENRAFT}")));
-    let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    if std::io::stderr().is_terminal() {
+    // The subscriber would report its own errors with `eprintln!`, which can block or panic.
+    let logs = tracing_subscriber::fmt().log_internal_errors(false).with_env_filter(filter).with_writer(|| QueueWriter);
+    if io::stderr().is_terminal() {
         logs.init();
     } else {
         logs.json().init();
     }
+    Ok(())
+}
+
+/// Exports the number of dropped lines, including those from before the metrics recorder was installed.
+pub(crate) fn export_dropped_lines() {
+    portcullis_server::set_dropped_log_lines(DROPPED_LINES.load(Ordering::Relaxed));
+}
+
+/// Prints the error that ends the process, after the lines that are queued.
+pub(crate) fn print_error(error: &str) {
+    enqueue(format!("error: {error}\n").as_bytes());
+}
+
+/// Waits briefly until the queued lines are written.
+pub(crate) fn flush() {
+    let (done, flushed) = mpsc::channel();
+    if QUEUE.get().is_some_and(|queue| queue.send(Item::Flush(done)).is_ok()) {
+        // A stuck reader must not keep the process alive.
+        let _ = flushed.recv_timeout(FLUSH_TIMEOUT);
+    }
+}
+
+impl Write for QueueWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        enqueue(line);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn enqueue(line: &[u8]) {
+    let has_room = QUEUED_BYTES.fetch_add(line.len(), Ordering::Relaxed) < QUEUED_BYTES_MAX;
+    if !(has_room && QUEUE.get().is_some_and(|queue| queue.send(Item::Line(line.to_vec())).is_ok())) {
+        QUEUED_BYTES.fetch_sub(line.len(), Ordering::Relaxed);
+        count_dropped_line();
+    }
+}
+
+fn write_queued(queue: &Receiver<Item>) {
+    for item in queue {
+        match item {
+            Item::Line(line) => {
+                if io::stderr().write_all(&line).is_err() {
+                    count_dropped_line();
+                }
+                QUEUED_BYTES.fetch_sub(line.len(), Ordering::Relaxed);
+            }
+            Item::Flush(done) => {
+                // The caller may have stopped waiting.
+                let _ = done.send(());
+            }
+        }
+    }
+}
+
+fn count_dropped_line() {
+    DROPPED_LINES.fetch_add(1, Ordering::Relaxed);
+    export_dropped_lines();
 }

@@ -45,6 +45,10 @@ pub(crate) async fn get(settings: &Settings, config: &Config) -> anyhow::Result<
         );
     }
     let papers = match settings.join.value.as_slice() {
+        [] if settings.join_token_file.value.is_some() => bail!(
+            "`--join-token-file` is given without `--join`, so this node would create a new cluster: add `--join HOST:PORT`, \
+             or leave out the token"
+        ),
         [] => {
             let cluster = ClusterId(rand::random());
             let own = settings.authority_file.value.as_deref().map(|path| {

@@ -1,5 +1,10 @@
 //! `portcullis serve`: one node.
 
+mod address;
+mod fatal;
+mod folder;
+mod join_key;
+
 use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -33,11 +38,23 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Clients are served by a runtime of their own, `clients`, and what takes long is done by `long`.
 pub(crate) async fn run(flags: Flags, clients: &Handle, long: &Handle) -> anyhow::Result<ExitCode> {
     let settings = Settings::read(flags)?;
-    logging::start(&settings.log_level.value);
+    logging::start(&settings.log_level.value)?;
+    fatal::exit_on_panic();
+    let code = serve(settings, clients, long).await.unwrap_or_else(|error| {
+        logging::print_error(&format!("{error:#}"));
+        ExitCode::from(output::FAILED)
+    });
+    logging::flush();
+    Ok(code)
+}
+
+async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::Result<ExitCode> {
     confine(&settings)?;
+    warn_of_unused(&settings);
     let (callers, webhooks) = (callers::get(&settings)?, webhooks(&settings)?);
     // This measures the processor's clock for up to 0.2 s. A node that had asked for its lease already would hold up writes meanwhile.
     let metrics = PrometheusBuilder::new().install_recorder().context("metrics do not start")?;
+    logging::export_dropped_lines();
     let listeners = open_listeners(&settings).await?;
     let config = config(&settings, &listeners)?;
     let recorded = decisions::options(&settings, &config)?;
@@ -47,6 +64,7 @@ pub(crate) async fn run(flags: Flags, clients: &Handle, long: &Handle) -> anyhow
         Some(credentials) => GrpcTransport::proving(config.id, credentials.clone()),
         None => GrpcTransport::new(config.id),
     };
+    transport.set_muted(true);
     let faults = planted::faults()?;
     let points = failpoints::points()?;
     let seams = Seams { faults, points, long: Some(long.clone()), ..Seams::system(Arc::clone(&transport) as Arc<_>) };
@@ -54,7 +72,10 @@ pub(crate) async fn run(flags: Flags, clients: &Handle, long: &Handle) -> anyhow
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let node = Node::start(config.clone(), seams).await.context("the node does not start")?;
+    let folder_lost = folder::watch(&config.data_dir)?;
     transport.identify(&node);
+    let unverified = address::compare(&node, &config, &transport).await;
+    prepare_join(&node, &config, &settings.join.value, papers.as_ref())?;
     if let (Some(credentials), Some(papers)) = (&credentials, &papers) {
         if papers.founding.is_none() {
             node.adopt(papers.name.cluster).map_err(|why| anyhow!(why))?;
@@ -62,25 +83,33 @@ pub(crate) async fn run(flags: Flags, clients: &Handle, long: &Handle) -> anyhow
         renew::keep(&node, credentials.clone(), config.data_dir.clone(), papers::hosts(&config));
     }
     let authzed_key = settings.authzed_key.value.as_ref().map(|key| key.reveal().to_owned());
-    let source_connections = settings.source_connections.value;
     let decisions = decisions::start(recorded, &node)?;
     let serving = Serving {
         authzed_key,
         credentials,
         callers,
         webhooks,
-        source_connections,
+        source_connections: settings.source_connections.value,
         decisions: decisions.clone(),
         signals: Signals::new(settings.signals.value.clone()),
     };
     let running = listeners.serve(&node, metrics, clients, &serving)?;
     tracing::info!(node = config.id.0, client = %config.client, peer = %config.peer, "serving");
 
+    let failed = async {
+        tokio::select! {
+            why = node.failed() => why,
+            why = running.failed() => why,
+            Ok(why) = folder_lost => why,
+            why = address::verify(&node, &config, &transport, unverified) => why,
+        }
+    };
     let code = tokio::select! {
         _ = terminate.recv() => ExitCode::SUCCESS,
         _ = interrupt.recv() => ExitCode::SUCCESS,
-        why = node.failed() => {
+        why = failed => {
             tracing::error!(%why, "this node cannot go on");
+            fatal::exit_after_timeout();
             ExitCode::from(output::FAILED)
         }
         joined = join(&node, &config, &settings.join.value, papers.as_ref()) => return Err(joined.expect_err("INVARIANT: a node that has joined waits")),
@@ -102,6 +131,19 @@ fn confine(settings: &Settings) -> anyhow::Result<()> {
     }
     confined::open_many_files()?;
     settings.data_dir.value.as_deref().map_or(Ok(()), confined::check_folder)
+}
+
+/// Warns of settings that have no effect in combination with the others.
+fn warn_of_unused(settings: &Settings) {
+    let (has_tls, joins) = (settings.tls.value, !settings.join.value.is_empty());
+    if settings.join_token_file.value.is_some() && !has_tls {
+        tracing::warn!("`join-token-file` has no effect without `tls`");
+    }
+    if settings.authority_file.value.is_some() && (joins || !has_tls) {
+        tracing::warn!(
+            "`authority-file` has no effect: only a node with `tls` and without `join` creates an authority"
+        );
+    }
 }
 
 /// How webhooks are told.
@@ -167,6 +209,26 @@ fn config(settings: &Settings, listeners: &Listeners) -> anyhow::Result<Config> 
     })
 }
 
+/// Refuses `--join` on a folder that was set up for a new cluster, and keeps a joining node from creating one.
+fn prepare_join(node: &Node, config: &Config, endpoints: &[String], papers: Option<&Papers>) -> anyhow::Result<()> {
+    if node.cluster().is_some() {
+        return join_key::delete(&config.data_dir);
+    }
+    if endpoints.is_empty() {
+        return Ok(());
+    }
+    if papers.is_some_and(|papers| papers.founding.is_some()) {
+        bail!(
+            "cannot join {}: this node was first started without `--join`, and created the certificate authority of a new \
+             cluster; that cluster was never initialised, so empty the data folder `{}` and start again",
+            endpoints.join(","),
+            config.data_dir.display()
+        );
+    }
+    node.expect_join();
+    Ok(())
+}
+
 /// Asks the cluster to let this node in, until it does. Returns only an error.
 async fn join(node: &Arc<Node>, config: &Config, endpoints: &[String], papers: Option<&Papers>) -> anyhow::Result<()> {
     if endpoints.is_empty() {
@@ -174,8 +236,16 @@ async fn join(node: &Arc<Node>, config: &Config, endpoints: &[String], papers: O
     }
     let trust = papers.map(|papers| Trust::Authorities(papers.authorities_pem()));
     let client = Client::new(Options { timeout: JOIN_TIMEOUT, trust, ..Options::new(endpoints.iter().cloned()) })?;
-    if papers.is_some() {
-        // Whoever answers proves by its certificate which cluster it belongs to.
+    if let Some(papers) = papers {
+        // With TLS a status query needs a caller's credential, so only the addresses can be compared.
+        let members = node.members().await;
+        if !members.is_empty() && !members.values().any(|member| endpoints.contains(&member.client)) {
+            tracing::warn!(
+                cluster = %papers.name.cluster,
+                join = endpoints.join(","),
+                "`join` has no effect and names no known member: this data folder already belongs to a cluster"
+            );
+        }
         return std::future::pending().await;
     }
     if let Some(own) = node.cluster() {
@@ -187,7 +257,7 @@ async fn join(node: &Arc<Node>, config: &Config, endpoints: &[String], papers: O
         client: config.client.clone(),
         region: config.region.as_ref().map(ToString::to_string).unwrap_or_default(),
         command_version: node.command_version(),
-        idempotency_key: node.new_key().to_string(),
+        idempotency_key: join_key::load_or_create(node, &config.data_dir)?,
         ..v1::JoinRequest::default()
     };
     loop {
@@ -195,6 +265,7 @@ async fn join(node: &Arc<Node>, config: &Config, endpoints: &[String], papers: O
             Ok(answer) => {
                 let cluster: ClusterId = answer.cluster_id.parse().context("the cluster's answer")?;
                 node.adopt(cluster).map_err(|why| anyhow!(why))?;
+                join_key::delete(&config.data_dir)?;
                 tracing::info!(%cluster, "joined");
                 return std::future::pending().await;
             }

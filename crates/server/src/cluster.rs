@@ -252,6 +252,9 @@ fn is_address(address: &str) -> bool {
 }
 
 fn member(member: &MemberStatus) -> v1::Node {
+    let address = &member.node.peer.peer;
+    let refusal =
+        member.refusal.as_ref().map(|why| format!("MEMBER_REFUSES: the process at `{address}` replies: {why}"));
     let role = match member.node.role {
         NodeRole::Leader => v1::NodeRole::Leader,
         NodeRole::Follower => v1::NodeRole::Follower,
@@ -269,7 +272,7 @@ fn member(member: &MemberStatus) -> v1::Node {
         version: member.version.clone().unwrap_or_default(),
         reachable: member.version.is_some(),
         disk_free_bytes: member.disk_free_bytes.unwrap_or(0),
-        alarms: member.alarms.iter().map(ToString::to_string).collect(),
+        alarms: member.alarms.iter().map(ToString::to_string).chain(refusal).collect(),
         lease: member.lease.as_ref().map(lease),
         certificate_ends: member.certificate_ends.map(wire::wire_timestamp),
     }

@@ -60,6 +60,7 @@ mod witnessing;
 pub use callers::{Callers, Trusted, TrustedError};
 pub use connection::{Connection, Dial};
 pub use listen::{ListenError, Listeners, Running, Serving, check_insecure, serve_peers};
+pub use meter::set_dropped_log_lines;
 pub use signals::Signals;
 pub use transport::GrpcTransport;
 pub use webhooks::Webhooks;

@@ -52,12 +52,14 @@ use crate::{
 
 /// How long calls that are under way may take when the node stops. Callers repeat what is cut off at another node.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often the listeners are checked for having ended.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// Why a listener does not open. The node must not start.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
     /// The address cannot be listened on.
-    #[error("the {name} listener cannot open `{address}`: is the port in use? choose another address")]
+    #[error("the {name} listener cannot open `{address}`: {}", bind_remedy(source))]
     Bind {
         /// Which listener.
         name: &'static str,
@@ -80,6 +82,15 @@ pub enum ListenError {
         /// What it would need.
         lacks: &'static str,
     },
+}
+
+fn bind_remedy(error: &std::io::Error) -> &'static str {
+    match error.kind() {
+        std::io::ErrorKind::AddrInUse => "is the port in use? choose another address",
+        std::io::ErrorKind::AddrNotAvailable => "this machine does not have that address: choose one of its own",
+        std::io::ErrorKind::PermissionDenied => "this user may not open that port: choose one above 1023",
+        _ => "the system refused",
+    }
 }
 
 /// The listeners of a node, open but not yet served.
@@ -188,6 +199,16 @@ impl Listeners {
 }
 
 impl Running {
+    /// Waits until a listener has ended by itself, and names it. The node must then stop.
+    pub async fn failed(&self) -> String {
+        loop {
+            if let Some(ended) = self.served.iter().find(|served| served.task.is_finished()) {
+                return format!("the {} listener ended unexpectedly: restart the node, and report the log", ended.name);
+            }
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
+    }
+
     /// Takes no more calls, and waits for those under way, [`STOP_TIMEOUT`] at most for each listener.
     ///
     /// Clients come first: what their calls wait for, such as the outcome of a write, arrives from other nodes.
@@ -235,7 +256,7 @@ fn secured(node: &Arc<Node>, serving: &Serving) -> std::io::Result<Option<[Arc<S
 
 fn client_services(node: &Arc<Node>, serving: &Serving, stopped: &watch::Receiver<bool>) -> Routes {
     let (health, health_service) = tonic_health::server::health_reporter();
-    tokio::spawn(ready::report(Arc::downgrade(node), health));
+    node.spawn_essential("readiness", Box::pin(ready::report(Arc::downgrade(node), health)));
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(portcullis_wire::DESCRIPTORS)
         .build_v1()

@@ -95,6 +95,11 @@ fn group() -> String {
     GroupId::FIRST.to_string()
 }
 
+/// Exports how many log lines the process has dropped since it started.
+pub fn set_dropped_log_lines(total: u64) {
+    counter!("portcullis_log_lines_dropped_total", "group" => group()).absolute(total);
+}
+
 /// Counts a handshake that came to nothing.
 pub(crate) fn handshake(listener: &'static str, what: &'static str) {
     counter!("portcullis_handshakes_failed_total", "listener" => listener, "why" => what).increment(1);

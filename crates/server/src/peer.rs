@@ -107,7 +107,9 @@ impl Service {
         match (own, theirs) {
             (Some(own), Some(theirs)) if own == theirs => {}
             (Some(own), Some(theirs)) => {
-                return Err(format!("this is a node of cluster {own}, and the call is from cluster {theirs}"));
+                return Err(format!(
+                    "the cluster identities differ: this is a node of cluster {own}, and the call is from cluster {theirs}"
+                ));
             }
             // It must not vote or follow before the cluster has let it in under its id.
             (None, _) => return Err("this node belongs to no cluster yet".to_owned()),

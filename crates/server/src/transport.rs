@@ -6,6 +6,8 @@
 mod queue;
 
 use std::collections::HashMap;
+use std::error::Error;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
@@ -53,6 +55,7 @@ pub struct GrpcTransport {
     /// How to connect.
     way: Way,
     node: OnceLock<Weak<Node>>,
+    is_muted: AtomicBool,
     /// By node and address: who answers may have to prove to be that node.
     channels: Mutex<HashMap<(NodeId, String), Channel>>,
     posts: Mutex<HashMap<(NodeId, String), Post>>,
@@ -105,6 +108,7 @@ impl GrpcTransport {
             runtime: Handle::current(),
             way,
             node: OnceLock::new(),
+            is_muted: AtomicBool::new(false),
             channels: Mutex::default(),
             posts: Mutex::default(),
             queues: Mutex::default(),
@@ -117,6 +121,21 @@ impl GrpcTransport {
         let _ = self.node.set(Arc::downgrade(node));
     }
 
+    /// While muted, nothing is sent to other nodes: calls fail, and notes are dropped.
+    pub fn set_muted(&self, is_muted: bool) {
+        self.is_muted.store(is_muted, Ordering::Release);
+    }
+
+    fn check_unmuted(&self, to: NodeId) -> Result<(), String> {
+        if to != self.me && self.is_muted.load(Ordering::Acquire) {
+            return Err(format!(
+                "node {} makes no calls until it runs at its registered address: see its log",
+                self.me
+            ));
+        }
+        Ok(())
+    }
+
     fn cluster(&self) -> Vec<u8> {
         let node = self.node.get().and_then(Weak::upgrade);
         node.and_then(|node| node.cluster()).map(|cluster| cluster.0.to_vec()).unwrap_or_default()
@@ -124,6 +143,7 @@ impl GrpcTransport {
 
     /// The control connection to a node.
     fn channel(&self, node: NodeId, address: &str) -> Result<Channel, String> {
+        self.check_unmuted(node)?;
         let key = (node, address.to_owned());
         let mut channels = self.channels.lock().expect("INVARIANT: nothing panics while holding the channels");
         if let Some(channel) = channels.get(&key) {
@@ -135,6 +155,7 @@ impl GrpcTransport {
     }
 
     fn queue(&self, node: NodeId, address: &str, traffic: Traffic) -> Result<Arc<Queue>, String> {
+        self.check_unmuted(node)?;
         let key = (node, address.to_owned(), traffic);
         let mut queues = self.queues.lock().expect("INVARIANT: nothing panics while holding the queues");
         if let Some(queue) = queues.get(&key) {
@@ -178,6 +199,7 @@ impl GrpcTransport {
 
     /// Where notes to an address wait to be sent.
     fn post(&self, node: NodeId, address: &str) -> Option<mpsc::Sender<CallRequest>> {
+        self.check_unmuted(node).ok()?;
         let mut posts = self.posts.lock().expect("INVARIANT: nothing panics while holding the posts");
         if let Some(post) = posts.get(&(node, address.to_owned())) {
             if !post.notes.is_closed() {
@@ -273,7 +295,7 @@ fn client(channel: Channel) -> PeerClient<Channel> {
 
 /// Converts the error of a call. If it says that this node was removed, stops the node.
 fn failure(node: Option<Weak<Node>>, to: NodeId, address: String, status: &Status) -> TransportError {
-    let why = status.message().to_owned();
+    let why = cause(status);
     if peer::says_removed(status)
         && let Some(node) = node.and_then(|node| node.upgrade())
     {
@@ -282,5 +304,15 @@ fn failure(node: Option<Weak<Node>>, to: NodeId, address: String, status: &Statu
     match status.code() {
         Code::FailedPrecondition => TransportError::Refused { to, why },
         _ => TransportError::Unreachable { to, address, why },
+    }
+}
+
+/// The message of a status, never empty, followed by its root cause: a failed connection only says `tcp connect error` itself.
+fn cause(status: &Status) -> String {
+    let message = if status.message().is_empty() { status.code().description() } else { status.message() };
+    let root = std::iter::successors(status.source(), |&error| error.source()).last().map(ToString::to_string);
+    match root {
+        Some(root) if !message.contains(&root) => format!("{message}: {root}"),
+        Some(_) | None => message.to_owned(),
     }
 }

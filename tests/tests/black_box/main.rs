@@ -1,6 +1,7 @@
 //! The binary as its users meet it: real processes on loopback.
 
 mod access_reviews;
+mod accidents;
 mod acks;
 mod alarms;
 mod asking;
@@ -28,6 +29,7 @@ mod lease_config;
 mod leases;
 mod locks;
 mod lookups;
+mod membership;
 mod methods;
 mod minority;
 mod placement;

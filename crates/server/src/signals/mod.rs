@@ -45,7 +45,7 @@ impl Signals {
     /// Looks for as long as the node is there.
     pub(crate) fn keep_looking(&self, node: &Arc<Node>) {
         if let Some(shared) = &self.0 {
-            tokio::spawn(look::keep_looking(Arc::downgrade(node), Arc::clone(shared)));
+            node.spawn_essential("signals", Box::pin(look::keep_looking(Arc::downgrade(node), Arc::clone(shared))));
         }
     }
 }

@@ -57,8 +57,8 @@ impl Drop for Told {
 /// Tells webhooks what changes whenever the node leads, until it is gone.
 pub(crate) fn keep_telling(node: &Arc<Node>, post: &Post) {
     let noted = Noted::default();
-    tokio::spawn(look(Arc::downgrade(node), post.clone(), Arc::clone(&noted)));
-    tokio::spawn(note(Arc::downgrade(node), noted));
+    node.spawn_essential("webhook delivery", Box::pin(look(Arc::downgrade(node), post.clone(), Arc::clone(&noted))));
+    node.spawn_essential("webhook progress", Box::pin(note(Arc::downgrade(node), noted)));
 }
 
 fn every(period: Duration) -> tokio::time::Interval {

@@ -1,0 +1,43 @@
+//! The idempotency key of a join without TLS, stored so that a restarted node repeats the same request.
+//!
+//! INVARIANT: the key is deleted once the node has joined, and lies beside the log until then. A node that has lost its log has
+//! forgotten its votes, and must not be able to repeat its join.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::path::Path;
+
+use anyhow::Context;
+use portcullis_node::Node;
+
+const FOLDER: &str = "log";
+const FILE: &str = "JOIN";
+
+/// Returns the stored key, or stores a new one.
+pub(super) fn load_or_create(node: &Node, data_dir: &Path) -> anyhow::Result<String> {
+    let folder = data_dir.join(FOLDER);
+    let path = folder.join(FILE);
+    let key = match fs::read_to_string(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => create(&folder, node.new_key().to_string()),
+        read => read,
+    };
+    key.with_context(|| format!("cannot read or write `{}`", path.display()))
+}
+
+/// Deletes the key, if there is one.
+pub(super) fn delete(data_dir: &Path) -> anyhow::Result<()> {
+    let path = data_dir.join(FOLDER).join(FILE);
+    match fs::remove_file(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| format!("cannot delete `{}`", path.display())),
+    }
+}
+
+fn create(folder: &Path, key: String) -> io::Result<String> {
+    let mut file = tempfile::NamedTempFile::new_in(folder)?;
+    file.write_all(key.as_bytes())?;
+    file.as_file().sync_all()?;
+    file.persist(folder.join(FILE))?;
+    File::open(folder)?.sync_all()?;
+    Ok(key)
+}

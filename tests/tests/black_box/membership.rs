@@ -1,0 +1,181 @@
+//! Mistakes with members and their identities are refused, or survived.
+
+use std::time::Duration;
+
+use portcullis_client::{Client, Options, v1};
+use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::{Cluster, ports, requests, wait};
+
+use crate::asking::{assert_denied, make_viewer, may_view, views};
+use crate::serving::copy_folder;
+use crate::shell::run_in;
+
+/// The exit status of a node that cannot go on.
+const FAILED: i32 = 2;
+
+async fn status(cluster: &Cluster, id: u64) -> anyhow::Result<v1::StatusResponse> {
+    Ok(cluster.client(id).status(v1::StatusRequest {}).await?)
+}
+
+async fn until_logged(cluster: &Cluster, id: u64, text: &str) -> anyhow::Result<()> {
+    wait::until_true(&format!("node {id} to log `{text}`"), PATIENCE, async || {
+        Ok(cluster.node(id).log().contains(text))
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removal_that_would_lose_the_majority_is_refused() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    make_viewer(cluster.client(1)).await?;
+    let (leader, followers) = (cluster.leader().await?, cluster.followers().await?);
+    let (live, dead) = (followers[0], followers[1]);
+    cluster.kill(dead)?;
+    let client = cluster.client_of_all()?;
+    client.create_grant(may_view("alice", "plan")).await?;
+    for id in [live, leader] {
+        let refused = client.remove_node(v1::RemoveNodeRequest { id }).await.unwrap_err();
+        assert_eq!(refused.reason(), "CLUSTER_CHANGE_REFUSED", "{refused}");
+        assert!(refused.to_string().contains(&format!("`cluster remove-node {dead}`")), "{refused}");
+    }
+    client.revoke_grants(requests::revoke("plan")).await?;
+    assert_denied(&cluster, &views("alice", "plan")).await;
+
+    // The refusal retired no id, and its advice works.
+    cluster.client(live).transfer_leader(v1::TransferLeaderRequest { to: live }).await?;
+    client.remove_node(v1::RemoveNodeRequest { id: dead }).await?;
+    client.remove_node(v1::RemoveNodeRequest { id: leader }).await?;
+    assert_eq!(status(&cluster, live).await?.nodes.len(), 1);
+    cluster.dismiss();
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copied_folder_does_not_campaign_and_stops_once_the_original_runs() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(2).await?;
+    cluster.agreed_hash().await?;
+    cluster.kill(2)?;
+    cluster.kill(1)?;
+    let folder = tempfile::tempdir()?;
+    copy_folder(&cluster.node(2).data_dir, folder.path())?;
+    cluster.restart_unready(1)?;
+    let term = wait::until("node 1 to answer", PATIENCE, async || {
+        Ok(status(&cluster, 1).await.ok().map(|status| status.term).filter(|term| *term > 0))
+    })
+    .await?;
+
+    let (data_dir, listen) = (folder.path().display().to_string(), format!("127.0.0.1:{}", ports::free()?));
+    let others = ["--peer-listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0"];
+    let args = [&["serve", "--node-id", "2", "--data-dir", &data_dir, "--listen", &listen], &others[..]].concat();
+    let original = async {
+        let copy = Client::new(Options { timeout: Duration::from_secs(4), ..Options::new([&listen]) })?;
+        wait::until_true("the copy to answer", PATIENCE, async || Ok(copy.status(v1::StatusRequest {}).await.is_ok()))
+            .await?;
+        // The call waits for a leader for several election timeouts, and node 1 would vote for the copy.
+        assert!(copy.list_tenants(v1::ListTenantsRequest::default()).await.is_err(), "the copy was elected");
+        assert_eq!(status(&cluster, 1).await?.term, term);
+        cluster.restart(2).await
+    };
+    let (copy, original) = tokio::join!(run_in(&[], &args), original);
+    original?;
+    copy?.assert_refused(&["takes no part in the cluster", "is a copy", &cluster.node(2).peer_address]);
+    make_viewer(cluster.client(2)).await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_that_advertise_another_name_for_their_address_still_elect() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(2).await?;
+    for id in [1, 2] {
+        cluster.kill(id)?;
+    }
+    for id in [1, 2] {
+        cluster.set_flags(id, &["--advertise", "localhost"]);
+        cluster.restart_unready(id)?;
+    }
+    cluster.until_ready(1).await?;
+    make_viewer(cluster.client(2)).await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_join_resumes_under_another_leader() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    let (leader, followers) = (cluster.leader().await?, cluster.followers().await?);
+    let length = Some(portcullis_wire::Duration { seconds: 20, nanos: 0 });
+    cluster.client(leader).set_lease_config(v1::SetLeaseConfigRequest { length, ..<_>::default() }).await?;
+    wait::until_true("long leases", PATIENCE, async || {
+        let nodes = status(&cluster, leader).await?.nodes;
+        Ok(nodes.iter().all(|node| node.lease.as_ref().is_some_and(|lease| lease.seconds_left > 10.0)))
+    })
+    .await?;
+    // The paused lease holder keeps the admission from being answered.
+    cluster.pause(followers[0])?;
+    let last_log = async |cluster: &Cluster| cluster.node(leader).gauge("portcullis_raft_last_log_index").await;
+    let before = last_log(&cluster).await?;
+    cluster.launch_flagged(4, Some(leader), &[])?;
+    wait::until_true("the admission", PATIENCE, async || Ok(last_log(&cluster).await? > before)).await?;
+    cluster.kill(4)?;
+    cluster.resume(followers[0])?;
+    let client = cluster.client_of_all()?;
+    client.transfer_leader(v1::TransferLeaderRequest { to: followers[1] }).await?;
+
+    cluster.restart(4).await?;
+    assert!(!cluster.node(4).data_dir.join("log/JOIN").exists(), "the join could be repeated");
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn flags_and_commands_that_contradict_a_join_are_refused() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start_proving(1).await?;
+    let join = cluster.node(1).client_address.clone();
+    cluster.launch_flagged(2, None, &["--tls"])?;
+    until_logged(&cluster, 2, "serving").await?;
+    cluster.terminate(2).await?;
+    cluster.set_flags(2, &["--tls", "--join", &join]);
+    cluster.restart_unready(2)?;
+    assert_eq!(cluster.until_ended(2).await?.code(), Some(FAILED));
+    until_logged(&cluster, 2, "first started without `--join`").await?;
+
+    cluster.launch_flagged(3, None, &["--tls", "--join-token-file", "token"])?;
+    assert_eq!(cluster.until_ended(3).await?.code(), Some(FAILED));
+    until_logged(&cluster, 3, "is given without `--join`").await?;
+    cluster.dismiss();
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_waits_to_join_says_so_and_creates_no_cluster() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    cluster.kill(1)?;
+    cluster.launch_flagged(2, Some(1), &[])?;
+    until_logged(&cluster, 2, "serving").await?;
+    let client = cluster.client(2);
+    let (read, write) = tokio::join!(client.check(views("alice", "plan")), make_viewer(client));
+    let (_, ready) = cluster.node(2).http("/readyz").await?;
+    for said in [read.unwrap_err().to_string(), write.unwrap_err().to_string(), ready] {
+        assert!(said.contains("belongs to no cluster"), "{said}");
+    }
+    let refused = client.init(v1::InitRequest::default()).await.unwrap_err();
+    assert!(refused.to_string().contains("was started with `--join`"), "{refused}");
+
+    cluster.restart(1).await?;
+    cluster.until_ready(2).await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_names_a_member_address_that_belongs_to_another_cluster() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let other = cluster.start_beside(1).await?;
+    let (peer, client) = (other.node(1).peer_address.clone(), other.node(1).client_address.clone());
+    cluster.client(1).add_node(v1::AddNodeRequest { id: 2, peer, client, ..<_>::default() }).await?;
+    let theirs = status(&other, 1).await?.cluster_id;
+    wait::until_true("the status to name the other cluster", PATIENCE, async || {
+        let mut alarms = status(&cluster, 1).await?.nodes.into_iter().flat_map(|node| node.alarms);
+        Ok(alarms.any(|alarm| alarm.contains("the cluster identities differ") && alarm.contains(&theirs)))
+    })
+    .await?;
+    other.finish()?;
+    cluster.finish()
+}
