@@ -41,6 +41,9 @@ pub enum AdministerError {
     /// No leader was found in time.
     #[error("no leader was found in time: the cluster has lost its majority, or is electing")]
     NoLeader,
+    /// There is no leader because this node belongs to no cluster.
+    #[error("{}", WriteError::NoCluster)]
+    NoCluster,
     /// It may or may not have been done.
     #[error("the outcome is unknown: see `cluster status`; {0}")]
     Unknown(String),
@@ -225,8 +228,9 @@ impl Node {
                 | Answer::TooManyPending(_) => {
                     return Err(AdministerError::Unknown("the leader changed meanwhile".to_owned()));
                 }
-                Answer::NotLeader if self.cluster().is_none() => return Err(AdministerError::NotInitialised),
-                Answer::NotLeader if Instant::now() >= deadline => return Err(AdministerError::NoLeader),
+                Answer::NotLeader if Instant::now() >= deadline => {
+                    return Err(self.cluster().map_or(AdministerError::NoCluster, |_| AdministerError::NoLeader));
+                }
                 Answer::NotLeader => tokio::time::sleep(LEADER_PAUSE).await,
             }
         }
@@ -427,6 +431,7 @@ pub(crate) fn administrator(admin: Object) -> Action {
 fn not_written(error: WriteError) -> AdministerError {
     match error {
         WriteError::NoLeader => AdministerError::NoLeader,
+        WriteError::NoCluster => AdministerError::NoCluster,
         WriteError::Refused { refusal, .. } => AdministerError::Refused(refusal.to_string()),
         error => AdministerError::Unknown(error.to_string()),
     }

@@ -76,6 +76,9 @@ pub enum WriteError {
     /// No leader was found in time. Nothing was changed; a retry is safe.
     #[error("no leader was found in time: the cluster has lost its majority, or is electing")]
     NoLeader,
+    /// There is no leader because this node belongs to no cluster. Nothing was changed.
+    #[error("this node has no leader: {}", ReadError::NoCluster)]
+    NoCluster,
     /// It may or may not have been carried out, now or later. A retry is safe under the same idempotency key.
     #[error("the outcome is unknown: {0}; try again with the same idempotency key")]
     Unknown(String),
@@ -166,7 +169,7 @@ impl Node {
             }
             if Instant::now() + LEADER_PAUSE >= deadline {
                 if self.cluster().is_none() {
-                    return Err(WriteError::Failed(ReadError::NoCluster.to_string()));
+                    return Err(WriteError::NoCluster);
                 }
                 return Err(unknown.map_or(WriteError::NoLeader, WriteError::Unknown));
             }

@@ -150,7 +150,7 @@ pub(crate) fn keyed_write(error: &WriteError) -> Status {
         WriteError::OverQuota(over) => over_quota(over),
         WriteError::Crowded(error) => crowded(error),
         WriteError::ClockDeviates(_) => status(Code::Unavailable, "CLOCK_DEVIATES", message),
-        WriteError::NoLeader => status(Code::Unavailable, "NO_LEADER", message),
+        WriteError::NoLeader | WriteError::NoCluster => status(Code::Unavailable, "NO_LEADER", message),
         WriteError::Unknown(_) => status(Code::Unavailable, "OUTCOME_UNKNOWN", message),
         WriteError::RightLost(_) => denied(message),
         WriteError::RightsChanging => status(Code::Unavailable, "RIGHTS_CHANGING", message),
@@ -264,7 +264,7 @@ pub(crate) fn administer(error: &AdministerError) -> Status {
         AdministerError::NotInitialised => status(Code::Unavailable, "NOT_INITIALISED", message),
         AdministerError::Initialised => status(Code::AlreadyExists, "ALREADY_INITIALISED", message),
         AdministerError::Refused(_) => status(Code::FailedPrecondition, "CLUSTER_CHANGE_REFUSED", message),
-        AdministerError::NoLeader => status(Code::Unavailable, "NO_LEADER", message),
+        AdministerError::NoLeader | AdministerError::NoCluster => status(Code::Unavailable, "NO_LEADER", message),
         AdministerError::Unknown(_) => without_retry(status(Code::Unavailable, "OUTCOME_UNKNOWN", message)),
     }
 }

@@ -181,6 +181,7 @@ pub(crate) fn wrote(written: &Result<Written, WriteError>, took: Duration) {
         Err(WriteError::Unknown(_)) => WRITES.unknown.increment(1),
         Err(
             WriteError::NoLeader
+            | WriteError::NoCluster
             | WriteError::LowDisk(_)
             | WriteError::TooManyPending(_)
             | WriteError::OverQuota(_)

@@ -208,6 +208,7 @@ impl Client {
                 | WriteError::OverQuota(_)
                 | WriteError::Crowded(_)
                 | WriteError::AckTooEarly
+                | WriteError::NoCluster
                 | WriteError::Failed(_),
             ) => Outcome::Nothing,
         }
