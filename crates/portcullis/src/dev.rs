@@ -176,7 +176,8 @@ async fn start_and_watch(cluster: &mut Cluster, flags: &Flags) -> anyhow::Result
 }
 
 fn announce(ready: &Ready<'_>) {
-    println!("A cluster of {} nodes is ready; Ctrl-C stops it.", ready.nodes.len());
+    let count = ready.nodes.len();
+    println!("A cluster of {count} {} is ready; Ctrl-C stops it.", if count == 1 { "node" } else { "nodes" });
     for node in &ready.nodes {
         println!(
             "  node {}{}  clients {}  http {}  pid {}  data {}",

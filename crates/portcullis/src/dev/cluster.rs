@@ -93,7 +93,7 @@ impl Cluster {
         self.record_regions()?;
         // With TLS, the other nodes need join tokens, so the cluster must exist before they start.
         let initialize_first = self.secured.as_ref().is_some_and(|secured| !secured.has_authority());
-        for (id, ports) in (1..).zip(ports::assign(self.plan.base_port, self.plan.nodes)?) {
+        for (id, ports) in (1..).zip(ports::for_folder(&self.folder, self.plan.base_port, self.plan.nodes)?) {
             self.add(id, ports).await?;
             if initialize_first && id == 1 {
                 self.initialize().await?;
