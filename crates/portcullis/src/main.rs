@@ -16,12 +16,13 @@ mod planted;
 mod secret;
 mod serve;
 mod settings;
+mod unused_flags;
 mod version;
 
 use std::process::ExitCode;
 
 use anyhow::Context;
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, FromArgMatches};
 use portcullis_node::Node;
 use tokio::runtime::Runtime;
 
@@ -40,8 +41,9 @@ fn main() -> ExitCode {
         eprintln!("error: {misplaced}");
         return ExitCode::from(output::FAILED);
     }
-    let cli = match Cli::try_parse() {
-        Ok(cli) => cli,
+    let parsed = Cli::command().try_get_matches().and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
+    let (cli, matches) = match parsed {
+        Ok(parsed) => parsed,
         Err(error) => {
             let asked_for = !error.use_stderr();
             // Nothing is left to report to if the terminal is gone.
@@ -49,7 +51,7 @@ fn main() -> ExitCode {
             return if asked_for { ExitCode::SUCCESS } else { ExitCode::from(output::FAILED) };
         }
     };
-    match run(cli) {
+    match unused_flags::refuse(&matches).and_then(|()| run(cli)) {
         Ok(code) => code,
         Err(error) => {
             eprintln!("error: {error:#}");

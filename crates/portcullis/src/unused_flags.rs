@@ -1,0 +1,61 @@
+//! Refuses flags that a command shares with others but does not use.
+
+use anyhow::bail;
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+
+/// The client options, which `demo` inherits although it calls only its own cluster.
+const UNUSED_BY_DEMO: &[&str] =
+    &["endpoint", "tenant", "output", "timeout", "ca_file", "api_key_file", "certificate_file", "certificate_key_file"];
+
+/// The options of other benchmarks. `bench revoke` also creates its own tenants.
+const UNUSED_BY_BENCH_REVOKE: &[&str] = &[
+    "world",
+    "size",
+    "batch",
+    "concurrency",
+    "rate",
+    "new_connections",
+    "reference",
+    "entitlements",
+    "requests",
+    "tenant",
+];
+
+/// Checks the command line only, because the environment also configures other commands.
+pub(crate) fn refuse(matches: &ArgMatches) -> anyhow::Result<()> {
+    let is_revoke =
+        |bench: &ArgMatches| bench.get_raw("what").is_some_and(|mut what| what.any(|what| what == "revoke"));
+    let (command, given, unused) = match matches.subcommand() {
+        Some(("demo", given)) => ("demo", given, UNUSED_BY_DEMO),
+        Some(("bench", given)) if is_revoke(given) => ("bench revoke", given, UNUSED_BY_BENCH_REVOKE),
+        _ => return Ok(()),
+    };
+    if let Some(id) = unused.iter().find(|id| given.value_source(id) == Some(ValueSource::CommandLine)) {
+        bail!("--{} does not apply to `{command}`: leave it out", id.replace('_', "-"));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use crate::args::Cli;
+
+    fn refusal(line: &str) -> Option<String> {
+        let matches = Cli::command().try_get_matches_from(line.split(' ')).unwrap();
+        super::refuse(&matches).err().map(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_flag_without_effect_is_named() {
+        assert_eq!(refusal("portcullis demo --grants 10"), None);
+        assert_eq!(refusal("portcullis bench revoke --for 1s -o json"), None);
+        assert_eq!(refusal("portcullis bench check --rate 2"), None);
+        assert!(
+            refusal("portcullis bench revoke --new-connections").unwrap().starts_with("--new-connections does not")
+        );
+        assert!(refusal("portcullis --tenant a demo").unwrap().starts_with("--tenant does not apply to `demo`"));
+    }
+}
