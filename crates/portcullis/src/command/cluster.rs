@@ -151,7 +151,7 @@ fn describe(status: &v1::StatusResponse, replication: &v1::GetReplicationStatusR
             node.region.clone(),
             node.role().as_str_name().to_owned(),
             node.client.clone(),
-            node.last_log.to_string(),
+            if node.last_log > 0 { node.last_log.to_string() } else { known(0) },
             known(node.applied),
             known(newest.saturating_sub(node.applied)),
             node.lease.as_ref().map_or_else(|| "-".to_owned(), lease),
@@ -176,6 +176,10 @@ fn describe(status: &v1::StatusResponse, replication: &v1::GetReplicationStatusR
 /// A table of the leader's followers; empty if there are none.
 fn describe_replication(replication: &v1::GetReplicationStatusResponse) -> String {
     let v1::GetReplicationStatusResponse { leader, last_log, committed, peers } = replication;
+    if *leader == 0 {
+        return "\nno replication status or replication alarms: this node reaches no leader that reports them"
+            .to_owned();
+    }
     if peers.is_empty() {
         return String::new();
     }
@@ -184,12 +188,15 @@ fn describe_replication(replication: &v1::GetReplicationStatusResponse) -> Strin
     table.set_header(["PEER", "ROUND TRIP", "ACKNOWLEDGED", "ENTRIES BEHIND", "BYTES BEHIND"]);
     for peer in peers {
         let round_trip = peer.round_trip.and_then(|time| std::time::Duration::try_from(time).ok());
+        // A new leader knows nothing about a peer until it replies.
+        let has_replied = round_trip.is_some() || peer.acknowledged > 0;
+        let known = |value: u64| if has_replied { value.to_string() } else { "-".to_owned() };
         table.add_row([
             peer.id.to_string(),
             round_trip.map_or_else(|| "-".to_owned(), |time| format!("{:.1} ms", time.as_secs_f64() * 1_000.0)),
-            peer.acknowledged.to_string(),
-            peer.behind_entries.to_string(),
-            peer.behind_bytes.to_string(),
+            known(peer.acknowledged),
+            known(peer.behind_entries),
+            known(peer.behind_bytes),
         ]);
     }
     format!("\nreplication from node {leader}: last log {last_log}, committed {committed}\n{}", table.trim_fmt())
