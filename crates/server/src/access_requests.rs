@@ -69,7 +69,7 @@ impl AccessRequests for Service {
         };
         let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
         let source = call.source(message.consistency.as_ref()).await?;
-        call.require_tenant(&source, &tenant)?;
+        call.require_tenant(&source, &tenant).await?;
         let reviewer = message.to_review.then(|| call.node.reviewer(&tenant, who)).transpose();
         let reviewer = reviewer.map_err(|error| entitlements::membership(&error))?;
         let is_wanted =

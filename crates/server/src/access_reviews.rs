@@ -73,7 +73,7 @@ impl AccessReviews for Service {
         let state = wire::wanted_review_state(message.state).map_err(error::field)?;
         let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
         let source = call.source(message.consistency.as_ref()).await?;
-        call.require_tenant(&source, &tenant)?;
+        call.require_tenant(&source, &tenant).await?;
         let person = call.admission.actor.person();
         let certifies = message.to_review.then(|| call.node.certifies(&tenant, person)).transpose();
         let certifies = certifies.map_err(|error| entitlements::membership(&error))?;

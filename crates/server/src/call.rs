@@ -105,9 +105,14 @@ impl<T> Call<T> {
     }
 
     /// Fails if the tenant does not exist. An empty list would make a misspelt tenant look like one without grants or locks.
-    pub(crate) fn require_tenant(&self, source: &Source, tenant: &TenantId) -> Result<(), Status> {
-        let read = self.node.tenant(source, tenant).map_err(|problem| error::view(&problem))?;
-        read.found.map(drop).ok_or_else(|| error::refused(&Refusal::TenantMissing(tenant.clone())))
+    ///
+    /// A caller that may not read the tenant must not learn whether it exists, and gets the empty list.
+    pub(crate) async fn require_tenant(&self, source: &Source, tenant: &TenantId) -> Result<(), Status> {
+        let is_missing = self.node.tenant(source, tenant).map_err(|problem| error::view(&problem))?.found.is_none();
+        if is_missing && self.has(&[Right::Read], tenant).await? {
+            return Err(error::refused(&Refusal::TenantMissing(tenant.clone())));
+        }
+        Ok(())
     }
 
     /// The same as [`Call::source`] for what has no past.

@@ -64,7 +64,7 @@ impl Entitlements for Service {
         }
         let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
         let source = call.source(message.consistency.as_ref()).await?;
-        call.require_tenant(&source, &tenant)?;
+        call.require_tenant(&source, &tenant).await?;
         let after = after.as_deref();
         let read = if let Some(who) = who {
             let read = call.node.entitlements_of(&source, &tenant, &who, after, most);

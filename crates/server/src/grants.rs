@@ -69,7 +69,7 @@ impl Grants for Service {
         let labels = LabelFilter::parse(message.filter.as_ref()).map_err(error::field)?;
         let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
         let source = call.source(message.consistency.as_ref()).await?;
-        call.require_tenant(&source, &tenant)?;
+        call.require_tenant(&source, &tenant).await?;
         let (mut grants, mut next) = (Vec::new(), after);
         // Sessions and tags are not stored with the grant, so a page is filled from as many reads as it takes.
         loop {

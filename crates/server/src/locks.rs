@@ -55,7 +55,7 @@ impl Locks for Service {
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
         let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
         let source = call.source(message.consistency.as_ref()).await?;
-        call.require_tenant(&source, &tenant)?;
+        call.require_tenant(&source, &tenant).await?;
         let read = call.node.locks(&source, &tenant, after.as_deref(), most).map_err(|error| error::view(&error))?;
         Ok(Response::new(v1::ListLocksResponse {
             locks: read.found.items.iter().map(wire::wire_lock).collect(),

@@ -63,7 +63,7 @@ impl Reading {
         };
         // The tenant is read as of now, and the node has reached the token.
         let source = call.node.source(Freshness::AtLeast(token), call.deadline).await;
-        call.require_tenant(&source.map_err(|problem| call.hinted(error::view(&problem)))?, &tenant)?;
+        call.require_tenant(&source.map_err(|problem| call.hinted(error::view(&problem)))?, &tenant).await?;
         Ok(Self { call, tenant, filter, token, after, left: most, piece, is_done: false })
     }
 

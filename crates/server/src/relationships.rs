@@ -97,7 +97,7 @@ impl Relationships for Service {
         let filter = wire::relationship_filter(message.filter.as_ref()).map_err(error::field)?;
         let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
         let source = call.source(message.consistency.as_ref()).await?;
-        call.require_tenant(&source, &tenant)?;
+        call.require_tenant(&source, &tenant).await?;
         let read = call.node.relationships(&source, &tenant, &filter, after.as_deref(), most);
         let read = read.map_err(|error| error::view(&error))?;
         Ok(Response::new(v1::ReadRelationshipsResponse {

@@ -54,7 +54,7 @@ impl RiskScores for Service {
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
         let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
         let source = call.source(message.consistency.as_ref()).await?;
-        call.require_tenant(&source, &tenant)?;
+        call.require_tenant(&source, &tenant).await?;
         let read = call.node.risks(&source, &tenant, after.as_deref(), most).map_err(|error| error::view(&error))?;
         Ok(Response::new(v1::ListRiskScoresResponse {
             risk_scores: read.found.items.iter().map(wire::wire_risk).collect(),

@@ -63,7 +63,7 @@ impl Roles for Service {
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
         let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
         let source = call.source(message.consistency.as_ref()).await?;
-        call.require_tenant(&source, &tenant)?;
+        call.require_tenant(&source, &tenant).await?;
         let read = call.node.roles(&source, &tenant, after.as_deref(), most).map_err(|error| error::view(&error))?;
         let roles = read.found.items.iter().map(|role| shown(&call, &source, &tenant, role));
         Ok(Response::new(v1::ListRolesResponse {

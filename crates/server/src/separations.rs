@@ -36,7 +36,7 @@ impl Separations for Service {
         let call = Call::new(&self.gate, request).await?;
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
         let source = call.source(call.message.consistency.as_ref()).await?;
-        call.require_tenant(&source, &tenant)?;
+        call.require_tenant(&source, &tenant).await?;
         let read = call.node.separations(&source, &tenant).map_err(|error| error::view(&error))?;
         Ok(Response::new(v1::ListSeparationsResponse {
             separations: read.found.iter().map(wire::wire_separation).collect(),

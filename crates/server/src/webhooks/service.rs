@@ -89,7 +89,7 @@ impl Webhooks for Service {
         let call = Call::new(&self.gate, request).await?;
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
         let source = call.source(None).await?;
-        call.require_tenant(&source, &tenant)?;
+        call.require_tenant(&source, &tenant).await?;
         let read = call.node.webhooks(&source, &tenant).map_err(|problem| error::view(&problem))?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
         Ok(Response::new(v1::ListWebhooksResponse { webhooks: read.found.iter().map(shown).collect(), position }))
