@@ -45,6 +45,9 @@ pub enum Error {
         /// The limit.
         most: u32,
     },
+    /// The answer depends on its own negation.
+    #[error("the answer depends on a cycle through an exclusion: delete a relationship of the cycle")]
+    ExclusionCycle,
     /// The schema knows no such permission, and no role names it.
     #[error("`{object_type}#{permission}` is neither in the schema nor named by a role: correct the name, or add it")]
     PermissionUnknown {

@@ -8,9 +8,8 @@
 //! to each other that makes no difference, since a shortest reason never repeats. An answer that was found on the way and
 //! depends on such a no belongs to that way, and is not remembered.
 //!
-//! Where an answer may depend on its own opposite, as with `view = viewer - parent->view` in a loop of folders, it does
-//! make a difference from where it is asked. Such answers are never remembered, or it would matter which row came first,
-//! and that is chance. The price is that what is reached over many ways is asked on each of them.
+//! A cycle through an exclusion, as with `view = viewer - parent->view` in a loop of folders, has no consistent answer, so
+//! meeting one is an error. Answers that may be part of such a cycle are never cached, because a cached answer would hide it.
 
 use portcullis_schema::Mode;
 
@@ -54,6 +53,8 @@ pub(crate) struct Members<'a, 'b, S> {
     memory: Memory,
     /// The first place on the path that what is being answered depends on.
     depends_on: usize,
+    /// The length of the path at the innermost exclusion whose excluded side is being evaluated.
+    excluded_at: usize,
     /// How many steps from object to object have been taken.
     depth: u32,
     frames: u32,
@@ -93,6 +94,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
             groups: Groups::NotCollected,
             memory: Memory::default(),
             depends_on: usize::MAX,
+            excluded_at: 0,
             depth: 0,
             frames: 0,
         }
@@ -152,6 +154,9 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
             return Ok(value.clone());
         }
         if let Some(place) = self.memory.path.iter().position(|asked| *asked == question) {
+            if place < self.excluded_at {
+                return Err(Error::ExclusionCycle);
+            }
             self.depends_on = self.depends_on.min(place);
             return Ok(Value::NO);
         }
@@ -287,7 +292,13 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
             Expr::Exclusion(operands) => {
                 let [base, taken] = &**operands;
                 let value = self.expr(object, base)?;
-                if value.is_no() { Ok(value) } else { Ok(value.without(self.expr(object, taken)?)) }
+                if value.is_no() {
+                    return Ok(value);
+                }
+                let outer = std::mem::replace(&mut self.excluded_at, self.memory.path.len());
+                let excluded = self.expr(object, taken);
+                self.excluded_at = outer;
+                Ok(value.without(excluded?))
             }
         }
     }

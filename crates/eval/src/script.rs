@@ -357,6 +357,7 @@ fn name(error: &Error) -> String {
         Error::PermissionUnknown { object_type, permission } => format!("PermissionUnknown {object_type}#{permission}"),
         Error::CaveatMissing { caveat } => format!("CaveatMissing {caveat}"),
         Error::Caveat { caveat, source } => format!("Caveat {caveat}: {source}"),
+        Error::ExclusionCycle => "ExclusionCycle".to_owned(),
         Error::DeadlineExceeded => "DeadlineExceeded".to_owned(),
     }
 }

@@ -5,7 +5,7 @@ use portcullis_model::{Clock, Revision, TenantId, Verified, limit};
 use crate::command::{Context, Stop};
 use crate::{
     Change, Effect, Envelope, Idempotency, MemoryKey, Outcome, Read, Refusal, Remembered, State, Unreadable,
-    VERSION_SUPPORTED, diagnostics, rights, since,
+    VERSION_SUPPORTED, administrators, diagnostics, restriction, rights, since,
 };
 
 /// How many outdated outcomes one command forgets at most, so that no command is slow because of others.
@@ -122,6 +122,7 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
     let footprint = command.footprint(tenant);
     let undeclared = footprint.first_not_covered(&effects);
     assert!(undeclared.is_none(), "INVARIANT: {command:?} touches what it did not declare: {undeclared:?}");
+    restriction::check(context, &effects)?;
     if *version >= since::CALLERS {
         for reduced in rights::reduced_in(state, tenant, &effects)? {
             if reduced != TenantId::system() {
@@ -132,6 +133,7 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
             }
             if actor.verified != Verified::Internal {
                 rights::check_last_administrator(state, &effects)?;
+                administrators::check_command(context, command, &effects)?;
             }
             effects.push(Effect::RightsReduced(revision));
         }

@@ -49,6 +49,10 @@ pub mod since {
     pub const UNSTORED_DIAGNOSTICS: u32 = 9;
     /// The cluster has a preference for the region of its leader.
     pub const LEADER_PREFERENCE: u32 = 9;
+    /// An authenticated caller neither weakens its own restrictions nor approves a request that it made in another name.
+    pub const NO_SELF_SERVICE: u32 = 9;
+    /// The last API key of the cluster's administrators is protected.
+    pub const ADMINISTRATOR_KEYS: u32 = 9;
 }
 
 /// A command, who gives it and why, and everything about the moment that the leader decided for all nodes.

@@ -9,6 +9,7 @@
 //! INVARIANT: a command touches nothing that its [`Footprint`] did not declare; [`apply`] asserts it in every build,
 //! since readers rely on footprints of commands that are not applied yet.
 
+mod administrators;
 mod apply;
 mod change;
 pub mod command;
@@ -24,6 +25,7 @@ pub mod memory;
 mod outcome;
 mod precondition;
 mod refusal;
+mod restriction;
 mod rights;
 pub mod script;
 mod state;
@@ -39,6 +41,7 @@ pub use footprint::{Footprint, Touch};
 pub use outcome::Outcome;
 pub use precondition::{Precondition, Target};
 pub use refusal::{Refusal, RefusalKind};
+pub use restriction::Restriction;
 pub use state::{MemoryKey, Read, RoleUser, State, Unreadable};
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use portcullis_model::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{elevation, witnessed};
+use crate::{Restriction, elevation, witnessed};
 
 /// Why a command was not carried out. Nothing was changed by it. The same command may be given again, with the same
 /// refusal as long as the state stays as it is.
@@ -423,6 +423,19 @@ pub enum Refusal {
     /// Nobody has said how risky a subject is.
     #[error("there is no risk score of `{0}`: see `risk list`")]
     RiskMissing(Object),
+    /// The caller would lift or weaken a restriction on itself.
+    #[error("`{who}` cannot lift or weaken {restriction}, which restricts it: ask another administrator")]
+    OwnRestriction {
+        /// The caller, or the subject that it acts for.
+        who: Object,
+        /// The restriction.
+        restriction: Restriction,
+    },
+    /// No administrator of the cluster could authenticate any more.
+    #[error(
+        "this would leave no administrator of `tenant:system` with a lasting API key: create another with `key create` first"
+    )]
+    LastAdministratorKey,
 }
 
 impl From<elevation::Refusal> for Refusal {
@@ -517,6 +530,7 @@ impl Refusal {
             | Self::RightsChanged(_)
             | Self::LastAdministrator
             | Self::AdministratorsLocked
+            | Self::LastAdministratorKey
             | Self::SchemaLocked { .. }
             | Self::RoleBuiltIn(_) => RefusalKind::FailedPrecondition,
             Self::InheritanceCycle(_)
@@ -548,6 +562,7 @@ impl Refusal {
             | Self::SigningKeysFull { .. }
             | Self::LocksFull { .. }
             | Self::WebhooksFull { .. } => RefusalKind::ResourceExhausted,
+            Self::OwnRestriction { .. } => RefusalKind::NotAllowed,
             Self::Elevation(refusal) => refusal.kind(),
             Self::Witnessed(refusal) => refusal.kind(),
         }
@@ -609,7 +624,8 @@ impl Refusal {
             Self::JoinTokenExpiry { .. } => "JOIN_TOKEN_EXPIRY_INVALID",
             Self::JoinTokenRequired(_) => "JOIN_TOKEN_REQUIRED",
             Self::RightsChanged(_) => "RIGHTS_CHANGED",
-            Self::LastAdministrator | Self::AdministratorsLocked => "LAST_ADMINISTRATOR",
+            Self::LastAdministrator | Self::AdministratorsLocked | Self::LastAdministratorKey => "LAST_ADMINISTRATOR",
+            Self::OwnRestriction { .. } => "OWN_RESTRICTION",
             Self::RoleBuiltIn(_) => "ROLE_BUILT_IN",
             Self::SchemaOfSystem => "SCHEMA_OF_SYSTEM",
             Self::QuotaOfSystem => "QUOTA_OF_SYSTEM",

@@ -95,7 +95,7 @@ fn adds_against<S: State>(state: &S, tenant: &TenantId, effects: &[Effect]) -> R
 }
 
 /// The relationships that effects add to a tenant.
-fn added<'a>(tenant: &TenantId, effects: &'a [Effect]) -> impl Iterator<Item = &'a Relationship> {
+pub(crate) fn added<'a>(tenant: &TenantId, effects: &'a [Effect]) -> impl Iterator<Item = &'a Relationship> {
     effects.iter().filter_map(move |effect| match effect {
         Effect::PutRelationship { tenant: of, relationship } if of == tenant => Some(relationship),
         Effect::PutTuple { tenant: of, tuple } if of == tenant => Some(&tuple.relationship),
@@ -104,7 +104,7 @@ fn added<'a>(tenant: &TenantId, effects: &'a [Effect]) -> impl Iterator<Item = &
 }
 
 /// The locks of `system` that there will be.
-fn locks<S: State>(state: &S, effects: &[Effect]) -> Read<Vec<Lock>> {
+pub(crate) fn locks<S: State>(state: &S, effects: &[Effect]) -> Read<Vec<Lock>> {
     let new = effects.iter().filter_map(|effect| match effect {
         Effect::PutLock { tenant, lock } if is_system(tenant) => Some((**lock).clone()),
         _ => None,

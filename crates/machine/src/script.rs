@@ -43,7 +43,7 @@
 //!
 //! `raise-alert` takes a rule, a subject, how often it was seen, and perhaps what with.
 //!
-//! **Settings** hold until they are set again: `in TENANT`, `as [internal] SUBJECT [for SUBJECT]`,
+//! **Settings** hold until they are set again: `in TENANT`, `as [internal|token] SUBJECT [for SUBJECT]`,
 //! `because REASON…` or `because nothing`, `clock TIME ERROR_MS`, `version N`, `effects on` or `off`. Those of one
 //! command come in lines before it: `key KEY`, and `require role|grant|relationship X exists|missing|at REVISION`
 //! or `require only-adds`, `require rights-since REVISION` and `require holdings-since TENANT REVISION`.
@@ -319,6 +319,7 @@ impl Moment {
 fn actor(words: &[&str]) -> Result<Actor, Spoilt> {
     let (verified, words) = match words {
         ["internal", words @ ..] => (Verified::Internal, words),
+        ["token", words @ ..] => (Verified::Token, words),
         words => (Verified::Assumed, words),
     };
     let (caller, on_behalf_of): (&str, Option<Subject>) = match words {

@@ -139,6 +139,9 @@ pub enum CheckError {
         /// What was asked for.
         permission: PermissionName,
     },
+    /// The answer depends on its own negation.
+    #[error("the answer depends on a cycle through an exclusion: delete a relationship of the cycle")]
+    ExclusionCycle,
     /// A condition cannot be evaluated with what it was given.
     #[error("the caveat `{caveat}` cannot be evaluated: {problem}")]
     Caveat {
@@ -172,6 +175,7 @@ impl CheckError {
             Self::DepthExceeded { .. } => "DEPTH_EXCEEDED",
             Self::VisitedExceeded { .. } => "VISITED_EXCEEDED",
             Self::NestingExceeded { .. } => "NESTING_EXCEEDED",
+            Self::ExclusionCycle => "EXCLUSION_CYCLE",
             Self::PermissionUnknown { .. } => "PERMISSION_NOT_FOUND",
             Self::Caveat { .. } => "CAVEAT_EVALUATION_FAILED",
             Self::DeadlineExceeded => "DEADLINE_EXCEEDED",
@@ -198,6 +202,7 @@ impl From<Error> for CheckError {
                 Self::Caveat { caveat, problem: "the schema does not have it".to_owned() }
             }
             Error::Caveat { caveat, source } => Self::Caveat { caveat, problem: source.to_string() },
+            Error::ExclusionCycle => Self::ExclusionCycle,
             Error::DeadlineExceeded => Self::DeadlineExceeded,
         }
     }

@@ -230,6 +230,18 @@ impl Node {
         source.read(|past| past.terms(tenant, grant), |present| present.terms(tenant, grant))
     }
 
+    /// Returns the terms that a grant had after the change that last modified it. Once that history is compacted, returns the
+    /// current terms.
+    pub fn terms_of(&self, tenant: &TenantId, grant: &Grant) -> Result<Option<Terms>, ViewError> {
+        let terms = match self.reader.past(grant.modified).terms(tenant, &grant.id) {
+            Err(PastError::Compacted { .. }) => {
+                self.reader.present().and_then(|present| present.terms(tenant, &grant.id)).map_err(PastError::from)
+            }
+            terms => terms,
+        };
+        Ok(terms?)
+    }
+
     /// What a request for access would come to now. Nothing is changed.
     pub fn preview(
         &self,

@@ -4,6 +4,8 @@
 //! A right over a tenant is a permission on the object that stands for it, or on the one that stands for `system`, which
 //! counts for all tenants. Who acts for somebody else has the rights of that one, and needs only the right to do so.
 
+mod suspension;
+
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
@@ -145,6 +147,11 @@ pub enum RightsError {
         "{0} may not call: a lock in tenant `system` is on it, on a group of it, or on `tenant:{1}`; see `lock list --tenant system`"
     )]
     Locked(Object, TenantId),
+    /// A lock in the tenant suspends the caller's administrative rights over it.
+    #[error(
+        "the rights of `{0}` over tenant `{1}` are suspended by a lock there: ask another administrator to remove it"
+    )]
+    Suspended(Object, TenantId),
     /// It cannot be decided here and now.
     #[error(transparent)]
     Undecided(#[from] DecideError),
@@ -199,6 +206,14 @@ impl Admission {
         self.decided.as_ref().map(|decided| &decided.request.tenant)
     }
 
+    /// Returns the groups that the caller's credential gives to the acting subject. There are none when it acts for another.
+    pub fn groups(&self) -> &[Object] {
+        match (self.claim(), &self.actor.on_behalf_of) {
+            (Some(Claim::Proven { groups, .. }), None) => groups,
+            (Some(Claim::Proven { .. } | Claim::Key(..)) | None, _) => &[],
+        }
+    }
+
     /// What the caller has shown; `None` at a listener without authentication.
     pub fn claim(&self) -> Option<&Claim> {
         self.decided.as_ref().map(|decided| &decided.request.claim)
@@ -240,6 +255,8 @@ impl Node {
         let ((found, until), served) = self.decide(Freshness::Linearizable, &system, deadline, judge).await?;
         match found {
             Finding::Allowed(actor) => {
+                // A remembered admission is invalidated only by changes in `system`, so it would miss a lock in the tenant.
+                let until = if self.check_suspension(&request, &actor, deadline).await? { ANY_TIME } else { until };
                 if let Claim::Key(id, _) = &request.claim {
                     self.uses.note(*id, self.clock.wall());
                 }
@@ -279,6 +296,7 @@ impl Node {
             | RightsError::Expired(_)
             | RightsError::KeyNarrow { .. }
             | RightsError::Locked(..)
+            | RightsError::Suspended(..)
             | RightsError::Missing { .. }) => WriteError::RightLost(lost.to_string()),
         })
     }
@@ -306,15 +324,43 @@ impl Node {
         })
     }
 
-    /// What somebody holds, by grants, of all that a role would give on a scope.
+    /// Returns whether a subject holds a right over a tenant now and, if `until` is given, keeps it up to that time.
+    pub fn holds_right<'a>(
+        &'a self,
+        (who, groups): (&'a Object, &'a [Object]),
+        (right, tenant): (Right, &'a TenantId),
+        until: Option<Timestamp>,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<bool, DecideError>> {
+        let judge = move |ground: &Ground<'_>| {
+            let system = TenantId::system();
+            let (stored, doubts) = ground.tenant(&system)?;
+            let is_late = || Instant::now() >= deadline;
+            let (budget, ends) = (Budget::new(&is_late), Cell::new(NEVER));
+            let holds = |clock| {
+                over!(stored, doubts, |snapshot| {
+                    Asked { snapshot, clock, budget: &budget, until: &ends }.holds(who, groups, right, tenant)
+                })
+            };
+            let mut value = holds(ground.now(self))?.decided().ok_or(CheckError::Undecided)?;
+            if let (true, Some(until)) = (value, until) {
+                value = holds(just_before(until))?.lower;
+            }
+            Ok(Judged { value, allows: value })
+        };
+        async move { Ok(self.decide(Freshness::Linearizable, &TenantId::system(), deadline, judge).await?.0) }.boxed()
+    }
+
+    /// Returns whether a subject holds, by grants, all that a role gives on a scope, and keeps it up to `until` if that is given.
     pub fn holds_role<'a>(
         &'a self,
         who: &'a Subject,
         tenant: &'a TenantId,
         given: (&'a RoleId, &'a Object),
+        until: Option<Timestamp>,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Holding, DecideError>> {
-        self.covers(who, tenant, given, deadline).boxed()
+        self.covers(who, tenant, given, until, deadline).boxed()
     }
 
     async fn covers(
@@ -322,6 +368,7 @@ impl Node {
         who: &Subject,
         tenant: &TenantId,
         (role, scope): (&RoleId, &Object),
+        until: Option<Timestamp>,
         deadline: Instant,
     ) -> Result<Holding, DecideError> {
         // Read before anything is looked at: what was taken away under an older version is noted nowhere.
@@ -334,7 +381,12 @@ impl Node {
             let (held, exists) = over!(stored, doubts, |snapshot| {
                 eval::covers(snapshot, who, role, scope, now, &budget).map(|held| (held, snapshot.role(role).is_some()))
             })?;
-            let is_all = held.decided().ok_or(CheckError::Undecided)?;
+            let mut is_all = held.decided().ok_or(CheckError::Undecided)?;
+            if let (true, Some(until)) = (is_all, until) {
+                let then = circumstances(just_before(until), &nothing);
+                is_all =
+                    over!(stored, doubts, |snapshot| eval::covers(snapshot, who, role, scope, then, &budget))?.lower;
+            }
             Ok(Judged { value: (exists, is_all), allows: is_all })
         };
         let ((exists, is_all), served) = self.decide(Freshness::Linearizable, tenant, deadline, judge).await?;
@@ -482,6 +534,11 @@ impl<S: Snapshot> Asked<'_, S> {
         }
         Ok(held)
     }
+}
+
+/// Returns the last moment of something that ends at `end`.
+fn just_before(end: Timestamp) -> Clock {
+    Clock { reading: end.minus_ms(1), error_ms: 0 }
 }
 
 /// As whom somebody has rights: itself, and as a member of the groups that whoever vouches for it counts it to.

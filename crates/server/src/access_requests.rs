@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status};
 use crate::call::{Call, position};
 use crate::callers::Gate;
 use crate::veil::LOCKED;
-use crate::{entitlements, error};
+use crate::{entitlements, error, paging};
 
 /// Stands for the id that the leader makes.
 pub(crate) const TO_BE_MADE: &str = "new";
@@ -67,7 +67,7 @@ impl AccessRequests for Service {
             of: only_own.then(|| who.clone()),
             open: message.to_review || state == Some(v1::access_request::State::Pending),
         };
-        let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
+        let (most, after) = paging::parse("access-requests", message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let reviewer = message.to_review.then(|| call.node.reviewer(&tenant, who)).transpose();
@@ -79,7 +79,7 @@ impl AccessRequests for Service {
         let read = read.map_err(|error| error::view(&error))?;
         Ok(Response::new(v1::ListAccessRequestsResponse {
             requests: read.found.items.iter().map(wire::wire_access_request).collect(),
-            next_page_token: wire::page_token(read.found.next.as_deref()),
+            next_page_token: paging::token(&call, "access-requests", read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         }))
     }

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 use crate::access_requests::TO_BE_MADE;
 use crate::call::{Call, position};
 use crate::callers::Gate;
-use crate::{entitlements, error, grants};
+use crate::{entitlements, error, grants, paging};
 
 pub(crate) struct Service {
     pub(crate) gate: Gate,
@@ -44,7 +44,7 @@ impl AccessReviews for Service {
         let message = &call.message;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
         let id: AccessReviewId = wire::field("id", &message.id).map_err(error::field)?;
-        let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
+        let (most, after) = paging::parse("reviewed-grants", message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         let read = call.node.access_review(&source, &tenant, &id).map_err(|error| error::view(&error))?;
         let review = read.found.ok_or_else(|| {
@@ -58,7 +58,7 @@ impl AccessReviews for Service {
         Ok(Response::new(v1::GetAccessReviewResponse {
             review: Some(wire::wire_access_review(&review)),
             grants: items.iter().zip(grants).map(|(item, grant)| wire::wire_reviewed_grant(item, grant)).collect(),
-            next_page_token: wire::page_token(page.next.as_deref()),
+            next_page_token: paging::token(&call, "reviewed-grants", page.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         }))
     }
@@ -71,7 +71,7 @@ impl AccessReviews for Service {
         let message = &call.message;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
         let state = wire::wanted_review_state(message.state).map_err(error::field)?;
-        let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
+        let (most, after) = paging::parse("access-reviews", message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let person = call.admission.actor.person();
@@ -85,7 +85,7 @@ impl AccessReviews for Service {
         let read = read.map_err(|error| error::view(&error))?;
         Ok(Response::new(v1::ListAccessReviewsResponse {
             reviews: read.found.items.iter().map(wire::wire_access_review).collect(),
-            next_page_token: wire::page_token(read.found.next.as_deref()),
+            next_page_token: paging::token(&call, "access-reviews", read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         }))
     }

@@ -8,7 +8,7 @@ use futures::{FutureExt, StreamExt};
 use portcullis_consensus::{Ack, Acked};
 use portcullis_decisions::Log;
 use portcullis_machine::{Precondition, Refusal};
-use portcullis_model::{Object, Right, RoleId, Subject, TenantId, Token, limit};
+use portcullis_model::{Object, Right, RoleId, Subject, TenantId, Timestamp, Token, limit};
 use portcullis_node::{
     Action, Admission, Claim, DecideError, Draft, Freshness, Holding, Node, RightsError, Source, WriteError, Written,
 };
@@ -50,6 +50,8 @@ pub(crate) struct Gift {
     pub(crate) tenant: TenantId,
     pub(crate) role: RoleId,
     pub(crate) scope: Object,
+    /// When the grant ends. The caller's own access must last as long.
+    pub(crate) end: Timestamp,
 }
 
 impl<T: Needs> Call<T> {
@@ -136,7 +138,12 @@ impl<T> Call<T> {
     pub(crate) async fn has(&self, rights: &'static [Right], tenant: &TenantId) -> Result<bool, Status> {
         match self.node.admit_to(&self.admission, rights, tenant.clone(), self.deadline).await {
             Ok(_) => Ok(true),
-            Err(RightsError::Missing { .. } | RightsError::KeyNarrow { .. } | RightsError::Locked(..)) => Ok(false),
+            Err(
+                RightsError::Missing { .. }
+                | RightsError::KeyNarrow { .. }
+                | RightsError::Locked(..)
+                | RightsError::Suspended(..),
+            ) => Ok(false),
             Err(problem) => Err(self.hinted(error::rights(&problem))),
         }
     }
@@ -258,29 +265,51 @@ impl Call<()> {
 
     /// Nobody grants what it does not hold. Returns what has to hold for the caller to still have what it gives.
     async fn check_gift(&self) -> Result<Option<Precondition>, WriteError> {
-        let Some(Gift { tenant, role, scope }) = &self.gives else { return Ok(None) };
-        let who = self.admission.actor.on_behalf_of.as_ref().unwrap_or(&self.admission.actor.caller);
+        let Some(gift @ Gift { tenant, role, scope, end }) = &self.gives else { return Ok(None) };
+        let who = self.admission.actor.person();
+        let over = self.admission.tenant().unwrap_or(tenant);
         let failed = |problem: DecideError| WriteError::Failed(problem.to_string());
-        let holds = async |scope| self.node.holds_role(who, tenant, (role, scope), self.deadline).await.map_err(failed);
-        let is_of_system = *tenant == TenantId::system();
-        let holding = match holds(scope).await? {
-            // Rights over `system` count for all tenants.
-            Holding::Less if is_of_system && is_tenant(scope) => holds(&Right::scope(tenant)).await?,
-            holding => holding,
+        let keeps_right = match who {
+            Subject::Object(who) => {
+                let holder = (who, self.admission.groups());
+                self.node.holds_right(holder, (Right::Grant, over), Some(*end), self.deadline).await.map_err(failed)?
+            }
+            Subject::Userset { .. } | Subject::Wildcard(_) => false,
         };
-        match holding {
-            // Rights of a key are no more than it was made for.
-            Holding::All(held) if !is_of_system || self.key_holds(role).await.map_err(failed)? => return Ok(held),
+        match self.holding(gift, Some(*end)).await.map_err(failed)? {
+            Holding::All(held) if keeps_right => return Ok(held),
             Holding::All(_) | Holding::Less => {}
             Holding::NoRole(revision) => {
                 return Err(WriteError::Refused { revision, refusal: Refusal::RoleMissing(role.clone()) });
             }
         }
-        let over = self.admission.tenant().unwrap_or(tenant);
-        Err(WriteError::RightLost(format!(
-            "`{who}` does not hold all that role `{role}` gives on `{scope}`, or not by this key, and may not grant what it does not \
-             hold: have it granted `escalate` on `tenant:{over}` in tenant `system`, or let somebody else grant this"
-        )))
+        Err(WriteError::RightLost(match self.holding(gift, None).await.map_err(failed)? {
+            Holding::All(_) => format!(
+                "a grant of role `{role}` on `{scope}` would outlast the access of `{who}` that permits it: give it an earlier end, \
+                 or have `{who}` granted `escalate` on `tenant:{over}` in tenant `system`"
+            ),
+            Holding::Less | Holding::NoRole(_) => format!(
+                "`{who}` does not hold all that role `{role}` gives on `{scope}`, or not by this key, and may not grant what it does not \
+                 hold: have it granted `escalate` on `tenant:{over}` in tenant `system`, or let somebody else grant this"
+            ),
+        }))
+    }
+
+    /// Returns whether the caller holds what it grants, now and up to `until` if that is given.
+    async fn holding(&self, gift: &Gift, until: Option<Timestamp>) -> Result<Holding, DecideError> {
+        let (Gift { tenant, role, scope, .. }, who) = (gift, self.admission.actor.person());
+        let holds = async |scope| self.node.holds_role(who, tenant, (role, scope), until, self.deadline).await;
+        let is_of_system = *tenant == TenantId::system();
+        let holding = match holds(scope).await? {
+            // Rights over `system` apply to all tenants.
+            Holding::Less if is_of_system && is_tenant(scope) => holds(&Right::scope(tenant)).await?,
+            holding => holding,
+        };
+        Ok(match holding {
+            // A key has no more rights than it was made for.
+            Holding::All(_) if is_of_system && !self.key_holds(role).await? => Holding::Less,
+            holding => holding,
+        })
     }
 
     async fn key_holds(&self, role: &RoleId) -> Result<bool, DecideError> {
@@ -289,7 +318,7 @@ impl Call<()> {
             return Ok(true);
         };
         let key = Subject::Object(key.clone());
-        let holding = self.node.holds_role(&key, &TenantId::system(), (role, of), self.deadline).await?;
+        let holding = self.node.holds_role(&key, &TenantId::system(), (role, of), None, self.deadline).await?;
         Ok(matches!(holding, Holding::All(_)))
     }
 }

@@ -19,7 +19,7 @@ use v1::create_api_key_request::Until;
 
 use crate::call::{Call, position};
 use crate::callers::Gate;
-use crate::error;
+use crate::{error, paging};
 
 /// How many secrets of a key may count at a time.
 const SECRETS_MAX: usize = 2;
@@ -60,7 +60,7 @@ impl Credentials for Service {
         let call = Call::new(&self.gate, request).await?;
         let message = &call.message;
         let scope: Option<Object> = wire::optional("subject", &message.subject).map_err(error::field)?;
-        let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
+        let (most, after) = paging::parse("api-keys", message.page_size, &message.page_token)?;
         let source = call.source(None).await?;
         let filter = GrantFilter { scope, ..GrantFilter::default() };
         let read = call.node.grants(&source, &TenantId::system(), (&filter, true), after.as_deref(), most);
@@ -72,7 +72,7 @@ impl Credentials for Service {
         };
         Ok(Response::new(v1::ListApiKeysResponse {
             api_keys: read.found.items.iter().filter_map(shown).map(with_last_use).collect(),
-            next_page_token: wire::page_token(read.found.next.as_deref()),
+            next_page_token: paging::token(&call, "api-keys", read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         }))
     }

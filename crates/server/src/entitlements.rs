@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status};
 
 use crate::call::{Call, position};
 use crate::callers::Gate;
-use crate::error;
+use crate::{error, paging};
 
 pub(crate) struct Service {
     pub(crate) gate: Gate,
@@ -62,7 +62,7 @@ impl Entitlements for Service {
             let caller = call.admission.actor.person();
             who = Some(own.ok_or_else(|| error::denied(format!("`{caller}` may not read tenant `{tenant}`")))?);
         }
-        let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
+        let (most, after) = paging::parse("entitlements", message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let after = after.as_deref();
@@ -74,7 +74,7 @@ impl Entitlements for Service {
         };
         Ok(Response::new(v1::ListEntitlementsResponse {
             entitlements: read.found.items.iter().map(wire::wire_entitlement).collect(),
-            next_page_token: wire::page_token(read.found.next.as_deref()),
+            next_page_token: paging::token(&call, "entitlements", read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         }))
     }

@@ -113,7 +113,10 @@ pub(crate) fn rights(error: &RightsError) -> Status {
     let message = error.to_string();
     match error {
         RightsError::KeyUnknown(_) | RightsError::Outdated(_) | RightsError::Expired(_) => unauthenticated(message),
-        RightsError::Missing { .. } | RightsError::KeyNarrow { .. } | RightsError::Locked(..) => denied(message),
+        RightsError::Missing { .. }
+        | RightsError::KeyNarrow { .. }
+        | RightsError::Locked(..)
+        | RightsError::Suspended(..) => denied(message),
         // Rights are in a tenant that is there as soon as there is a cluster.
         RightsError::Undecided(DecideError::Check(CheckError::TenantMissing(_))) => {
             administer(&AdministerError::NotInitialised)
@@ -202,6 +205,7 @@ pub(crate) fn lookback(error: &LookbackError) -> Status {
     match error {
         LookbackError::Decide(error) => decide(error),
         LookbackError::Backwards { .. } => invalid("last", &error.to_string()),
+        LookbackError::TenantDeleted { .. } => not_found("TENANT_NOT_FOUND", error.to_string()),
         LookbackError::TooLong { .. } => status(Code::ResourceExhausted, "PAST_TOO_LONG", error.to_string()),
     }
 }
@@ -213,7 +217,7 @@ pub(crate) fn check(error: &CheckError) -> Status {
         CheckError::DepthExceeded { .. } | CheckError::VisitedExceeded { .. } | CheckError::NestingExceeded { .. } => {
             Code::ResourceExhausted
         }
-        CheckError::PermissionUnknown { .. } => Code::FailedPrecondition,
+        CheckError::PermissionUnknown { .. } | CheckError::ExclusionCycle => Code::FailedPrecondition,
         CheckError::Caveat { .. } => Code::InvalidArgument,
         CheckError::DeadlineExceeded => Code::DeadlineExceeded,
         CheckError::Undecided | CheckError::Overtaken | CheckError::Unreadable => Code::Unavailable,

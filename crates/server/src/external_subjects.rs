@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status};
 
 use crate::call::{Call, position};
 use crate::callers::Gate;
-use crate::error;
+use crate::{error, paging};
 
 pub(crate) struct Service {
     pub(crate) gate: Gate,
@@ -62,14 +62,14 @@ impl ExternalSubjects for Service {
         let call = Call::new(&self.gate, request).await?;
         let message = &call.message;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
+        let (most, after) = paging::parse("external-subjects", message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let read = call.node.externals(&source, &tenant, after.as_deref(), most);
         let read = read.map_err(|error| error::view(&error))?;
         Ok(Response::new(v1::ListExternalSubjectsResponse {
             external_subjects: read.found.items.iter().map(wire::wire_external).collect(),
-            next_page_token: wire::page_token(read.found.next.as_deref()),
+            next_page_token: paging::token(&call, "external-subjects", read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         }))
     }

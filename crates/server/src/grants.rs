@@ -4,7 +4,7 @@ use portcullis_identity::api_key::OBJECT_TYPE;
 use portcullis_machine::Outcome;
 use portcullis_machine::command::{CreateGrant, End};
 use portcullis_machine::elevation::{Elevation, Ending, Extension, GrantLabelled, RevokeLabelled};
-use portcullis_model::{Grant, GrantId, Label, Right, TenantId, limit};
+use portcullis_model::{Grant, GrantId, Label, Right, TenantId, Timestamp, limit};
 use portcullis_node::{Action, Confirmation, Node, Source, Standing, ViewError};
 use portcullis_wire::v1::create_grant_request::Until;
 use portcullis_wire::v1::grants_server::Grants;
@@ -15,9 +15,14 @@ use tonic::{Request, Response, Status};
 use crate::access_requests::TO_BE_MADE;
 use crate::call::{Call, Gift, position};
 use crate::callers::Gate;
-use crate::error;
 use crate::held::{self, Change};
 use crate::needs::Needs;
+use crate::{error, paging};
+
+/// The end of the year 9999, which stands for the end of a permanent grant.
+const END_OF_TIME: Timestamp = Timestamp(253_402_300_800_000);
+/// How many grants one page examines for a session or a tag. A page that reaches this is short, and has a token.
+const LABEL_SCAN_MAX: usize = 2_000;
 
 pub(crate) struct Service {
     pub(crate) gate: Gate,
@@ -39,7 +44,9 @@ impl Grants for Service {
         let written = call.write(tenant, options.as_ref(), labels.labelled(action)).await?;
         let position = Some(position(&self.gate.node, &written));
         let Outcome::Grant(grant) = written.outcome else { return Err(error::unexpected(&written.outcome)) };
-        let (session, tags) = (call.message.session.clone(), call.message.tags.clone());
+        // Tags are a set, and are returned in the order in which they are stored.
+        let tags = call.message.tags.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect();
+        let session = call.message.session.clone();
         let grant = Some(v1::Grant { session, tags, ..wire::wire_grant(&grant) });
         Ok(Response::new(v1::CreateGrantResponse { grant, position }))
     }
@@ -67,10 +74,10 @@ impl Grants for Service {
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
         let filter = wire::grant_filter(message.filter.as_ref()).map_err(error::field)?;
         let labels = LabelFilter::parse(message.filter.as_ref()).map_err(error::field)?;
-        let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
+        let (most, after) = paging::parse("grants", message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
-        let (mut grants, mut next) = (Vec::new(), after);
+        let (mut grants, mut next, mut examined) = (Vec::new(), after, 0);
         // Sessions and tags are not stored with the grant, so a page is filled from as many reads as it takes.
         loop {
             let (after, wanted) = (next.as_deref(), most - grants.len());
@@ -80,20 +87,21 @@ impl Grants for Service {
                 call.node.grants(&source, &tenant, (&filter, message.active_only), after, wanted)
             };
             let page = read.map_err(|error| error::view(&error))?.found;
+            examined += page.items.len().max(1);
             for grant in page.items {
                 if labels.selects(&call.node, &source, &tenant, &grant.id).map_err(|error| error::view(&error))? {
                     grants.push(grant);
                 }
             }
             next = page.next;
-            if next.is_none() || grants.len() == most || labels.is_empty() {
+            if next.is_none() || grants.len() == most || labels.is_empty() || examined >= LABEL_SCAN_MAX {
                 break;
             }
             tokio::task::yield_now().await;
         }
         Ok(Response::new(v1::ListGrantsResponse {
             grants: shown(&call, &source, &tenant, &grants).await?,
-            next_page_token: wire::page_token(next.as_deref()),
+            next_page_token: paging::token(&call, "grants", next.as_deref()),
             position: Some(wire::position(call.node.group_id(), source.revision())),
         }))
     }
@@ -284,7 +292,7 @@ fn confirmation(of: &Standing, grant: &Grant) -> Option<v1::grant::Confirmation>
 
 /// Nobody grants what it does not hold, unless it may escalate.
 async fn may_give<T: Needs>(mut call: Call<T>, tenant: &TenantId, action: &Action) -> Result<Call<T>, Status> {
-    let Action::CreateGrant { role, scope, .. } = action else { return Ok(call) };
+    let Action::CreateGrant { role, scope, start, end, .. } = action else { return Ok(call) };
     if !call.admission.is_proven() {
         return Ok(call);
     }
@@ -292,7 +300,14 @@ async fn may_give<T: Needs>(mut call: Call<T>, tenant: &TenantId, action: &Actio
     if call.has(&[Right::Grant, Right::Escalate], &over).await? {
         return call.needing(&[Right::Grant, Right::Escalate], &over).await;
     }
-    call.gives = Some(Gift { tenant: tenant.clone(), role: role.clone(), scope: scope.clone() });
+    let now = call.node.wall().latest();
+    let end = match end {
+        End::Never => END_OF_TIME,
+        End::At(end) => *end,
+        End::After(ms) => start.unwrap_or(now).max(now).plus_ms(ms.get()),
+    };
+    call.gives =
+        Some(Gift { tenant: tenant.clone(), role: role.clone(), scope: scope.clone(), end: end.min(END_OF_TIME) });
     Ok(call)
 }
 

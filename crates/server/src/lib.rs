@@ -34,6 +34,7 @@ mod lookback;
 mod lookup;
 mod meter;
 mod needs;
+mod paging;
 mod peer;
 mod reading;
 mod ready;

@@ -2,7 +2,7 @@
 
 use portcullis_machine::Outcome;
 use portcullis_machine::command::End;
-use portcullis_model::LockId;
+use portcullis_model::{LockId, Right, Subject, TenantId};
 use portcullis_node::Action;
 use portcullis_wire::v1::create_lock_request::Until;
 use portcullis_wire::v1::locks_server::Locks;
@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 
 use crate::call::{Call, position};
 use crate::callers::Gate;
-use crate::error;
+use crate::{error, paging};
 
 pub(crate) struct Service {
     pub(crate) gate: Gate,
@@ -26,6 +26,7 @@ impl Locks for Service {
         let call = Call::new(&self.gate, request).await?;
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
         let action = create(&call.message).map_err(error::field)?;
+        let call = authorize_target(call, &tenant, &action).await?;
         let options = call.message.options.clone();
         let written = call.write(tenant, options.as_ref(), action).await?;
         let position = Some(position(&self.gate.node, &written));
@@ -53,13 +54,13 @@ impl Locks for Service {
         let call = Call::new(&self.gate, request).await?;
         let message = &call.message;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
+        let (most, after) = paging::parse("locks", message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let read = call.node.locks(&source, &tenant, after.as_deref(), most).map_err(|error| error::view(&error))?;
         Ok(Response::new(v1::ListLocksResponse {
             locks: read.found.items.iter().map(wire::wire_lock).collect(),
-            next_page_token: wire::page_token(read.found.next.as_deref()),
+            next_page_token: paging::token(&call, "locks", read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         }))
     }
@@ -75,6 +76,20 @@ impl Locks for Service {
         let written = call.write(tenant, options.as_ref(), action).await?;
         Ok(Response::new(v1::DeleteLockResponse { position: Some(position(&self.gate.node, &written)) }))
     }
+}
+
+/// Requires `administer` for a lock that names an administrator of the tenant, because the lock suspends its rights.
+async fn authorize_target<T>(call: Call<T>, tenant: &TenantId, action: &Action) -> Result<Call<T>, Status> {
+    let Action::CreateLock { target, .. } = action else { return Ok(call) };
+    let Subject::Object(target) = target.as_subject() else { return Ok(call) };
+    if !call.admission.is_proven() || *tenant == TenantId::system() {
+        return Ok(call);
+    }
+    let administers = call.node.holds_right((target, &[]), (Right::Administer, tenant), None, call.deadline).await;
+    if administers.map_err(|problem| call.hinted(error::decide(&problem)))? {
+        return call.needing(&[Right::Revoke, Right::Administer], tenant).await;
+    }
+    Ok(call)
 }
 
 fn create(message: &v1::CreateLockRequest) -> Result<Action, FieldError> {

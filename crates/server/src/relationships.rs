@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::call::{Call, position};
 use crate::callers::Gate;
 use crate::lookup::Stream;
-use crate::{bulk, error};
+use crate::{bulk, error, paging};
 
 pub(crate) struct Service {
     pub(crate) gate: Gate,
@@ -95,14 +95,14 @@ impl Relationships for Service {
         let message = &call.message;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
         let filter = wire::relationship_filter(message.filter.as_ref()).map_err(error::field)?;
-        let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
+        let (most, after) = paging::parse("relationships", message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let read = call.node.relationships(&source, &tenant, &filter, after.as_deref(), most);
         let read = read.map_err(|error| error::view(&error))?;
         Ok(Response::new(v1::ReadRelationshipsResponse {
             relationships: read.found.items.iter().map(ToString::to_string).collect(),
-            next_page_token: wire::page_token(read.found.next.as_deref()),
+            next_page_token: paging::token(&call, "relationships", read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         }))
     }

@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status};
 
 use crate::call::{Call, position};
 use crate::callers::Gate;
-use crate::error;
+use crate::{error, paging};
 
 pub(crate) struct Service {
     pub(crate) gate: Gate,
@@ -52,13 +52,13 @@ impl RiskScores for Service {
         let call = Call::new(&self.gate, request).await?;
         let message = &call.message;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
+        let (most, after) = paging::parse("risk-scores", message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let read = call.node.risks(&source, &tenant, after.as_deref(), most).map_err(|error| error::view(&error))?;
         Ok(Response::new(v1::ListRiskScoresResponse {
             risk_scores: read.found.items.iter().map(wire::wire_risk).collect(),
-            next_page_token: wire::page_token(read.found.next.as_deref()),
+            next_page_token: paging::token(&call, "risk-scores", read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         }))
     }

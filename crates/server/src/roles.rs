@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 
 use crate::call::{Call, position};
 use crate::callers::Gate;
-use crate::error;
+use crate::{error, paging};
 
 pub(crate) struct Service {
     pub(crate) gate: Gate,
@@ -61,14 +61,14 @@ impl Roles for Service {
         let call = Call::new(&self.gate, request).await?;
         let message = &call.message;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
+        let (most, after) = paging::parse("roles", message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let read = call.node.roles(&source, &tenant, after.as_deref(), most).map_err(|error| error::view(&error))?;
         let roles = read.found.items.iter().map(|role| shown(&call, &source, &tenant, role));
         Ok(Response::new(v1::ListRolesResponse {
             roles: roles.collect::<Result<_, _>>()?,
-            next_page_token: wire::page_token(read.found.next.as_deref()),
+            next_page_token: paging::token(&call, "roles", read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         }))
     }

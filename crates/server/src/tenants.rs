@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status};
 
 use crate::call::{Call, position};
 use crate::callers::Gate;
-use crate::error;
+use crate::{error, paging};
 
 pub(crate) struct Service {
     pub(crate) gate: Gate,
@@ -37,12 +37,12 @@ impl Tenants for Service {
     ) -> Result<Response<v1::ListTenantsResponse>, Status> {
         let call = Call::new(&self.gate, request).await?;
         let message = &call.message;
-        let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
+        let (most, after) = paging::parse("tenants", message.page_size, &message.page_token)?;
         let source = call.source_of_now(message.consistency.as_ref()).await?;
         let read = call.node.tenants(&source, after.as_deref(), most).map_err(|error| error::view(&error))?;
         Ok(Response::new(v1::ListTenantsResponse {
             tenants: read.found.items.iter().map(|tenant| measured(&call.node, tenant)).collect(),
-            next_page_token: wire::page_token(read.found.next.as_deref()),
+            next_page_token: paging::token(&call, "tenants", read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         }))
     }

@@ -5,14 +5,14 @@
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
 use portcullis_machine::Effect;
 use portcullis_machine::elevation::{Put, is_elevated_only};
 use portcullis_model::{GroupId, Revision, Token, limit};
-use portcullis_node::{ChangeKind, Node, Told, Wanted, Watched, Watcher};
+use portcullis_node::{ChangeKind, Node, Told, ViewError, Wanted, Watched, Watcher};
 use portcullis_wire::v1::change::Change;
 use portcullis_wire::v1::watch_server::Watch;
 use portcullis_wire::{self as wire, FieldError, v1};
@@ -45,8 +45,11 @@ impl Watch for Service {
             (!since.is_empty()).then(|| wire::field("since", since)).transpose().map_err(error::field)?;
         let begun = call.node.watch(watched, since, call.deadline).await;
         let begun = begun.map_err(|error| call.hinted(error::watch(&error)))?;
-        let told = events(&self.gate.node, begun, self.stopped.clone(), response);
-        Ok(Response::new(call.while_admitted(told)))
+        // The watch must not keep a stopped node alive.
+        let node = Arc::downgrade(&self.gate.node);
+        let told =
+            events(&self.gate.node, begun, self.stopped.clone(), move |group, told| response(&node, group, told));
+        Ok(Response::new(call.while_admitted(Box::pin(told.map(|told| told?)))))
     }
 }
 
@@ -168,9 +171,10 @@ fn checkpoint_every(given: Option<&wire::Duration>) -> Result<Duration, FieldErr
     }
 }
 
-fn response(group: GroupId, told: Told) -> v1::WatchResponse {
+fn response(node: &Weak<Node>, group: GroupId, told: Told) -> Result<v1::WatchResponse, Status> {
+    let node = node.upgrade().ok_or_else(|| error::view(&ViewError::Stopping))?;
     let position = Some(wire::position(group, told.position()));
-    match told {
+    Ok(match told {
         Told::Checkpoint(_) => v1::WatchResponse { position, is_checkpoint: true, ..v1::WatchResponse::default() },
         Told::Commit(commit) => v1::WatchResponse {
             position,
@@ -182,20 +186,23 @@ fn response(group: GroupId, told: Told) -> v1::WatchResponse {
             changes: commit
                 .effects
                 .iter()
-                .filter_map(|effect| change(effect, &commit.effects))
-                .map(|change| v1::Change { change: Some(change) })
-                .collect(),
+                .filter_map(|effect| change(&node, effect, &commit.effects).transpose())
+                .map(|change| change.map(|change| v1::Change { change: Some(change) }))
+                .collect::<Result<_, _>>()
+                .map_err(|problem| error::view(&problem))?,
         },
-    }
+    })
 }
 
 /// An effect as a caller takes it, which is one of `all`.
-fn change(effect: &Effect, all: &[Effect]) -> Option<Change> {
-    Some(match effect {
+fn change(node: &Node, effect: &Effect, all: &[Effect]) -> Result<Option<Change>, ViewError> {
+    Ok(Some(match effect {
         Effect::PutRelationship { relationship, .. } => Change::RelationshipTouched(relationship.to_string()),
         Effect::PutTuple { tuple, .. } => Change::RelationshipTouched(tuple.to_string()),
         Effect::DeleteRelationship { relationship, .. } => Change::RelationshipDeleted(relationship.to_string()),
-        Effect::PutGrant { grant, .. } => Change::Grant(Box::new(wire::wire_grant(grant))),
+        Effect::PutGrant { tenant, grant } => {
+            Change::Grant(Box::new(wire::wire_grant_under(grant, node.terms_of(tenant, grant)?.as_ref())))
+        }
         Effect::PutRole { role, .. } => Change::Role(wire::wire_role(role, is_elevated_only(all, &role.id))),
         Effect::DeleteRole { role, .. } => Change::RoleDeleted(role.to_string()),
         Effect::PutSchema { schema, .. } => Change::Schema(schema.text.clone()),
@@ -228,6 +235,6 @@ fn change(effect: &Effect, all: &[Effect]) -> Option<Change> {
         | Effect::PutNotBefore { .. }
         | Effect::Elevation { .. }
         | Effect::Webhook { .. }
-        | Effect::Alert { .. } => return None,
-    })
+        | Effect::Alert { .. } => return Ok(None),
+    }))
 }

@@ -48,6 +48,7 @@ mod rights;
 mod risk;
 mod schemas;
 mod secrets;
+mod self_service;
 mod serving;
 mod shell;
 mod signals;

@@ -133,3 +133,88 @@ async fn a_write_whose_first_attempt_was_cut_off_has_an_unknown_outcome() -> any
     assert!(matches!(error, Error::Unreachable { .. }), "{error:?}");
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_refuses_the_page_token_of_another() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let client = cluster.client(1);
+    for id in ["a", "b"] {
+        client.create_role(requests::role(id, ["document#view"])).await?;
+    }
+    let page_token = client.list_roles(v1::ListRolesRequest { page_size: 1, ..<_>::default() }).await?.next_page_token;
+    let mut refused = 0;
+    for method in crate::methods::Method::all() {
+        let Some(input) = method.input.clone().filter(|input| input.get_field_by_name("page_token").is_some()) else {
+            continue;
+        };
+        let mut message = prost_reflect::DynamicMessage::new(input);
+        let texts = [
+            ("page_token", page_token.as_str()),
+            ("id", "a"),
+            ("permission", "view"),
+            ("resource", "document:a"),
+            ("resource_type", "document"),
+            ("subject", "user:a"),
+            ("subject_type", "user"),
+        ];
+        for (name, text) in texts {
+            if message.get_field_by_name(name).is_some_and(|value| value.as_str().is_some()) {
+                message.set_field_by_name(name, prost_reflect::Value::String(text.to_owned()));
+            }
+        }
+        match method.call(client, "", "default", Some(&message)).await? {
+            Ok(_) => assert_eq!(method.name(), "Roles/ListRoles"),
+            Err(status) => {
+                assert_eq!(status.code(), tonic::Code::InvalidArgument, "{}: {status}", method.name());
+                assert!(status.message().contains("page_token"), "{}: {status}", method.name());
+                refused += 1;
+            }
+        }
+    }
+    assert!(refused >= 12, "only {refused} lists were tried");
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_page_of_grants_with_a_rare_tag_examines_a_bounded_number() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let client = cluster.client(1);
+    make_viewer(client).await?;
+    let grant = |id: String| v1::CreateGrantRequest { id, ..may_view("alice", "plan") };
+    let made = stream::iter(0..2_200).map(|nth| client.create_grant(grant(format!("g{nth}"))));
+    made.buffer_unordered(32).try_collect::<Vec<_>>().await?;
+    client.create_grant(v1::CreateGrantRequest { tags: vec!["rare".to_owned()], ..grant("z".to_owned()) }).await?;
+    let filter = Some(v1::GrantFilter { tag: "rare".to_owned(), ..<_>::default() });
+    let first = client.list_grants(v1::ListGrantsRequest { filter, page_size: 100, ..<_>::default() }).await?;
+    assert!(first.grants.is_empty() && !first.next_page_token.is_empty(), "{first:?}");
+    assert_eq!(listed(client, "", "rare").await?, [["z"]]);
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watched_grant_has_the_same_fields_as_one_that_is_read() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let client = cluster.client(1);
+    let since = client.create_role(requests::role("r", ["document#view"])).await?.position.unwrap_or_default().token;
+    let (session, tags) = ("s1".to_owned(), vec!["b".to_owned(), "a".to_owned()]);
+    let grant = v1::CreateGrantRequest { session, tags, ..requests::grant("g", "user:alice", "r", "document:plan") };
+    let get = || client.get_grant(v1::GetGrantRequest { id: "g".to_owned(), ..<_>::default() });
+    let created = client.create_grant(grant).await?.grant;
+    assert_eq!(created, get().await?.grant);
+    client.revoke_grants(requests::revoke("g")).await?;
+    let expected: Vec<_> = created.into_iter().chain(get().await?.grant).collect();
+
+    let mut watch = portcullis_wire::v1::watch_client::WatchClient::new(client.channel());
+    let mut events = watch.watch(v1::WatchRequest { since, ..<_>::default() }).await?.into_inner();
+    let mut watched = Vec::new();
+    while watched.len() < 2 {
+        for change in events.message().await?.expect("the watch goes on").changes {
+            if let Some(v1::change::Change::Grant(grant)) = change.change {
+                watched.push(*grant);
+            }
+        }
+    }
+    assert_eq!(watched, expected);
+    drop(events);
+    cluster.finish()
+}

@@ -216,3 +216,24 @@ async fn a_terminal_shows_wildcards_conditions_and_all_types() -> anyhow::Result
     assert_eq!(client.check(views("alice", "plan")).await?.decision(), Allow);
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interval_that_reaches_into_a_deleted_tenant_is_an_error() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let environment = [("PORTCULLIS_ENDPOINT", cluster.node(1).client_address.as_str())];
+    let run = async |line: &str| crate::shell::run_in(&environment, &line.split(' ').collect::<Vec<_>>()).await;
+    let client = cluster.client(1);
+    let create = async || -> anyhow::Result<u64> {
+        client.create_tenant(v1::CreateTenantRequest { id: "acme".to_owned(), options: None }).await?;
+        let role = v1::CreateRoleRequest { tenant: "acme".to_owned(), ..requests::role(VIEWER, ["document#view"]) };
+        Ok(client.create_role(role).await?.position.context("a write has a position")?.revision)
+    };
+    let old = create().await?;
+    client.delete_tenant(v1::DeleteTenantRequest { id: "acme".to_owned(), ..<_>::default() }).await?;
+    let new = create().await?;
+    let ran = run(&format!("--tenant acme who --could view document:plan --between {old} now")).await?;
+    assert!(ran.status != Some(0) && ran.stderr.contains("was deleted at"), "{ran:?}");
+    // An interval may begin before the tenant was created again.
+    run(&format!("--tenant acme who --could view document:plan --between {} now", new - 2)).await?.done();
+    cluster.finish()
+}

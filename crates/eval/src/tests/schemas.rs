@@ -118,7 +118,16 @@ fn expression() -> impl Strategy<Value = String> {
     })
 }
 
+/// Schemas in which no data can form a cycle through an exclusion, so that every check has an answer.
 pub(super) fn schema() -> impl Strategy<Value = String> {
+    any_schema().prop_filter("a permission may exclude itself", |text| !may_exclude_itself(&compile(text).unwrap()))
+}
+
+fn may_exclude_itself(schema: &Schema) -> bool {
+    schema.wavers(&"folder".parse().unwrap(), "view")
+}
+
+fn any_schema() -> impl Strategy<Value = String> {
     (expression(), expression(), prop::sample::select(&["member + guest", "member & guest", "member - guest"][..]))
         .prop_map(|(folder, document, all)| {
             let members = "relation viewer: user | user:* | team#member | group#member | group#all | folder#banned
@@ -246,6 +255,34 @@ fn schemas_agree_with_the_oracle() {
         allows.min(denies) * 5 > allows + denies,
         "the worlds are too thin to mean anything: {allows} and {denies}"
     );
+}
+
+#[test]
+fn a_cycle_through_an_exclusion_is_an_error_and_other_answers_agree_with_the_oracle() {
+    let (errors, answers) = (Cell::new(0_u32), Cell::new(0_u32));
+    let worlds = (any_schema(), prop::collection::btree_set(tuple(), 30..60));
+    let tested = runner(500).run(&worlds, |(schema, tuples)| {
+        let schema = compile(&schema).unwrap();
+        let mut facts = vec![Fact::Schema(schema.clone())];
+        facts.extend(tuples.iter().cloned().map(Fact::Tuple));
+        let (memory, budget) = (load(&facts), Budget::new(&in_time));
+        let relationships: Vec<&Relationship> = tuples.iter().map(|tuple| &tuple.relationship).collect();
+        for (subject, permission, resource) in &questions() {
+            let checked = check(&memory, Query { subject, permission, resource }, Some(CLOCK), &budget);
+            if checked == Err(Error::ExclusionCycle) {
+                prop_assert!(may_exclude_itself(&schema));
+                errors.set(errors.get() + 1);
+                continue;
+            }
+            let oracle = Oracle { schema: &schema, relationships: &relationships, subject };
+            let expected = oracle.holds(resource, permission.as_str(), &mut Vec::new());
+            prop_assert_eq!(checked.unwrap().bounds.decided(), Some(expected));
+            answers.set(answers.get() + u32::from(may_exclude_itself(&schema)));
+        }
+        Ok(())
+    });
+    tested.unwrap();
+    assert!(errors.get() > 10 && answers.get() > 10, "{errors:?} errors and {answers:?} answers");
 }
 
 /// A relation that leads to many groups is met from the side of the few that the subject is in.

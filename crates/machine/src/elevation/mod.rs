@@ -48,6 +48,7 @@ pub use refusal::Refusal;
 pub use request::RequestAccess;
 pub use review::ReviewRequest;
 pub use rules::{Preview, preview};
+pub(crate) use separation::separates;
 pub use separation::{CreateSeparation, DeleteSeparation};
 pub(crate) use separation::{check_grant, check_role};
 pub use standing::asked;

@@ -1,5 +1,6 @@
 use portcullis_model::{
-    AccessRequest, Entitlement, Object, RequestId, RequestState, Review, RoleId, Step, Subject, TenantId, Verdict,
+    AccessRequest, Entitlement, GrantFilter, Object, RequestId, RequestState, Review, RoleId, Step, Subject, TenantId,
+    Verdict,
 };
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +8,10 @@ use super::request::decided;
 use super::standing::{Standing, standing};
 use super::{Memberships, Refusal, Sight, holding, locked};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Footprint, State, Touch};
+use crate::{Effect, Footprint, State, Touch, restriction};
+
+/// The permission, granted in `system` on `entitlement:TENANT/ID`, that makes a caller a trusted relay for an entitlement.
+const RELAY: &str = "entitlement#relay";
 
 /// Agrees to a request, or refuses it. The last approval makes the grant in the same commit. Of emergency access, which is
 /// given at once, the use is judged.
@@ -122,6 +126,10 @@ impl ReviewRequest {
         if is_own {
             return Err(Refusal::OwnRequest { who, request: id() }.into());
         }
+        let approves_own = self.verdict == Verdict::Approve && asked_by.caller == actor.caller;
+        if approves_own && restriction::applies(context) && !is_relay(context, request)? {
+            return Err(Refusal::OwnRequest { who: actor.caller.clone(), request: id() }.into());
+        }
         if request.reviews.iter().any(|review| *review.by.person() == who) {
             return Err(Refusal::ReviewedAlready { who, request: id() }.into());
         }
@@ -162,6 +170,25 @@ impl ReviewRequest {
         let live = grant.into_iter().filter(|grant| grant.state.is_live()).collect();
         Ok(crate::command::revoke(context, live).1)
     }
+}
+
+/// Returns whether the caller may pass on both a request and its approvals, as a chat bot does.
+fn is_relay<S: State>(context: &Context<'_, S>, request: &AccessRequest) -> Result<bool, Stop> {
+    let Context { state, tenant, clock, actor, .. } = context;
+    let Ok(scope) = format!("entitlement:{tenant}/{}", request.entitlement).parse() else { return Ok(false) };
+    let Some(created) = state.tenant(tenant)?.map(|tenant| tenant.created) else { return Ok(false) };
+    let system = TenantId::system();
+    let filter = GrantFilter { subject: Some(actor.caller.clone()), role: None, scope: Some(scope) };
+    for grant in state.live_grants(&system, &filter, portcullis_model::limit::ENDED_BY_FILTER_MAX)? {
+        // An older grant was meant for a deleted tenant of the same name.
+        let is_valid =
+            grant.created > created && grant.state.gives() && grant.window.end.is_none_or(|end| clock.latest() < end);
+        let role = state.role(&system, &grant.role)?;
+        if is_valid && role.is_some_and(|role| role.permissions.iter().any(|named| named.to_string() == RELAY)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// A request that waits for reviews, of itself or of its use.

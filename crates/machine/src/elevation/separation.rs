@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use portcullis_model::{
-    Clock, Grant, GrantFilter, Role, RoleId, Separation, SeparationId, SeparationKind, Subject, TenantId, Timestamp,
-    limit,
+    Clock, Grant, GrantFilter, Object, Role, RoleId, Separation, SeparationId, SeparationKind, Subject, TenantId,
+    Timestamp, limit,
 };
 use serde::{Deserialize, Serialize};
 
@@ -110,6 +110,13 @@ pub(crate) fn check_role<S: State>(context: &Context<'_, S>, role: &Role) -> Res
         }
     }
     Ok(())
+}
+
+/// Returns whether a subject holds a role of a separation, and so is limited by it.
+pub(crate) fn separates<S: State>(context: &Context<'_, S>, id: &SeparationId, who: &Object) -> Result<bool, Stop> {
+    let filter = GrantFilter { subject: Some(Subject::Object(who.clone())), ..GrantFilter::default() };
+    let held = included(context, granted(context, &filter)?.into_iter().map(|grant| grant.role))?;
+    Ok(context.state.separations(context.tenant)?.iter().any(|set| set.id == *id && !set.roles.is_disjoint(&held)))
 }
 
 fn keep<S: State>(context: &Context<'_, S>, sets: &[Separation], grant: &Grant) -> Result<(), Stop> {

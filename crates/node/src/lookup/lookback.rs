@@ -73,6 +73,14 @@ pub enum LookbackError {
         /// The last.
         until: Timestamp,
     },
+    /// The interval begins before the tenant was last deleted.
+    #[error("tenant `{tenant}` was deleted at {deleted}, with its history: begin at a later moment")]
+    TenantDeleted {
+        /// The tenant.
+        tenant: TenantId,
+        /// When it was last deleted.
+        deleted: Timestamp,
+    },
     /// Too much has happened in between.
     #[error(
         "more than {most} changes between the two moments may matter to the answer: ask for less at a time, from the first \
@@ -188,7 +196,7 @@ impl Node {
         since: When,
         tenant: &TenantId,
         deadline: Instant,
-    ) -> Result<(Arc<View>, Clock), DecideError> {
+    ) -> Result<(Arc<View>, Clock), LookbackError> {
         match self.at(since, tenant, deadline).await {
             Err(DecideError::Check(missing @ CheckError::TenantMissing(_))) => {
                 let (reader, of) = (self.reader.clone(), tenant.clone());
@@ -196,10 +204,40 @@ impl Node {
                 // The newest rows may hold one that is not visible yet.
                 let made = made.filter(|made| made.created <= self.visible()).ok_or(missing)?;
                 let revision = Token { group: self.group_id(), revision: made.created };
-                self.at(When::Revision(revision), tenant, deadline).await
+                let first = match since {
+                    When::Now => made.created,
+                    When::Revision(token) => token.revision,
+                    When::Time(time) => self.token_at(time, deadline).await?.revision,
+                };
+                if let Some(deleted) = self.last_deletion(tenant, (first, made.created), deadline).await? {
+                    return Err(LookbackError::TenantDeleted { tenant: tenant.clone(), deleted });
+                }
+                Ok(self.at(When::Revision(revision), tenant, deadline).await?)
             }
-            begun => begun,
+            begun => Ok(begun?),
         }
+    }
+
+    /// Returns when a tenant was last deleted between two revisions, if it was.
+    async fn last_deletion(
+        &self,
+        tenant: &TenantId,
+        (mut after, upto): (Revision, Revision),
+        deadline: Instant,
+    ) -> Result<Option<Timestamp>, LookbackError> {
+        let is_deletion = |effect: &Effect| matches!(effect, Effect::DropTenant(gone) if gone == tenant);
+        let mut deleted = None;
+        while after < upto {
+            if Instant::now() >= deadline {
+                return Err(CheckError::DeadlineExceeded.into());
+            }
+            let reader = self.reader.clone();
+            let read = blocking(move || Ok(reader.changes(after, upto, PIECE)?)).await?;
+            let last = read.records.iter().rfind(|record| record.change.effects.iter().any(is_deletion));
+            deleted = last.map(|record| record.change.at).or(deleted);
+            after = read.reached;
+        }
+        Ok(deleted)
     }
 
     /// The version and the time of a moment.

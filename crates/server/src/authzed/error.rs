@@ -44,6 +44,7 @@ pub(super) fn check(node: &Node, tenant: &TenantId, error: &CheckError) -> Statu
         CheckError::Caveat { .. } => status(Code::InvalidArgument, "CAVEAT_EVALUATION_ERROR", error.to_string()),
         CheckError::TenantMissing(_)
         | CheckError::VisitedExceeded { .. }
+        | CheckError::ExclusionCycle
         | CheckError::DeadlineExceeded
         | CheckError::Undecided
         | CheckError::Overtaken

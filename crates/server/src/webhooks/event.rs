@@ -3,7 +3,7 @@
 use portcullis_machine::elevation::{Put, is_elevated_only};
 use portcullis_machine::{Change, Command, Effect, StoredSchema};
 use portcullis_model::{
-    AccessRequest, Alert, EventKind, Grant, GrantState, Lock, LockId, RequestState, Role, RoleId, TenantId,
+    AccessRequest, Alert, EventKind, Grant, GrantState, Lock, LockId, RequestState, Role, RoleId, TenantId, Terms,
 };
 use portcullis_wire as wire;
 use portcullis_wire::v1::event_data;
@@ -105,10 +105,10 @@ fn request_kind(state: &RequestState, is_new: bool) -> EventKind {
 }
 
 impl About<'_> {
-    /// It as a message.
-    pub(super) fn object(&self) -> event_data::Object {
+    /// Returns it as a message. `terms` are those of a grant.
+    pub(super) fn object(&self, terms: Option<&Terms>) -> event_data::Object {
         match self {
-            Self::Grant(grant) => event_data::Object::Grant(Box::new(wire::wire_grant(grant))),
+            Self::Grant(grant) => event_data::Object::Grant(Box::new(wire::wire_grant_under(grant, terms))),
             Self::Role(role, elevated_only) => event_data::Object::Role(wire::wire_role(role, *elevated_only)),
             Self::RoleDeleted(role) => event_data::Object::RoleDeleted(role.to_string()),
             Self::Schema(schema) => event_data::Object::Schema(schema.text.clone()),

@@ -5,7 +5,9 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use http::StatusCode;
 use portcullis_machine::Change;
-use portcullis_model::{Actor, ClusterId, EventPlace, GroupId, Reason, Revision, TenantId, Timestamp, Webhook, limit};
+use portcullis_model::{
+    Actor, ClusterId, EventPlace, GroupId, Reason, Revision, TenantId, Terms, Timestamp, Webhook, limit,
+};
 use portcullis_node::Node;
 use portcullis_pki::ClusterKey;
 use portcullis_pki::tls::Credentials;
@@ -76,6 +78,7 @@ impl Post {
         secret: &Secret,
         cluster: ClusterId,
         (change, effect): (&Change, u32),
+        terms: Option<&Terms>,
     ) -> Result<(), SendError> {
         let event = event(change, effect).expect("INVARIANT: only what is an event waits to be told");
         let letter = Letter {
@@ -86,7 +89,7 @@ impl Post {
             actor: &change.actor,
             reason: change.reason.as_ref(),
             revision: change.revision,
-            object: Some(event.about.object()),
+            object: Some(event.about.object(terms)),
         };
         self.send(webhook, secret, letter).await
     }

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 use super::post::{Post, id};
 use crate::call::{Call, position};
 use crate::callers::Gate;
-use crate::error;
+use crate::{error, paging};
 
 pub(crate) struct Service {
     pub(crate) gate: Gate,
@@ -134,7 +134,7 @@ impl Webhooks for Service {
         let call = Call::new(&self.gate, request).await?;
         let message = &call.message;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let (most, after) = wire::page(message.page_size, &message.page_token).map_err(error::field)?;
+        let (most, after) = paging::parse("dead-letters", message.page_size, &message.page_token)?;
         let webhook = standing(&call, &message.tenant, &message.id).await?.found.webhook.id;
         let source = call.source(None).await?;
         let read = call.node.dead_letters(&source, &tenant, &webhook, after.as_deref(), most);
@@ -143,7 +143,7 @@ impl Webhooks for Service {
         let letters = read.found.items.iter().map(|letter| wire::wire_dead_letter(letter, id(cluster, letter.place)));
         Ok(Response::new(v1::ListDeadLettersResponse {
             dead_letters: letters.collect(),
-            next_page_token: wire::page_token(read.found.next.as_deref()),
+            next_page_token: paging::token(&call, "dead-letters", read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         }))
     }

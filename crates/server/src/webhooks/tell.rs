@@ -17,7 +17,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::event::events;
+use super::event::{About, event, events};
 use super::post::Post;
 use crate::meter;
 
@@ -186,10 +186,14 @@ impl Teller {
             match outbox.next(begun.elapsed()) {
                 Next::Tell(Waiting { place, event: (change, effect), .. }) => {
                     let place = *place;
+                    let terms = match event(change, *effect).map(|event| event.about) {
+                        Some(About::Grant(grant)) => self.node.terms_of(&self.tenant, grant)?,
+                        _ => None,
+                    };
                     let permit = self.under_way.acquire().await;
                     let started = Instant::now();
                     let to = (&self.tenant, &*self.webhook);
-                    let sent = self.post.tell(to, &secret, cluster, (&**change, *effect)).await;
+                    let sent = self.post.tell(to, &secret, cluster, (&**change, *effect), terms.as_ref()).await;
                     drop(permit);
                     let random = u64::from_be_bytes(self.node.secret());
                     let result = sent.map_err(|error| error.to_string());

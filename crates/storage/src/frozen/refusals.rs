@@ -154,7 +154,12 @@ fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
         Some(Refusal::DeadLetterMissing { .. }) => Refusal::SigningKeysFull { most: 300 },
         Some(Refusal::SigningKeysFull { .. }) => Refusal::Witnessed(witnessed_after(None).unwrap()),
         Some(Refusal::Witnessed(_)) => Refusal::RiskMissing("user:a".parse().unwrap()),
-        Some(Refusal::RiskMissing(_)) => return None,
+        Some(Refusal::RiskMissing(_)) => Refusal::OwnRestriction {
+            who: "user:a".parse().unwrap(),
+            restriction: portcullis_machine::Restriction::NotBefore,
+        },
+        Some(Refusal::OwnRestriction { .. }) => Refusal::LastAdministratorKey,
+        Some(Refusal::LastAdministratorKey) => return None,
     })
 }
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{decided, open};
 use crate::command::{Context, Decided, Stop, revoke};
-use crate::{Effect, Footprint, Outcome, State, Touch, rights};
+use crate::{Effect, Footprint, Outcome, State, Touch, administrators, rights};
 
 /// Ends a review before it is due.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,10 +109,11 @@ fn revoke_unanswered<S: State>(context: &Context<'_, S>, review: &AccessReview) 
     let context = Context { reason: Some(&reason), ..*context };
     let (_, effects) = revoke(&context, live.clone());
     match rights::check_last_administrator(*state, &effects) {
-        Ok(()) => Ok(effects),
-        // Nobody would be left to repair what silence has done.
-        Err(Stop::Refused(_)) => {
+        Ok(()) if !administrators::loses_last_key(&context, &effects)? => Ok(effects),
+        // No administrator would be left to undo the revocations.
+        Ok(()) | Err(Stop::Refused(_)) => {
             live.retain(|grant| !rights::is_lasting(grant));
+            administrators::spare_keys(&context, &mut live)?;
             Ok(revoke(&context, live).1)
         }
         Err(unreadable) => Err(unreadable),

@@ -1,0 +1,161 @@
+//! Keeps an authenticated caller from lifting or weakening a restriction on itself.
+//!
+//! The rule reads a command's effects, so it covers every command that can produce them. It applies to the caller and to the
+//! subject that the caller acts for. Unauthenticated callers are exempt, because they can choose any name.
+
+use std::collections::BTreeSet;
+
+use portcullis_model::{
+    Actor, Lock, LockId, Object, Relationship, SeparationId, Subject, SubjectFilter, TupleFilter, Verified, limit,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::command::{Context, Stop};
+use crate::elevation::{self, Put};
+use crate::{Effect, Refusal, State, since};
+
+/// Something that limits a subject's access.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Restriction {
+    /// A lock on the subject or on one of its groups.
+    Lock(LockId),
+    /// The contract of an external subject.
+    Contract,
+    /// The subject's risk score.
+    RiskScore,
+    /// The time before which the subject's credentials are invalid.
+    NotBefore,
+    /// A separation of duty over a role that the subject holds.
+    Separation(SeparationId),
+}
+
+impl std::fmt::Display for Restriction {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Lock(id) => write!(f, "lock `{id}`"),
+            Self::Contract => f.write_str("its contract"),
+            Self::RiskScore => f.write_str("its risk score"),
+            Self::NotBefore => f.write_str("its not-before time"),
+            Self::Separation(id) => write!(f, "separation `{id}`"),
+        }
+    }
+}
+
+/// Returns whether the rules against self-service apply to a command.
+pub(crate) fn applies<S>(context: &Context<'_, S>) -> bool {
+    let is_authenticated = match context.actor.verified {
+        Verified::ApiKey(_) | Verified::Certificate | Verified::Token => true,
+        Verified::Internal | Verified::Assumed => false,
+    };
+    is_authenticated && context.version >= since::NO_SELF_SERVICE
+}
+
+/// Refuses effects that weaken a restriction on the actor.
+pub(crate) fn check<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Result<(), Stop> {
+    if !applies(context) {
+        return Ok(());
+    }
+    let Actor { caller, on_behalf_of, .. } = context.actor;
+    for subject in std::iter::once(caller).chain(on_behalf_of) {
+        let Subject::Object(who) = subject else { continue };
+        let refuse = |restriction| Err(Refusal::OwnRestriction { who: who.clone(), restriction }.into());
+        for effect in effects {
+            if let Some(restriction) = weakened(context, who, effect)? {
+                return refuse(restriction);
+            }
+        }
+        if let Some(lock) = left_lock(context, who, effects)? {
+            return refuse(Restriction::Lock(lock));
+        }
+    }
+    Ok(())
+}
+
+fn weakened<S: State>(context: &Context<'_, S>, who: &Object, effect: &Effect) -> Result<Option<Restriction>, Stop> {
+    let state = context.state;
+    Ok(match effect {
+        Effect::DeleteLock { tenant, id, .. } => match state.lock(tenant, id)? {
+            Some(lock) if is_imposed(context, &lock) => {
+                groups(context, who, &[])?.contains(lock.target.as_subject()).then_some(Restriction::Lock(lock.id))
+            }
+            Some(_) | None => None,
+        },
+        Effect::Elevation { put: Put::NoExternal(subject), .. } if subject == who => Some(Restriction::Contract),
+        Effect::Elevation { tenant, put: Put::External(new) } if new.subject == *who => state
+            .external(tenant, who)?
+            .filter(|old| new.until > old.until || new.sponsor != old.sponsor)
+            .map(|_| Restriction::Contract),
+        Effect::Elevation { put: Put::NoSeparation(id), .. } => {
+            elevation::separates(context, id, who)?.then(|| Restriction::Separation(id.clone()))
+        }
+        // An unknown score satisfies no condition, so any first score may give access.
+        Effect::PutRisk { tenant, risk } if risk.subject == *who => {
+            state.risk(tenant, who)?.is_none_or(|old| risk.score < old.score).then_some(Restriction::RiskScore)
+        }
+        Effect::DeleteRisk { subject, .. } if subject == who => Some(Restriction::RiskScore),
+        Effect::PutNotBefore { subject, time } if subject == who => {
+            state.not_before(who)?.filter(|old| time < old).map(|_| Restriction::NotBefore)
+        }
+        Effect::EraseSubject { subject, .. } if subject == who => {
+            state.not_before(who)?.map(|_| Restriction::NotBefore)
+        }
+        _ => None,
+    })
+}
+
+/// Returns a lock that covers the subject through a group which the effects take it out of.
+fn left_lock<S: State>(context: &Context<'_, S>, who: &Object, effects: &[Effect]) -> Result<Option<LockId>, Stop> {
+    let removed = effects.iter().filter_map(|effect| match effect {
+        Effect::DeleteRelationship { relationship, .. } => Some(relationship),
+        // A membership that is rewritten with a caveat or an expiry may stop applying.
+        Effect::PutTuple { tuple, .. } if tuple.qualifier.caveat.is_some() || tuple.qualifier.expires.is_some() => {
+            Some(&tuple.relationship)
+        }
+        _ => None,
+    });
+    let removed: Vec<&Relationship> = removed.collect();
+    if removed.is_empty() {
+        return Ok(None);
+    }
+    let mut locks = context.state.locks(context.tenant)?;
+    locks.retain(|lock| matches!(lock.target.as_subject(), Subject::Userset { .. }) && is_imposed(context, lock));
+    if locks.is_empty() {
+        return Ok(None);
+    }
+    let (before, after) = (groups(context, who, &[])?, groups(context, who, &removed)?);
+    let is_left = |lock: &Lock| before.contains(lock.target.as_subject()) && !after.contains(lock.target.as_subject());
+    Ok(locks.into_iter().find(is_left).map(|lock| lock.id))
+}
+
+/// Returns whether another actor made the lock. An administrator who locks a whole team must be able to undo that.
+fn is_imposed<S>(context: &Context<'_, S>, lock: &Lock) -> bool {
+    lock.locked_by.caller != context.actor.caller || lock.locked_by.person() != context.actor.person()
+}
+
+/// Returns the subject, its wildcard and its groups, ignoring the relationships in `without`. Conditional memberships are included.
+fn groups<S: State>(
+    context: &Context<'_, S>,
+    who: &Object,
+    without: &[&Relationship],
+) -> Result<BTreeSet<Subject>, Stop> {
+    let mut pending = vec![Subject::Object(who.clone()), Subject::Wildcard(who.object_type.clone())];
+    let mut known: BTreeSet<Subject> = pending.iter().cloned().collect();
+    let without: BTreeSet<&Relationship> = without.iter().copied().collect();
+    while let Some(subject) = pending.pop() {
+        let filter = TupleFilter { subject: Some(SubjectFilter::from(&subject)), ..TupleFilter::default() };
+        for relationship in context.state.relationships(context.tenant, &filter, limit::MEMBERSHIPS_MAX + 1)? {
+            if without.contains(&relationship) {
+                continue;
+            }
+            let group = Subject::Userset { object: relationship.resource, relation: relationship.relation };
+            if known.insert(group.clone()) {
+                pending.push(group);
+            }
+        }
+        if known.len() > limit::MEMBERSHIPS_MAX {
+            let most = limit::MEMBERSHIPS_MAX as u64;
+            return Err(elevation::Refusal::TooManyGroups { who: who.clone(), most }.into());
+        }
+    }
+    Ok(known)
+}

@@ -1,0 +1,96 @@
+//! A caller with limited rights cannot get around a lock, an approval or the end of its own access.
+
+use std::time::Duration;
+
+use portcullis_client::{Client, v1};
+use portcullis_tests::{Cluster, requests};
+use v1::create_grant_request::Until;
+
+use crate::asking::{make_viewer, may_view};
+use crate::callers::{key_of, right};
+use crate::revocation::touch;
+use crate::shell::run_by;
+
+/// Returns a client of a subject that holds a role over a tenant.
+async fn holder(cluster: &Cluster, subject: &str, role: &str, tenant: &str) -> anyhow::Result<Client> {
+    cluster.client(1).create_grant(right(subject, role, tenant)).await?;
+    cluster.node(1).client_of(&key_of(cluster.client(1), subject).await?.key)
+}
+
+fn lasting(seconds: u64, grant: v1::CreateGrantRequest) -> anyhow::Result<v1::CreateGrantRequest> {
+    Ok(v1::CreateGrantRequest { until: Some(Until::Duration(Duration::from_secs(seconds).try_into()?)), ..grant })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_suspends_rights_over_its_tenant_and_is_no_takeover() -> anyhow::Result<()> {
+    let cluster = Cluster::start_authenticated(1, &[]).await?;
+    let root = cluster.client(1);
+    make_viewer(root).await?;
+    let gina = holder(&cluster, "user:gina", "granter", "default").await?;
+    let sam = holder(&cluster, "user:sam", "granter", "system").await?;
+    let ada = holder(&cluster, "user:ada", "admin", "default").await?;
+    for id in ["a", "b", "c", "d"] {
+        root.create_grant(v1::CreateGrantRequest { id: id.to_owned(), ..may_view("bob", id) }).await?;
+    }
+    gina.revoke_grants(requests::revoke("a")).await?;
+
+    root.create_lock(requests::lock("gina", "user:gina")).await?;
+    let refused = gina.revoke_grants(requests::revoke("b")).await.unwrap_err();
+    assert!(refused.to_string().contains("suspended"), "{refused}");
+    assert_eq!(gina.delete_lock(requests::unlock("gina")).await.unwrap_err().reason(), "PERMISSION_DENIED");
+    root.delete_lock(requests::unlock("gina")).await?;
+    gina.revoke_grants(requests::revoke("b")).await?;
+
+    // Rights on `tenant:system` stay, but do not lift their holder's lock.
+    gina.create_lock(requests::lock("sam", "user:sam")).await?;
+    sam.revoke_grants(requests::revoke("c")).await?;
+    assert_eq!(sam.delete_lock(requests::unlock("sam")).await.unwrap_err().reason(), "OWN_RESTRICTION");
+
+    // A granter suspends an administrator neither by name nor through a group.
+    assert_eq!(gina.create_lock(requests::lock("ada", "user:ada")).await.unwrap_err().reason(), "PERMISSION_DENIED");
+    root.write_relationships(touch(&["group:ops#member@user:ada"])).await?;
+    gina.create_lock(requests::lock("ops", "group:ops#member")).await?;
+    ada.revoke_grants(requests::revoke("d")).await?;
+    root.create_lock(requests::lock("ada", "user:ada")).await?;
+    assert_eq!(ada.create_grant(may_view("bob", "e")).await.unwrap_err().reason(), "PERMISSION_DENIED");
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_grant_does_not_outlast_the_access_that_permits_it() -> anyhow::Result<()> {
+    let cluster = Cluster::start_authenticated(1, &[]).await?;
+    let root = cluster.client(1);
+    make_viewer(root).await?;
+    // Gina holds the role for ten minutes, and Tom the right to grant.
+    let gina = holder(&cluster, "user:gina", "granter", "default").await?;
+    root.create_grant(lasting(600, may_view("gina", "plan"))?).await?;
+    root.create_grant(lasting(600, right("user:tom", "granter", "default"))?).await?;
+    root.create_grant(may_view("tom", "plan")).await?;
+    let tom = cluster.node(1).client_of(&key_of(root, "user:tom").await?.key)?;
+    for granter in [&gina, &tom] {
+        for grant in [may_view("gina", "plan"), lasting(601, may_view("bob", "plan"))?] {
+            let refused = granter.create_grant(grant).await.unwrap_err();
+            assert_eq!(refused.reason(), "PERMISSION_DENIED");
+            assert!(refused.to_string().contains("would outlast"), "{refused}");
+        }
+        granter.create_grant(lasting(300, may_view("bob", "plan"))?).await?;
+    }
+    root.create_grant(right("user:gina", "escalate", "default")).await?;
+    gina.create_grant(may_view("bob", "plan")).await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unanswered_review_leaves_the_administrator_its_key() -> anyhow::Result<()> {
+    let cluster = Cluster::start_authenticated(1, &[]).await?;
+    let root = cluster.client(1);
+    let bob = holder(&cluster, "user:bob", "reader", "default").await?;
+    let key = key_of(root, "user:root").await?.key;
+    let create = "--tenant system access-review create r --all --reviewer user:lena --due 1h --unanswered revoke";
+    for command in [create, "--tenant system access-review complete r"] {
+        run_by(&cluster, &key, &command.split(' ').collect::<Vec<_>>()).await?.done();
+    }
+    assert_eq!(bob.list_roles(v1::ListRolesRequest::default()).await.unwrap_err().reason(), "UNAUTHENTICATED");
+    make_viewer(root).await?;
+    cluster.finish()
+}
