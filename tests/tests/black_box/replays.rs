@@ -160,3 +160,22 @@ async fn a_decision_that_was_edited_is_found_although_its_log_is_intact() -> any
     assert!(ran.stdout.contains("which the cluster has not reached"), "{ran:?}");
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn decisions_about_an_erased_subject_are_counted_as_erased() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with(1, &["--decision-log", "*"]).await?;
+    let client = cluster.client(1);
+    make_viewer(client).await?;
+    client.create_grant(v1::CreateGrantRequest { id: "g".to_owned(), ..may_view("carol", "plan") }).await?;
+    assert_eq!(client.check(views("carol", "plan")).await?.decision(), v1::Decision::Allow);
+    client.revoke_grants(requests::revoke("g")).await?;
+    let environment = [("PORTCULLIS_ENDPOINT", cluster.node(1).client_address.as_str())];
+    run_in(&environment, &["audit", "erase", "user:carol"]).await?.done();
+    wait::until_true("the decision to be replayed", PATIENCE, async || {
+        let ran = replay(&cluster, &cluster.node(1).data_dir).await?;
+        assert_eq!(ran.status, Some(0), "{ran:?}");
+        Ok(summary(&ran)?["erased"] == 1)
+    })
+    .await?;
+    cluster.finish()
+}

@@ -1,5 +1,7 @@
 //! `portcullis audit replay`: whether what a node has decided would be decided again.
 
+mod erased;
+
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io::BufRead;
@@ -57,6 +59,7 @@ enum Why {
     InDoubt,
     ClockAhead,
     Unanswered,
+    Erased,
 }
 
 /// How many came to what.
@@ -133,6 +136,7 @@ impl Replay {
         let came: Vec<Vec<(Made, Came)>> = asked.buffer_unordered(CALLS_MAX).try_collect().await?;
         let mut came: Vec<_> = came.into_iter().flatten().collect();
         came.sort_by_key(|(made, _)| made.number);
+        self.mark_erased(&mut came).await?;
         for (made, came) in came {
             match came {
                 Came::Same => tally.same += 1,
@@ -311,7 +315,8 @@ fn print(output: Output, made: &Made, now: &str) {
 }
 
 impl Why {
-    const ALL: [Self; 5] = [Self::NotKept, Self::TenantGone, Self::InDoubt, Self::ClockAhead, Self::Unanswered];
+    const ALL: [Self; 6] =
+        [Self::NotKept, Self::TenantGone, Self::InDoubt, Self::ClockAhead, Self::Unanswered, Self::Erased];
 
     fn name(self) -> &'static str {
         match self {
@@ -320,6 +325,7 @@ impl Why {
             Self::InDoubt => "inDoubt",
             Self::ClockAhead => "clockAhead",
             Self::Unanswered => "unanswered",
+            Self::Erased => "erased",
         }
     }
 
@@ -330,6 +336,7 @@ impl Why {
             Self::InDoubt => "were denials while the answer was changing, which nobody can ask for again",
             Self::ClockAhead => "cannot be compared: the clock of the leader was ahead of that of the node",
             Self::Unanswered => "cannot be compared: the question is too much for a state of the past",
+            Self::Erased => "cannot be compared: their subjects have been erased",
         }
     }
 }

@@ -1,0 +1,93 @@
+//! Recognizes decisions that differ because a subject was erased after they were made.
+//!
+//! An erasure replaces a name with a pseudonym throughout the history, and the cluster forgets which name that was. A difference
+//! is attributed to an erasure only if the history now treats the name like an unknown one, and the recorded decision is
+//! reproduced with the pseudonym of a later erasure.
+
+use std::collections::BTreeMap;
+
+use futures::TryStreamExt;
+use portcullis_audit::Leaf;
+use portcullis_client::v1;
+use portcullis_model::Object;
+
+use super::{Came, Made, Replay, Why};
+
+/// A pseudonym that belongs to no subject.
+const UNKNOWN_KEY: &str = "~0000000000000000000000000000000000000000";
+
+impl Replay {
+    /// Counts the differences that an erasure explains as erased.
+    pub(super) async fn mark_erased(&self, results: &mut [(Made, Came)]) -> anyhow::Result<()> {
+        let mut differing: Vec<_> = results.iter_mut().filter(|(_, came)| matches!(came, Came::Differs(_))).collect();
+        let Some(first) = differing.iter().map(|(made, _)| made.recorded.revision).min() else { return Ok(()) };
+        let erasures = match self.erasures_since(first).await {
+            Ok(erasures) => erasures,
+            Err(error) => {
+                eprintln!("warning: erasures are not considered, because the audit log cannot be read: {error}");
+                return Ok(());
+            }
+        };
+        for (made, came) in &mut differing {
+            let Came::Differs(now) = &*came else { continue };
+            if self.is_erased(made, now, &erasures).await? {
+                *came = Came::Unasked(Why::Erased);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the pseudonyms of the subjects erased from a revision on, each with the last revision of its erasure.
+    async fn erasures_since(&self, revision: u64) -> anyhow::Result<BTreeMap<Object, u64>> {
+        let from = Some(v1::read_leaves_request::From::Revision(revision));
+        let mut messages = self.client.read_leaves(v1::ReadLeavesRequest { from, ..Default::default() }).await?;
+        let mut erasures = BTreeMap::new();
+        while let Some(message) = messages.try_next().await? {
+            for leaf in &message.leaves {
+                let leaf = Leaf::from_bytes(leaf.as_bytes())?;
+                if leaf.command == "EraseSubject" {
+                    let erased = leaf.changes.iter().filter_map(|change| change.split_once(" erased")?.0.parse().ok());
+                    erasures.extend(erased.map(|pseudonym| (pseudonym, leaf.revision)));
+                }
+            }
+        }
+        Ok(erasures)
+    }
+
+    async fn is_erased(&self, made: &Made, now: &str, erasures: &BTreeMap<Object, u64>) -> anyhow::Result<bool> {
+        let names = [&made.recorded.subject, &made.recorded.resource];
+        for name in names.into_iter().filter_map(|name| name.split('#').next()?.parse::<Object>().ok()) {
+            let later = erasures.iter().filter(|(pseudonym, revision)| {
+                pseudonym.object_type == name.object_type && **revision > made.recorded.revision
+            });
+            let later: Vec<&Object> = later.map(|(pseudonym, _)| pseudonym).collect();
+            if later.is_empty() {
+                continue;
+            }
+            let unknown = format!("{}:{UNKNOWN_KEY}", name.object_type).parse()?;
+            if !matches!(self.ask_renamed(made, &name, &unknown).await?, Some(Came::Differs(answer)) if answer == now) {
+                continue;
+            }
+            for pseudonym in later {
+                if matches!(self.ask_renamed(made, &name, pseudonym).await?, Some(Came::Same)) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Replays a decision with one name replaced.
+    async fn ask_renamed(&self, made: &Made, from: &Object, to: &Object) -> anyhow::Result<Option<Came>> {
+        let mut recorded = made.recorded.clone();
+        for text in [&mut recorded.subject, &mut recorded.resource] {
+            if let Some(rest) = text.strip_prefix(&from.to_string())
+                && (rest.is_empty() || rest.starts_with('#'))
+            {
+                *text = format!("{to}{rest}");
+            }
+        }
+        let renamed = Made { number: made.number, time: made.time.clone(), recorded };
+        Ok(self.ask(made.recorded.moment(), vec![renamed]).await?.pop().map(|(_, came)| came))
+    }
+}
