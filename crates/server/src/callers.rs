@@ -307,15 +307,28 @@ fn keep_keys(authentication: &Arc<Authentication>) {
     let keep = move || {
         while authentication.strong_count() > 0 {
             for keeper in &mut keepers {
-                if let Some(Err(problem)) = keeper.step(begun.elapsed(), now()) {
-                    tracing::warn!(issuer = %keeper.trusted().issuer.issuer, why = told(&problem), "keys were not fetched");
-                }
+                refresh(keeper, begun.elapsed());
             }
             std::thread::sleep(LOOK_EVERY);
         }
     };
     if let Err(problem) = std::thread::Builder::new().name("issuers".to_owned()).spawn(keep) {
         tracing::error!(%problem, "the keys of issuers will not be fetched");
+    }
+}
+
+/// Fetches an issuer's keys if that is due, and logs what an operator has to correct.
+fn refresh(keeper: &mut Keeper, elapsed: std::time::Duration) {
+    let Some(fetched) = keeper.step(elapsed, now()) else { return };
+    let issuer = &keeper.trusted().issuer.issuer;
+    match fetched {
+        Ok(_) => keeper.defects().iter().for_each(|why| tracing::warn!(%issuer, %why, "a key is skipped")),
+        Err(problem) if keeper.is_stale(elapsed) => tracing::error!(
+            %issuer,
+            why = told(&problem),
+            "JWKS_STALE: the issuer's tokens are refused once its keys are older than `jwks-max-age`"
+        ),
+        Err(problem) => tracing::warn!(%issuer, why = told(&problem), "keys were not fetched"),
     }
 }
 

@@ -128,13 +128,21 @@ impl<'c> Claims<'c> {
     fn groups(&self) -> Result<Vec<Object>, Error> {
         let Some(Groups { claim, object }) = &self.issuer.groups else { return Ok(Vec::new()) };
         // An issuer leaves out what is too much, and says where it is to be fetched (OpenID Connect Core, 5.6.2).
+        let root = claim.split('.').next().unwrap_or(claim);
         if let Some(Value::Map(elsewhere)) = self.members.get("_claim_names")
-            && elsewhere.contains_key(claim.as_str())
+            && (elsewhere.contains_key(claim.as_str()) || elsewhere.contains_key(root))
         {
             return Err(Error::GroupsElsewhere { claim: claim.clone() });
         }
-        let Some(list) = self.members.get(claim.as_str()) else { return Ok(Vec::new()) };
-        let names = texts(list).ok_or_else(|| wrong(claim, "a list of texts"))?;
+        let names = match nested(self.members, claim).map_err(|()| wrong(claim, "a path through objects"))? {
+            // Entra's form of the same in tokens that must stay short.
+            None if self.members.get("hasgroups").is_some_and(|has| *has != Value::Bool(false)) => {
+                return Err(Error::GroupsElsewhere { claim: claim.clone() });
+            }
+            None => Vec::new(),
+            Some(Value::Text(name)) => vec![&**name],
+            Some(list) => texts(list).ok_or_else(|| wrong(claim, "a text or a list of texts"))?,
+        };
         let mut groups = Vec::new();
         for name in names {
             let group = object.fill(|_| Some(name)).map_err(Error::Group)?;
@@ -203,6 +211,58 @@ fn texts(list: &Value) -> Option<Vec<&str>> {
     Some(texts)
 }
 
+/// Finds a claim by its name, or else by a path with dots. Names may contain dots too, as URLs and client ids do, so the longest
+/// name that is present is followed. Fails if the path leads through a value that is no object.
+fn nested<'m>(members: &'m Members, path: &str) -> Result<Option<&'m Value>, ()> {
+    if let Some(value) = members.get(path) {
+        return Ok(Some(value));
+    }
+    match path.rmatch_indices('.').find_map(|(at, _)| Some((members.get(&path[..at])?, &path[at + 1..]))) {
+        None => Ok(None),
+        Some((Value::Map(inner), rest)) => nested(inner, rest),
+        Some(_) => Err(()),
+    }
+}
+
 fn wrong(claim: &str, expected: &'static str) -> Error {
     Error::Claim { claim: claim.to_owned(), expected }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::jwt::{Issuers, json};
+
+    fn groups(claim: &str, token: &str) -> String {
+        let issuer = serde_json::json!([{
+            "issuer": "https://a", "audiences": ["a"], "algorithms": ["EdDSA"], "jwks-file": "/keys", "subject": "user:{sub}",
+            "groups": { "claim": claim, "object": "group:{}" },
+        }]);
+        let issuers: Issuers = serde_json::from_value(issuer).unwrap();
+        match Claims::new(&issuers.0[0], &json::object(token.as_bytes()).unwrap()).groups() {
+            Ok(groups) => groups.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "),
+            Err(Error::GroupsElsewhere { .. }) => "overage".to_owned(),
+            Err(_) => "refused".to_owned(),
+        }
+    }
+
+    #[test]
+    fn groups_are_read_or_the_token_is_refused() {
+        for (claim, token, expected) in [
+            ("groups", "{}", ""),
+            ("groups", r#"{"groups": "a"}"#, "group:a"),
+            ("groups", r#"{"hasgroups": true}"#, "overage"),
+            ("groups", r#"{"hasgroups": "true"}"#, "overage"),
+            ("groups", r#"{"hasgroups": false}"#, ""),
+            ("roles", r#"{"hasgroups": true, "roles": ["a"]}"#, "group:a"),
+            ("realm_access.roles", r#"{"realm_access": {"roles": ["a", "b"]}}"#, "group:a group:b"),
+            ("realm_access.roles", r#"{"realm_access": {}}"#, ""),
+            ("realm_access.roles", r#"{"realm_access": ["a"]}"#, "refused"),
+            ("realm_access.roles", r#"{"_claim_names": {"realm_access": "x"}}"#, "overage"),
+            ("access.my.app.roles", r#"{"access": {"my.app": {"roles": ["a"]}}}"#, "group:a"),
+            ("https://x.org/groups", r#"{"https://x.org/groups": ["a"]}"#, "group:a"),
+        ] {
+            assert_eq!(groups(claim, token), expected, "{claim} in {token}");
+        }
+    }
 }

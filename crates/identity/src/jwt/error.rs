@@ -184,7 +184,8 @@ pub enum Error {
     Group(#[source] Unfit),
     /// The groups have been left out of the token, to be fetched elsewhere.
     #[error(
-        "the groups are not in the token but behind `_claim_names`: let the issuer put the claim `{claim}` into it"
+        "the groups are not in the token, which has `_claim_names` or `hasgroups` instead: let the issuer put the claim \
+         `{claim}` into it"
     )]
     GroupsElsewhere {
         /// The claim.

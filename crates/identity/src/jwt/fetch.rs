@@ -2,7 +2,7 @@
 //!
 //! Keys come from the configured address and from nowhere else: no redirect is followed, no proxy is used, and nothing that
 //! a token says has any influence. An answer has a limit in time and in size. What cannot be fetched or read changes
-//! nothing: the last good keys stay in use, and how old they are can be asked for.
+//! nothing: the last good keys stay in use, until they are older than the issuer's `jwks-max-age`.
 //!
 //! Calls block, so they belong to a thread that may.
 
@@ -32,6 +32,9 @@ pub struct Keeper {
     trusted: Trusted,
     source: Source,
     schedule: Schedule,
+    /// When the last fetch succeeded, in the time of [`Self::step`].
+    fetched_at: Option<Duration>,
+    defects: Vec<SetError>,
 }
 
 #[derive(Debug)]
@@ -106,7 +109,7 @@ impl Keeper {
             }
             KeySource::File(path) => Source::File { path: path.clone(), seen: None },
         };
-        Ok(Self { trusted, source, schedule: Schedule::default() })
+        Ok(Self { trusted, source, schedule: Schedule::default(), fetched_at: None, defects: Vec::new() })
     }
 
     /// Whose keys.
@@ -114,9 +117,26 @@ impl Keeper {
         &self.trusted
     }
 
+    /// Why keys of the last fetched set were skipped.
+    pub fn defects(&self) -> &[SetError] {
+        &self.defects
+    }
+
+    /// Whether the keys have passed half of their maximum age, and at least one fetch has failed.
+    pub fn is_stale(&self, elapsed: Duration) -> bool {
+        self.age(elapsed) > self.trusted.issuer.jwks_max_age / 2 + TIME_LIMIT
+    }
+
+    fn age(&self, elapsed: Duration) -> Duration {
+        self.fetched_at.map_or(Duration::ZERO, |at| elapsed.saturating_sub(at))
+    }
+
     /// Fetches the keys if that is due, and says whether they are others than before. Called about once a second, with the
     /// time since any start and the time of day.
     pub fn step(&mut self, elapsed: Duration, now: Timestamp) -> Option<Result<bool, FetchError>> {
+        if self.age(elapsed) > self.trusted.issuer.jwks_max_age {
+            self.trusted.keys.clear();
+        }
         let wanted = self.trusted.keys.take_refetch();
         if !self.schedule.is_due(elapsed, wanted) && !self.source.has_changed() {
             return None;
@@ -126,7 +146,10 @@ impl Keeper {
             Ok(_) => self.schedule.succeeded(elapsed),
             Err(_) => self.schedule.failed(elapsed),
         }
-        Some(fetched.map(|set| self.trusted.keys.replace(set, now)))
+        Some(fetched.map(|(set, defects)| {
+            (self.fetched_at, self.defects) = (Some(elapsed), defects);
+            self.trusted.keys.replace(set, now)
+        }))
     }
 }
 
@@ -140,7 +163,7 @@ impl Source {
         }
     }
 
-    fn fetch(&mut self) -> Result<KeySet, FetchError> {
+    fn fetch(&mut self) -> Result<(KeySet, Vec<SetError>), FetchError> {
         let (place, bytes) = match self {
             Self::Url { agent, url } => (url.clone(), get(agent, url)?),
             Self::File { path, seen } => {
@@ -149,7 +172,7 @@ impl Source {
                 (path.display().to_string(), read(path, SET_BYTES_MAX)?)
             }
         };
-        KeySet::parse(&bytes).map_err(|source| FetchError::Set { place, source })
+        KeySet::parse_usable(&bytes).map_err(|source| FetchError::Set { place, source })
     }
 }
 
@@ -228,6 +251,43 @@ mod tests {
     use std::thread;
 
     use super::*;
+
+    #[test]
+    fn withdrawn_and_outdated_keys_are_not_trusted() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let issuer = serde_json::json!([{
+            "issuer": "https://a", "audiences": ["a"], "algorithms": ["EdDSA"], "subject": "user:{sub}",
+            "jwks-file": file.path(), "jwks-max-age": "1h",
+        }]);
+        let issuers: crate::jwt::Issuers = serde_json::from_value(issuer).unwrap();
+        let trusted = Trusted { issuer: std::sync::Arc::clone(&issuers.0[0]), keys: std::sync::Arc::default() };
+        let mut keeper = Keeper::new(trusted).unwrap();
+        let key =
+            |id: &str, x: &str| format!(r#"{{"kid":"{id}","kty":"OKP","crv":"Ed25519","x":"{}A"}}"#, x.repeat(42));
+        let (old, new, short) = (key("old", "A"), key("new", "B"), r#"{"kty":"RSA","n":"AQAB","e":"AQAB"}"#);
+        // The minute, the list of keys, the trusted ids, the number of defects, and whether the set is stale.
+        for (minute, keys, ids, defects, is_stale) in [
+            (0, format!("[{old}]"), "old", 0, false),
+            (10, format!("[{short},{new},{new}]"), "new", 1, false),
+            (20, format!("[{old},{new},{}]", key("new", "C")), "old", 1, false),
+            (30, "[]".to_owned(), "", 1, false),
+            (40, format!("[{new}]"), "new", 0, false),
+            (80, "broken".to_owned(), "new", 0, true),
+            (101, "broken".to_owned(), "", 0, true),
+            (110, format!("[{new}]"), "new", 0, false),
+        ] {
+            std::fs::write(file.path(), format!(r#"{{"keys":{keys}}}"#)).unwrap();
+            let elapsed = Duration::from_mins(minute);
+            keeper.step(elapsed, Timestamp(0));
+            let set = &keeper.trusted.keys.current().unwrap().set;
+            let trusted: String = ["old", "new"].into_iter().filter(|id| set.with_id(id).is_some()).collect();
+            assert_eq!(
+                (&*trusted, keeper.defects().len(), keeper.is_stale(elapsed)),
+                (ids, defects, is_stale),
+                "{minute}"
+            );
+        }
+    }
 
     #[test]
     fn an_answer_that_never_ends_is_given_up() {

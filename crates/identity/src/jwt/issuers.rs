@@ -16,6 +16,11 @@ const ENTRIES_MAX: usize = 64;
 /// Longest address of an issuer or of its keys, in bytes.
 const URL_BYTES_MAX: usize = 2_048;
 
+/// How long keys stay trusted after their last successful fetch, unless configured otherwise.
+const JWKS_MAX_AGE_DEFAULT: Duration = Duration::from_hours(24);
+/// Two fetch intervals, so that keys do not expire between successful fetches.
+const JWKS_MAX_AGE_MIN: Duration = Duration::from_mins(10);
+
 /// The issuers whose tokens are taken.
 ///
 /// ```toml
@@ -25,6 +30,7 @@ const URL_BYTES_MAX: usize = 2_048;
 /// algorithms = ["RS256", "ES256"]             # RS256/384/512, PS256/384/512, ES256, ES384, EdDSA
 /// jwks-url = "https://login.example.org/keys" # or jwks-file = "/etc/portcullis/keys.json"
 /// jwks-ca-file = "/etc/portcullis/ca.pem"     # in place of the authorities of the system
+/// jwks-max-age = "24h"                        # how long keys stay trusted while they cannot be fetched
 /// subject = "user:{sub}"                      # claims in braces; the type is fixed
 /// groups = { claim = "groups", object = "group:{}" }
 /// context = ["department"]                    # for conditions, beside acr, amr and auth_time
@@ -47,6 +53,7 @@ pub struct Issuer {
     pub(super) groups: Option<Groups>,
     pub(super) context: Vec<String>,
     pub(super) max_age: Option<Duration>,
+    pub(super) jwks_max_age: Duration,
 }
 
 /// Where the keys of an issuer are.
@@ -81,6 +88,7 @@ struct Written {
     jwks_url: Option<String>,
     jwks_ca_file: Option<PathBuf>,
     jwks_file: Option<PathBuf>,
+    jwks_max_age: Option<String>,
     subject: Template,
     groups: Option<Groups>,
     #[serde(default)]
@@ -91,6 +99,16 @@ struct Written {
 /// Why a configuration of issuers is not taken. Correct it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IssuersError {
+    /// Its maximum age of keys is no duration, or too short.
+    #[error(
+        "the issuer `{issuer}` has the `jwks-max-age` `{max_age}`: give a duration of at least `10m`, such as `24h`"
+    )]
+    JwksMaxAge {
+        /// The issuer.
+        issuer: String,
+        /// The configured value.
+        max_age: String,
+    },
     /// It has no valid address.
     #[error("the issuer `{issuer}` is no address: give exactly what its tokens have as `iss`, `https://` included")]
     Issuer {
@@ -189,7 +207,7 @@ impl TryFrom<Written> for Issuer {
 
     fn try_from(written: Written) -> Result<Self, IssuersError> {
         let keys = written.keys()?;
-        let Written { issuer, audiences, algorithms, subject, groups, context, max_age, .. } = written;
+        let Written { issuer, audiences, algorithms, subject, groups, context, max_age, jwks_max_age, .. } = written;
         let address = issuer.strip_prefix("https://").or_else(|| issuer.strip_prefix("http://"));
         let is_address =
             address.is_some_and(|rest| !rest.is_empty() && rest.bytes().all(|byte| byte.is_ascii_graphic()));
@@ -217,7 +235,15 @@ impl TryFrom<Written> for Issuer {
             Ok(_) | Err(_) => Err(IssuersError::MaxAge { issuer: issuer.clone(), max_age: text }),
         });
         let max_age = max_age.transpose()?;
-        Ok(Self { issuer: issuer.into(), keys, audiences, algorithms, subject, groups, context, max_age })
+        let jwks_max_age = match jwks_max_age {
+            None => JWKS_MAX_AGE_DEFAULT,
+            // `M` would be read as months.
+            Some(text) => match humantime::parse_duration(&text) {
+                Ok(age) if age >= JWKS_MAX_AGE_MIN && !text.contains('M') => age,
+                Ok(_) | Err(_) => return Err(IssuersError::JwksMaxAge { issuer, max_age: text }),
+            },
+        };
+        Ok(Self { issuer: issuer.into(), keys, audiences, algorithms, subject, groups, context, max_age, jwks_max_age })
     }
 }
 

@@ -1,7 +1,7 @@
 //! Sets of public keys (RFC 7517).
 //!
-//! A key that we have no use for is left out: one for encryption, of another type or another curve. What should never be in
-//! a public set makes all of it invalid, so that somebody looks at it: a secret, a short key, one id for two keys.
+//! A key that we have no use for is left out: one for encryption, of another type or another curve. A defective key is
+//! skipped and reported: a secret, a short key, two keys with one id. Rejecting the whole set would keep withdrawn keys trusted.
 
 use std::fmt;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub const RSA_BITS_MAX: usize = 8_192;
 const KEY_ID_BYTES_MAX: usize = 1_024;
 
 /// The keys of an issuer that verify signatures.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeySet(Vec<Key>);
 
 /// A public key.
@@ -52,7 +52,7 @@ enum Material {
     Ed25519([u8; 32]),
 }
 
-/// Why a set is not taken. The issuer, or whoever wrote the file, has to correct it; the set before it stays in use.
+/// A defect of a set or of one of its keys, which the issuer has to correct.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SetError {
     /// It is too long.
@@ -115,8 +115,14 @@ pub enum KeyName {
 }
 
 impl KeySet {
-    /// Reads a set.
+    /// Reads a set, and fails on its first defect.
     pub fn parse(bytes: &[u8]) -> Result<Self, SetError> {
+        let (set, defects) = Self::parse_usable(bytes)?;
+        defects.into_iter().next().map_or(Ok(set), Err)
+    }
+
+    /// Reads the usable keys of a set, which may be none, and returns them with the defects of the others.
+    pub fn parse_usable(bytes: &[u8]) -> Result<(Self, Vec<SetError>), SetError> {
         if bytes.len() > SET_BYTES_MAX {
             return Err(SetError::TooLong);
         }
@@ -125,16 +131,26 @@ impl KeySet {
         if items.len() > KEYS_MAX {
             return Err(SetError::TooMany { count: items.len() });
         }
-        let mut keys: Vec<Key> = Vec::new();
+        let (mut keys, mut defects) = (Vec::<Key>::new(), Vec::new());
         for (place, item) in (1..).zip(items) {
-            let Value::Map(members) = item else { return Err(SetError::NoKeys) };
-            let Some(key) = Reader::new(members, place).key()? else { continue };
-            if let Some(id) = key.id.as_deref().filter(|id| keys.iter().any(|other| other.id.as_deref() == Some(id))) {
-                return Err(SetError::Twice { key: KeyName::Id(Shown::new(id)) });
+            let read = match item {
+                Value::Map(members) => Reader::new(members, place).key(),
+                _ => Err(SetError::NoKeys),
+            };
+            match read {
+                Ok(Some(key)) if key.id.is_some() && keys.contains(&key) => {}
+                Ok(key) => keys.extend(key),
+                Err(defect) => defects.push(defect),
             }
-            keys.push(key);
         }
-        if keys.is_empty() { Err(SetError::Useless) } else { Ok(Self(keys)) }
+        let mut ids: Vec<Box<str>> = keys.iter().filter_map(|key| key.id.clone()).collect();
+        ids.sort_unstable();
+        for same in ids.chunk_by(PartialEq::eq).filter(|same| same.len() > 1) {
+            keys.retain(|key| key.id.as_ref() != same.first());
+            defects.push(SetError::Twice { key: KeyName::Id(Shown::new(&same[0])) });
+        }
+        defects.extend(keys.is_empty().then_some(SetError::Useless));
+        Ok((Self(keys), defects))
     }
 
     /// How many keys there are.

@@ -60,6 +60,13 @@ impl Keys {
         changed
     }
 
+    /// Stops trusting all keys until the next successful fetch.
+    pub(super) fn clear(&self) {
+        if let Some(fetched) = self.fetched() {
+            self.replace(KeySet::default(), fetched);
+        }
+    }
+
     /// When the keys were fetched last with success. Without an answer there are none.
     pub fn fetched(&self) -> Option<Timestamp> {
         self.current.load().as_ref().map(|current| current.fetched)

@@ -186,7 +186,7 @@ fn claims_are_held_to() {
         ("acr a number", with("acr", "1"), "the claim `acr` of the token is not a text"),
         ("amr a text", with("amr", r#""mfa""#), "the claim `amr` of the token is not a list of texts"),
         ("auth_time a text", with("auth_time", r#""1000""#), "the claim `auth_time` of the token is not a number"),
-        ("groups a text", with("groups", r#""eng""#), "the claim `groups` of the token is not a list of texts"),
+        ("groups a number", with("groups", "7"), "the claim `groups` of the token is not a text or a list"),
         ("a group without a name", with("groups", r#"["a", ""]"#), "the token names a group that is none here: "),
         ("a group that is all", with("groups", r#"["*"]"#), "the token names a group that is none here: rename it"),
         ("groups elsewhere", with("_claim_names", r#"{"groups": "x"}"#), "the groups are not in the token"),
