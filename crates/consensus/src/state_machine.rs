@@ -156,7 +156,7 @@ impl StateMachine {
             if index > upto && !freezes_early {
                 // What is visible already need not wait for what is not yet.
                 self.show(replies)?;
-                let Some(visible) = self.leases.until_applicable(index).await else {
+                let Some(visible) = self.leases.until_applicable(leased(stored_id(&entry.log_id))).await else {
                     self.unapplied.push_front((entry, responder));
                     break;
                 };

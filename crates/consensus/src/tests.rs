@@ -1,5 +1,6 @@
 //! The group over wires that a test holds in its hands.
 
+mod deferred;
 mod direct;
 mod foreseen;
 mod frozen;

@@ -26,7 +26,7 @@ impl Leases {
 
     /// Begins to lead (R8). `voters` are those of the effective membership, of both where it is joint.
     /// Returns whether it did not lead in this term before.
-    pub(super) fn lead(&self, term: u64, voters: &[BTreeSet<u64>]) -> bool {
+    pub(crate) fn lead(&self, term: u64, voters: &[BTreeSet<u64>]) -> bool {
         let mut core = self.core();
         let now = self.clock.read();
         // One that began anew in the same epoch would not know whom it has granted leases to.

@@ -1,19 +1,26 @@
 //! How long the state machine waits for an entry to become visible.
 
-use portcullis_lease::Fault;
+use futures::FutureExt;
+use portcullis_lease::{Fault, Position};
 
 use super::{Core, Leases};
 
 impl Leases {
     /// As [`Self::until_visible`], and `None` too where that would wait for the first commit of a term that this node has begun to
     /// lead: to commit, it may need a snapshot from the state machine.
-    pub(crate) async fn until_applicable(&self, index: u64) -> Option<u64> {
+    ///
+    /// INVARIANT: only entries of earlier terms are deferred. openraft counts them as applied, and `Status::has_applied_term` relies
+    /// on its count.
+    pub(crate) async fn until_applicable(&self, entry: Position) -> Option<u64> {
         let mut awaits_commit = self.awaits_commit.subscribe();
         tokio::select! {
             biased;
-            visible = self.until_visible(index) => visible,
-            _ = awaits_commit.wait_for(|awaits| *awaits) => None,
+            visible = self.until_visible(entry.index) => return visible,
+            () = awaits_commit.wait_for(|awaits| *awaits).map(drop) => {}
         }
+        let led = self.core().led;
+        assert!(entry.epoch.0 < led, "INVARIANT: the leader of term {led} defers only earlier entries, not {entry:?}");
+        None
     }
 
     /// Waits until an entry is visible, and returns up to where everything is. `None` once the node stops.
