@@ -219,6 +219,7 @@ impl Node {
                 | Answer::Wrote(_)
                 | Answer::About(_)
                 | Answer::MayLead(_)
+                | Answer::Reaches(_)
                 | Answer::Proofs(_)
                 | Answer::LowDisk(_)
                 | Answer::OverQuota(_)

@@ -198,7 +198,8 @@ fn message_after(previous: Option<&Message>) -> Option<Message> {
         Some(Message::MayLead) => Message::Proofs,
         Some(Message::Proofs) => Message::StateHash(Revision(300)),
         Some(Message::StateHash(_)) => Message::Replication,
-        Some(Message::Replication) => return None,
+        Some(Message::Replication) => Message::CallBack,
+        Some(Message::CallBack) => return None,
     })
 }
 
@@ -282,7 +283,8 @@ fn answer_after(previous: Option<&Answer>) -> Option<Answer> {
         Some(Answer::OverQuota(_)) => Answer::Crowded("t".parse().unwrap()),
         Some(Answer::Crowded(_)) => Answer::StateHash(Some([4; 32])),
         Some(Answer::StateHash(_)) => Answer::Replication(Some(replication_report())),
-        Some(Answer::Replication(_)) => return None,
+        Some(Answer::Replication(_)) => Answer::Reaches(true),
+        Some(Answer::Reaches(_)) => return None,
     })
 }
 

@@ -108,22 +108,18 @@ impl Node {
             (std::cmp::Reverse((Some(node.id) == wanted, node.matched)), rank(&preference, node.peer.region.as_ref()))
         });
         let voters = self.group.status().voters;
-        let stays = |id: NodeId| {
-            voters.last().is_some_and(|new| new.contains(&id))
-                && self.reader.is_retired(id).is_ok_and(|retired| !retired)
-        };
-        let (mut able, mut chosen) = (BTreeSet::from([self.id()]), None);
+        let is_retired = |id| self.reader.is_retired(id).unwrap_or(true);
+        let mut able = Vec::new();
         for follower in &followers {
             if self.may_lead(follower).await {
-                able.insert(follower.id);
-                chosen = chosen.or(Some(follower.id).filter(|id| stays(*id)));
+                able.push(follower.id);
             }
             // The wanted follower is first in the list.
-            if wanted.is_some() && chosen != wanted {
+            if wanted.is_some() && able.first().copied() != wanted {
                 return None;
             }
-            if chosen.is_some() && is_quorum(&voters, &able) {
-                return chosen;
+            if let Some(chosen) = successor(self.id(), &voters, &able, is_retired) {
+                return Some(chosen).filter(|chosen| wanted.is_none_or(|wanted| wanted == *chosen));
             }
         }
         None
@@ -138,6 +134,46 @@ impl Node {
             Some(Answer::MayLead(may)) => may,
             Some(_) => true,
             None => false,
+        }
+    }
+}
+
+/// The first of the `able` followers that stays a voter, provided that they and the leader are a quorum.
+fn successor(
+    leader: NodeId,
+    voters: &[BTreeSet<NodeId>],
+    able: &[NodeId],
+    is_retired: impl Fn(NodeId) -> bool,
+) -> Option<NodeId> {
+    let stays = |id: &NodeId| voters.last().is_some_and(|new| new.contains(id)) && !is_retired(*id);
+    let electorate = able.iter().copied().chain([leader]).collect();
+    able.iter().copied().find(stays).filter(|_| is_quorum(voters, &electorate))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ids(digits: &str) -> Vec<NodeId> {
+        digits.bytes().map(|digit| NodeId((digit - b'0').into())).collect()
+    }
+
+    #[test]
+    fn a_successor_stays_a_voter_and_has_a_majority_of_every_set() {
+        for (sets, able, retired, expected) in [
+            ("123", "32", "", Some(3)),
+            ("12345", "2", "", None),
+            ("123 1234", "2", "", None),
+            ("123 1234", "24", "", Some(2)),
+            ("123 12", "3", "", None),
+            ("123 12", "32", "", Some(2)),
+            ("123", "3", "3", None),
+            ("123", "32", "3", Some(2)),
+            ("12345", "32", "3", Some(2)),
+        ] {
+            let voters: Vec<BTreeSet<NodeId>> = sets.split(' ').map(|set| ids(set).into_iter().collect()).collect();
+            let chosen = successor(NodeId(1), &voters, &ids(able), |id| ids(retired).contains(&id));
+            assert_eq!(chosen, expected.map(NodeId), "voters {sets}, able {able}, retired {retired}");
         }
     }
 }

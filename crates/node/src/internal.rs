@@ -29,6 +29,8 @@ pub(crate) enum Message {
     StateHash(Revision),
     /// Asks the leader for the progress of replication.
     Replication,
+    /// Asks the receiver to call the sender over its own connection.
+    CallBack,
 }
 
 /// A change of the cluster.
@@ -110,6 +112,8 @@ pub(crate) enum Answer {
     StateHash(Option<[u8; 32]>),
     /// The progress of replication, if this node leads.
     Replication(Option<ReplicationReport>),
+    /// Whether the call that was asked for reached its target.
+    Reaches(bool),
 }
 
 /// What a node says of itself.

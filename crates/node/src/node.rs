@@ -291,6 +291,7 @@ impl Node {
 
     /// Answers a message from another node of the cluster.
     pub async fn answer(self: &Arc<Self>, from: NodeId, message: &[u8]) -> Result<Vec<u8>, AnswerError> {
+        self.replication_alarms.links.record_call(from);
         let node = Arc::clone(self);
         let application: portcullis_consensus::Application = Arc::new(move |from, body| {
             let node = Arc::clone(&node);
@@ -301,6 +302,7 @@ impl Node {
 
     /// Takes a note from another node of the cluster.
     pub fn receive(&self, from: NodeId, note: &[u8]) -> Result<(), AnswerError> {
+        self.replication_alarms.links.record_call(from);
         self.group.receive(from, note)
     }
 
@@ -317,6 +319,7 @@ impl Node {
             Ok(Message::MayLead) => Answer::MayLead(self.group.may_lead()),
             Ok(Message::Proofs) => Answer::Proofs(self.proofs()),
             Ok(Message::StateHash(revision)) => Answer::StateHash(self.state_hash(revision).map(Sum::to_bytes)),
+            Ok(Message::CallBack) => self.reaches(from).await,
             Ok(Message::Replication) => Answer::Replication(self.own_replication()),
             Err(error) => Answer::Failed(error.to_string()),
         }

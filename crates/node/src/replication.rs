@@ -1,5 +1,6 @@
 //! The leader monitors replication and raises alarms; any node can ask it for them.
 
+mod links;
 mod monitor;
 
 use std::sync::{Mutex, MutexGuard, Weak};
@@ -13,6 +14,8 @@ use tokio::time::Instant;
 
 use crate::internal::{Answer, Message};
 use crate::node::Node;
+use links::Links;
+pub(crate) use links::monitor_links;
 use monitor::Monitor;
 
 /// How often the leader evaluates the alarms.
@@ -46,7 +49,11 @@ impl std::fmt::Display for ReplicationAlarm {
 
 /// The alarms of the last evaluation.
 #[derive(Debug, Default)]
-pub(crate) struct RaisedAlarms(Mutex<Vec<ReplicationAlarm>>);
+pub(crate) struct RaisedAlarms {
+    raised: Mutex<Vec<ReplicationAlarm>>,
+    /// The source of the alarms about one-way links.
+    pub(crate) links: Links,
+}
 
 impl RaisedAlarms {
     /// Replaces the alarms, and logs each that is new or gone.
@@ -65,7 +72,7 @@ impl RaisedAlarms {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<ReplicationAlarm>> {
-        self.0.lock().expect("INVARIANT: nothing panics while holding the alarms")
+        self.raised.lock().expect("INVARIANT: nothing panics while holding the alarms")
     }
 }
 
@@ -99,6 +106,7 @@ pub(crate) async fn monitor_replication(node: Weak<Node>) {
         let Some(node) = node.upgrade() else { return };
         let progress = node.group.replication();
         let alarms = progress.as_ref().map(|progress| monitor.evaluate(Instant::now(), node.config.timing, progress));
+        let alarms = alarms.map(|alarms| [alarms, node.replication_alarms.links.alarms()].concat());
         node.replication_alarms.replace(alarms.unwrap_or_default(), progress.is_some());
     }
 }

@@ -30,7 +30,7 @@ use crate::past::Remade;
 use crate::placement::follow_leader_preference;
 use crate::proofs::Uses;
 use crate::recovery::Pending;
-use crate::replication::{RaisedAlarms, monitor_replication};
+use crate::replication::{RaisedAlarms, monitor_links, monitor_replication};
 use crate::retention::keep_history_short;
 use crate::settle::settle_leases;
 use crate::timekeeper::keep_time;
@@ -178,6 +178,7 @@ impl Node {
             node.spawn_essential("health", look_around(Arc::downgrade(&node)).boxed());
             node.spawn_essential("leader preference", follow_leader_preference(Arc::downgrade(&node)).boxed());
             node.spawn_essential("replication monitor", monitor_replication(Arc::downgrade(&node)).boxed());
+            node.spawn_essential("link monitor", monitor_links(Arc::downgrade(&node)).boxed());
             node.spawn_essential("freshness", keep_fresh(Arc::downgrade(&node)).boxed());
             node.spawn_essential("state comparison", keep_comparing(Arc::downgrade(&node)).boxed());
             Ok(node)

@@ -370,6 +370,7 @@ fn attempt(answer: Answer) -> Attempt {
         Answer::Administered(_)
         | Answer::About(_)
         | Answer::MayLead(_)
+        | Answer::Reaches(_)
         | Answer::Proofs(_)
         | Answer::StateHash(_)
         | Answer::Replication(_) => Attempt::Unknown("the leader answered another question".to_owned()),

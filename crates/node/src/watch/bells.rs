@@ -56,7 +56,7 @@ pub(super) fn hear(node: &Arc<Node>, tenant: &TenantId) -> Ear {
     if !hung.is_rung {
         hung.is_rung = true;
         bells.quiet.fetch_max(node.visible().0, Ordering::Release);
-        tokio::spawn(ring(Arc::clone(node)));
+        node.spawn_supervised("watch notifier", Box::pin(ring(Arc::clone(node))));
     }
     hung.ear(tenant)
 }

@@ -4,10 +4,12 @@
 //! reads, sends and waits. One more task has the cluster note how far all of them have come.
 
 use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
+use futures::FutureExt;
 use portcullis_machine::Change;
 use portcullis_machine::command::Deliveries;
 use portcullis_model::{DeadLetter, EventPlace, Revision, TenantId, Webhook, WebhookId};
@@ -156,8 +158,13 @@ struct Teller {
 impl Teller {
     async fn run(self, mut asked: watch::Receiver<Revision>) {
         loop {
-            let Err(error) = self.tell(&mut asked).await else { return };
-            tracing::warn!(%error, tenant = %self.tenant, webhook = %self.webhook.id, "a webhook is not told for now");
+            // Delivery restarts from the stored position. Stopping the node would let one event stop each leader in turn.
+            let (tenant, webhook) = (&self.tenant, &self.webhook.id);
+            match AssertUnwindSafe(self.tell(&mut asked)).catch_unwind().await {
+                Ok(Ok(())) => return,
+                Ok(Err(error)) => tracing::warn!(%error, %tenant, %webhook, "a webhook is not told for now"),
+                Err(_) => tracing::error!(%tenant, %webhook, "webhook delivery panicked and restarts: report the log"),
+            }
             tokio::time::sleep(TRY_AGAIN).await;
         }
     }
