@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portcullis_model::Subject;
-use portcullis_wire::LEADER_HEADER;
+use portcullis_wire::{CLUSTER_HEADER, LEADER_HEADER};
 use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
@@ -15,6 +15,7 @@ use crate::age::Moment;
 use crate::credential::{Certificate, Credential};
 use crate::endpoints::{self, Node};
 use crate::error::{Error, in_words, is_of_connection};
+use crate::identity::{Identities, is_mismatch};
 use crate::tls::{TlsError, Trust};
 
 /// The first pause between two attempts; it doubles up to [`PAUSE_MAX`], and half of it is random.
@@ -90,7 +91,8 @@ pub enum OptionsError {
 /// A client of a cluster. Cheap to clone; usable by many tasks at once.
 #[derive(Clone)]
 pub struct Client {
-    nodes: Arc<Vec<Node>>,
+    pub(crate) nodes: Arc<Vec<Node>>,
+    pub(crate) identities: Arc<Identities>,
     pub(crate) options: Arc<Options>,
     run_as: Option<MetadataValue<Ascii>>,
     authorization: Option<MetadataValue<Ascii>>,
@@ -115,7 +117,13 @@ impl Client {
         let nodes = options.endpoints.iter().map(node).collect::<Result<_, _>>()?;
         let run_as = options.run_as.as_ref().map(name_of).transpose()?;
         let authorization = options.credential.as_ref().map(authorization_by).transpose()?;
-        Ok(Self { nodes: Arc::new(nodes), options: Arc::new(options), run_as, authorization })
+        Ok(Self {
+            nodes: Arc::new(nodes),
+            identities: Arc::default(),
+            options: Arc::new(options),
+            run_as,
+            authorization,
+        })
     }
 
     /// A client with the same connections for another tenant.
@@ -198,7 +206,7 @@ impl Client {
                 Ok(answer) => return Ok((node.address.clone(), answer)),
                 Err(status) => status,
             };
-            if !is_worth_another(&status) {
+            if !is_worth_another(&status) && !is_mismatch(&status) {
                 return Err(Error::answered(&status));
             }
             node.failed();
@@ -224,8 +232,7 @@ impl Client {
         let method = &method;
         let timed = |channel, request| async move {
             let sent = Moment::now();
-            let answer = method(channel, request).await?;
-            Ok(Response::new((sent, answer.into_inner())))
+            Ok(method(channel, request).await?.map(|answer| (sent, answer)))
         };
         let (sent, answer) = self.call(message, timed).await?;
         let age = sent.age(&Moment::now());
@@ -238,9 +245,12 @@ impl Client {
         (node.channel.clone(), self.request(message, lasting))
     }
 
-    fn request<M>(&self, message: M, lasting: Duration) -> Request<M> {
+    pub(crate) fn request<M>(&self, message: M, lasting: Duration) -> Request<M> {
         let mut request = Request::new(message);
         request.set_timeout(lasting);
+        if self.nodes.len() > 1 {
+            request.metadata_mut().insert(CLUSTER_HEADER, self.identities.expected());
+        }
         if let Some(run_as) = &self.run_as {
             request.metadata_mut().insert("portcullis-as", run_as.clone());
         }
@@ -266,9 +276,13 @@ impl Client {
         match tokio::time::timeout(share, method(node.channel.clone(), request)).await {
             Ok(Ok(answer)) => {
                 node.answered_in(sent.elapsed());
+                self.identities.observe(&self.options.endpoints, &node.address, answer.metadata());
                 Ok(answer.into_inner())
             }
-            Ok(Err(status)) => Err(status),
+            Ok(Err(status)) => {
+                self.identities.observe(&self.options.endpoints, &node.address, status.metadata());
+                Err(status)
+            }
             Err(_) => Err(Status::deadline_exceeded(format!("`{}` did not answer within {share:?}", node.address))),
         }
     }
@@ -291,12 +305,14 @@ impl Client {
 
     fn gave_up(&self, last: &Status) -> Error {
         let error = Error::answered(last);
-        if !error.reason().is_empty() {
+        // The cause is that the client's own cluster does not answer, so the error is no refusal.
+        if !error.reason().is_empty() && !is_mismatch(last) {
             return error;
         }
         let endpoints = self.options.endpoints.join(",");
         let trouble = self.nodes.iter().find_map(Node::trouble);
         let last = trouble.map_or_else(|| in_words(last), |trouble| trouble.to_string());
+        let last = self.identities.conflict().unwrap_or(last);
         Error::Unreachable { endpoints, waited: self.options.timeout, last }
     }
 }

@@ -11,6 +11,7 @@ mod client;
 mod credential;
 mod endpoints;
 mod error;
+mod identity;
 mod plain;
 mod tls;
 mod trouble;

@@ -1,5 +1,7 @@
 //! Opening the listeners, and closing them.
 
+mod cluster_identity;
+
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -187,7 +189,7 @@ impl Listeners {
         Ok(Running {
             served: [
                 Served::start("client", |stopped| {
-                    let services = client_services(node, serving, &stopped);
+                    let services = cluster_identity::guard(node, client_services(node, serving, &stopped));
                     let limits = Limits { of_source: serving.source_connections.get(), ..Limits::of_clients() };
                     serve_grpc("client", client, callers, limits, services, stopped)
                 }),

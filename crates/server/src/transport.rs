@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 use portcullis_consensus::{Traffic, Transport, TransportError};
 use portcullis_model::{GroupId, NodeId, limit};
 use portcullis_node::Node;
-use portcullis_pki::tls::Credentials;
+use portcullis_pki::tls::{CLUSTERS_DIFFER, Credentials};
 use portcullis_wire::peer::CallRequest;
 use portcullis_wire::peer::peer_client::PeerClient;
 use tokio::runtime::Handle;
@@ -303,6 +303,7 @@ fn failure(node: Option<Weak<Node>>, to: NodeId, address: String, status: &Statu
     }
     match status.code() {
         Code::FailedPrecondition => TransportError::Refused { to, why },
+        _ if why.contains(CLUSTERS_DIFFER) => TransportError::Refused { to, why },
         _ => TransportError::Unreachable { to, address, why },
     }
 }

@@ -22,6 +22,13 @@ pub use to_model::*;
 /// the one that is most likely to do better.
 pub const LEADER_HEADER: &str = "portcullis-leader";
 
+/// The metadata in which a call names the cluster identity that it is meant for, or [`ANY_CLUSTER`]. A node of another cluster
+/// refuses it with `CLUSTER_MISMATCH`. The response to such a call carries the node's own cluster identity under the same name.
+pub const CLUSTER_HEADER: &str = "portcullis-cluster";
+
+/// The value of [`CLUSTER_HEADER`] that every cluster accepts.
+pub const ANY_CLUSTER: &str = "any";
+
 /// The public interface.
 #[expect(missing_docs, clippy::pedantic, reason = "generated; the comments are in the proto files")]
 pub mod v1 {

@@ -179,3 +179,77 @@ async fn the_status_names_a_member_address_that_belongs_to_another_cluster() -> 
     other.finish()?;
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_advertises_the_address_of_the_original_stops() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(2).await?;
+    cluster.agreed_hash().await?;
+    cluster.kill(2)?;
+    let folder = tempfile::tempdir()?;
+    copy_folder(&cluster.node(2).data_dir, folder.path())?;
+    cluster.restart(2).await?;
+
+    // Another loopback address stands for another machine.
+    let (data_dir, peer) =
+        (folder.path().display().to_string(), cluster.node(2).peer_address.replace("127.0.0.1", "127.0.0.2"));
+    let listeners = ["--listen", "127.0.0.2:0", "--peer-listen", &peer, "--http-listen", "127.0.0.2:0"];
+    let args =
+        [&["serve", "--node-id", "2", "--data-dir", &data_dir, "--advertise", "127.0.0.1"], &listeners[..]].concat();
+    run_in(&[], &args).await?.assert_refused(&["is a copy", &cluster.node(2).peer_address]);
+    make_viewer(cluster.client(2)).await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_do_not_mix_the_endpoints_of_two_clusters() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    let other = cluster.start_beside(1).await?;
+    let endpoints = [cluster.node(1).client_address.clone(), other.node(1).client_address.clone()];
+    let said = run_in(&[], &["--endpoint", &endpoints.join(","), "tenant", "list"]).await?;
+    said.assert_refused(&["the cluster identities differ", &endpoints[0], &endpoints[1]]);
+
+    // The second call goes to the endpoint whose distance is not known yet, and the third has no other left.
+    let client = Client::new(Options { timeout: Duration::from_secs(2), ..Options::new(endpoints) })?;
+    make_viewer(&client).await?;
+    client.create_grant(may_view("alice", "plan")).await?;
+    cluster.kill(1)?;
+    let error = client.check(views("alice", "plan")).await.unwrap_err();
+    assert!(error.to_string().contains("the cluster identities differ"), "{error}");
+    other.finish()?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_tls_the_status_names_a_member_address_that_belongs_to_another_cluster() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start_proving(1).await?;
+    // Without `--join`, the node creates the authority of a new cluster.
+    cluster.launch_flagged(2, None, &["--tls"])?;
+    until_logged(&cluster, 2, "serving").await?;
+    let (peer, client) = (cluster.node(2).peer_address.clone(), cluster.node(2).client_address.clone());
+    cluster.client(1).add_node(v1::AddNodeRequest { id: 2, peer, client, ..<_>::default() }).await?;
+    wait::until_true("the status to name the other cluster", PATIENCE, async || {
+        let mut alarms = status(&cluster, 1).await?.nodes.into_iter().flat_map(|node| node.alarms);
+        Ok(alarms.any(|alarm| alarm.contains("the cluster identities differ")))
+    })
+    .await?;
+    cluster.dismiss();
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_promotion_without_an_available_majority_is_refused() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(2).await?;
+    let (leader, follower) = (cluster.leader().await?, cluster.followers().await?[0]);
+    cluster.add_node(3, leader).await?;
+    cluster.agreed_hash().await?;
+    cluster.kill(follower)?;
+    let refused = cluster.client(leader).promote_node(v1::PromoteNodeRequest { id: 3 }).await.unwrap_err();
+    assert_eq!(refused.reason(), "CLUSTER_CHANGE_REFUSED", "{refused}");
+    assert!(
+        refused.to_string().contains(&format!("no available majority (unavailable: node {follower})")),
+        "{refused}"
+    );
+    cluster.restart(follower).await?;
+    cluster.promote(3).await?;
+    cluster.finish()
+}

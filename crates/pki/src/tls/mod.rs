@@ -17,7 +17,7 @@ use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 
 use crate::Papers;
 
-pub use peers::{Members, PeerRefused};
+pub use peers::{CLUSTERS_DIFFER, Members, PeerRefused};
 
 /// The protocol of gRPC.
 const H2: &[u8] = b"h2";

@@ -19,6 +19,9 @@ use rustls::{
 use super::{Credentials, CredentialsError, H2, provider};
 use crate::NodeName;
 
+/// The start of the message of [`PeerRefused::OtherCluster`], which reaches the transport only as text.
+pub const CLUSTERS_DIFFER: &str = "the cluster identities differ";
+
 /// Whether a node that was let in is one of the cluster still.
 pub type Members = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 
@@ -29,7 +32,7 @@ pub enum PeerRefused {
     #[error(transparent)]
     Name(#[from] crate::NodeNameError),
     /// Another cluster's.
-    #[error("the certificate is of `{0}`, which is a node of another cluster")]
+    #[error("{CLUSTERS_DIFFER}: the certificate is of `{0}`, which is a node of another cluster")]
     OtherCluster(String),
     /// It was removed.
     #[error("node {0} is not a member: it was removed")]
@@ -165,8 +168,13 @@ impl ServerCertVerifier for Called {
         let certificate = ParsedCertificate::try_from(end_entity)?;
         let (held, provider) = (self.credentials.held(), provider());
         let algorithms = provider.signature_verification_algorithms.all;
+        let found = self.credentials.node_of(end_entity);
+        // Another cluster has its own authority, so its name is unverified. It only selects the error.
+        if let Err(other @ PeerRefused::OtherCluster(_)) = found {
+            return Err(other.into());
+        }
         verify_server_cert_signed_by_trust_anchor(&certificate, &held.roots, intermediates, now, algorithms)?;
-        let found = self.credentials.node_of(end_entity)?;
+        let found = found?;
         if found == self.expected {
             Ok(ServerCertVerified::assertion())
         } else {

@@ -87,7 +87,7 @@ fn nodes_of_a_cluster_talk_to_each_other() {
 #[test]
 fn a_node_of_another_cluster_is_refused_by_either_end() {
     let (ours, theirs) = (Cluster::new(CLUSTER), Cluster::new(ClusterId([2; 16])));
-    assert_refused(call(&theirs.admit(2, now()), &ours.first, 1, everyone()), "UnknownIssuer");
+    assert_refused(call(&theirs.admit(2, now()), &ours.first, 1, everyone()), "the cluster identities differ");
     // Even where somebody has made the two trust the same authority.
     let mut mixed = ours.first.clone();
     mixed.authorities = [ours.first.authorities.clone(), theirs.first.authorities.clone()].concat();

@@ -65,6 +65,7 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         command => command,
     };
     let client = client(&global.endpoint, global)?;
+    client.verify_endpoints().await?;
     match command {
         Command::Cluster(command) => cluster::run(&client, output, command).await?,
         Command::Tenant(command) => tenant::run(&client, output, command).await?,

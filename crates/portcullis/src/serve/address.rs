@@ -14,11 +14,11 @@ const PROBE_EVERY: Duration = Duration::from_secs(1);
 /// After how many unanswered calls the node reports that it is at the wrong address.
 const PROBES_BEFORE_ERROR: u64 = 2;
 
-/// Unmutes the transport if the node advertises its registered address. Otherwise returns that address, for [`verify`].
+/// Returns the registered address, for [`verify`]. Unmutes the transport of a node that has none, or no other members.
 pub(super) async fn compare(node: &Node, config: &Config, transport: &GrpcTransport) -> Option<Peer> {
     let mut members = node.members().await;
     // A node without other members disturbs nobody, so it may move.
-    let registered = members.remove(&config.id).filter(|own| own.peer != config.peer && !members.is_empty());
+    let registered = members.remove(&config.id).filter(|_| !members.is_empty());
     if registered.is_none() {
         transport.set_muted(false);
     }
@@ -26,6 +26,7 @@ pub(super) async fn compare(node: &Node, config: &Config, transport: &GrpcTransp
 }
 
 /// Unmutes the transport once the registered address turns out to reach this process, as a host name or a forwarded port may.
+/// A node that advertises that address is also unmuted if nothing answers there: some networks let no machine call itself.
 /// Returns only if another process answers there as this node, with the reason to stop.
 pub(super) async fn verify(
     node: &Node,
@@ -40,7 +41,7 @@ pub(super) async fn verify(
         probes += 1;
         match node.probe_own_address(&registered).await {
             Occupant::ThisProcess => {
-                tracing::info!(registered = address, "the registered peer address reaches this node");
+                tracing::debug!(registered = address, "the registered peer address reaches this node");
                 transport.set_muted(false);
                 return std::future::pending().await;
             }
@@ -51,6 +52,7 @@ pub(super) async fn verify(
                     config.data_dir.display()
                 );
             }
+            Occupant::Nobody if own == address => transport.set_muted(false),
             Occupant::Nobody if probes != PROBES_BEFORE_ERROR => {}
             Occupant::Nobody => {
                 tracing::error!(

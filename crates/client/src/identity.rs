@@ -1,0 +1,121 @@
+//! Keeps a client with several endpoints on one cluster.
+//!
+//! The client adopts the identity of the first cluster that answers, and names it in every later call, so that a node of another
+//! cluster refuses the call. It adopts a new identity only when all endpoints report it, as after a cluster was created anew.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use futures::future::join_all;
+use portcullis_wire::v1::StatusRequest;
+use portcullis_wire::v1::cluster_client::ClusterClient;
+use portcullis_wire::{ANY_CLUSTER, CLUSTER_HEADER};
+use tonic::Status;
+use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
+use tonic_types::StatusExt;
+
+use crate::client::Client;
+use crate::error::{Error, Kind};
+
+const CLUSTER_MISMATCH: &str = "CLUSTER_MISMATCH";
+/// How long [`Client::verify_endpoints`] waits for an endpoint.
+const VERIFY_TIMEOUT: Duration = Duration::from_millis(500);
+
+type Id = MetadataValue<Ascii>;
+
+/// The cluster identities that a client's endpoints have reported.
+#[derive(Default)]
+pub(crate) struct Identities(Mutex<Known>);
+
+#[derive(Default)]
+struct Known {
+    adopted: Option<Id>,
+    by_endpoint: BTreeMap<String, Id>,
+}
+
+impl Identities {
+    /// The value of [`CLUSTER_HEADER`] for the next call.
+    pub(crate) fn expected(&self) -> Id {
+        self.lock().adopted.clone().unwrap_or_else(|| Id::from_static(ANY_CLUSTER))
+    }
+
+    /// Records the identity in a response from `endpoint`, which is one of `all`.
+    pub(crate) fn observe(&self, all: &[String], endpoint: &str, response: &MetadataMap) {
+        let Some(id) = response.get(CLUSTER_HEADER) else { return };
+        let mut known = self.lock();
+        if known.by_endpoint.get(endpoint) == Some(id) {
+            return;
+        }
+        known.by_endpoint.insert(endpoint.to_owned(), id.clone());
+        if known.adopted.is_none() || all.iter().all(|endpoint| known.by_endpoint.get(endpoint) == Some(id)) {
+            known.adopted = Some(id.clone());
+        }
+    }
+
+    /// Describes two endpoints that belong to different clusters, if there are any.
+    pub(crate) fn conflict(&self) -> Option<String> {
+        let known = self.lock();
+        let (first, one) = known.by_endpoint.first_key_value()?;
+        let (second, other) = known.by_endpoint.iter().find(|(_, id)| *id != one)?;
+        let [one, other] = [one, other].map(|id| String::from_utf8_lossy(id.as_bytes()));
+        Some(format!(
+            "the cluster identities differ: `{first}` belongs to cluster {one}, and `{second}` to cluster {other}: give the \
+             endpoints of one cluster only"
+        ))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Known> {
+        self.0.lock().expect("INVARIANT: nothing panics while holding the identities")
+    }
+}
+
+/// Whether a node refused a call, without executing it, because it belongs to another cluster.
+pub(crate) fn is_mismatch(status: &Status) -> bool {
+    status.get_details_error_info().is_some_and(|info| info.reason == CLUSTER_MISMATCH)
+}
+
+impl Client {
+    /// Asks all endpoints for their cluster identity, and fails with the reason `CLUSTER_MISMATCH` if two differ.
+    ///
+    /// Endpoints that do not answer within 500 ms, or run release 0.1.0, are left out. With one endpoint, nothing is sent.
+    pub async fn verify_endpoints(&self) -> Result<(), Error> {
+        if self.nodes.len() == 1 {
+            return Ok(());
+        }
+        let probes = self.nodes.iter().map(|node| {
+            let mut request = self.request(StatusRequest {}, VERIFY_TIMEOUT);
+            // No cluster has this identity, so the node refuses at once, and names its own.
+            request.metadata_mut().insert(CLUSTER_HEADER, Id::from_static("none"));
+            async move {
+                let mut cluster = ClusterClient::new(node.channel.clone());
+                if let Ok(Err(status)) = tokio::time::timeout(VERIFY_TIMEOUT, cluster.status(request)).await {
+                    self.identities.observe(&self.options.endpoints, &node.address, status.metadata());
+                }
+            }
+        });
+        join_all(probes).await;
+        let Some(message) = self.identities.conflict() else { return Ok(()) };
+        Err(Error::Answered { kind: Kind::Refused, reason: CLUSTER_MISMATCH.to_owned(), message, retry_after: None })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_identity_is_kept_until_all_endpoints_report_another() {
+        let (identities, all) = (Identities::default(), ["a:1".to_owned(), "b:1".to_owned()]);
+        assert_eq!(identities.expected(), ANY_CLUSTER);
+        for (endpoint, id, expected, has_conflict) in
+            [("a:1", "old", "old", false), ("b:1", "new", "old", true), ("a:1", "new", "new", false)]
+        {
+            let mut response = MetadataMap::new();
+            response.insert(CLUSTER_HEADER, Id::from_static(id));
+            identities.observe(&all, endpoint, &response);
+            assert_eq!(identities.expected(), expected);
+            assert_eq!(identities.conflict().is_some(), has_conflict);
+        }
+    }
+}
