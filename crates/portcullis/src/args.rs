@@ -462,6 +462,9 @@ pub(crate) struct RoleContents {
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let duration = humantime::parse_duration(text)
         .map_err(|_| format!("`{text}` is not a duration: give one such as `90s`, `2h` or `7d`"))?;
+    if text.split(|letter: char| !letter.is_alphabetic()).any(|unit| unit == "M") {
+        return Err(format!("`{text}` is ambiguous: write `m` for minutes, or `months`"));
+    }
     if duration < Duration::from_millis(1) {
         return Err(format!("`{text}` is not above zero: give at least `1ms`"));
     }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::LevelFilter;
 
 /// What openraft may say beside ours. As errors of `openraft::raft` it logs what it returns to us, and we handle; of a node
 /// that is down its heartbeats speak ten times a second, and replication once.
@@ -35,6 +36,7 @@ struct QueueWriter;
 
 /// Starts logging to standard error. `RUST_LOG` overrides the level.
 pub(crate) fn start(level: &str) -> anyhow::Result<()> {
+    check_level(level)?;
     let (sender, receiver) = mpsc::channel();
     let writer = std::thread::Builder::new().name("log-output".to_owned()).spawn(move || write_queued(&receiver));
     writer.context("cannot start the thread that writes the log")?;
@@ -47,6 +49,17 @@ pub(crate) fn start(level: &str) -> anyhow::Result<()> {
     } else {
         logs.json().init();
     }
+    Ok(())
+}
+
+/// Refuses an unknown level, which the filter would take for a module name, and then log nothing else. `module=level` is accepted.
+fn check_level(level: &str) -> anyhow::Result<()> {
+    let is_level =
+        |directive: &str| directive.rsplit('=').next().is_some_and(|last| last.trim().parse::<LevelFilter>().is_ok());
+    anyhow::ensure!(
+        !level.trim().is_empty() && level.split(',').all(is_level),
+        "`log-level` is `{level}`: give error, warn, info, debug or trace"
+    );
     Ok(())
 }
 

@@ -127,3 +127,31 @@ async fn a_locked_data_folder_is_not_called_damaged() -> anyhow::Result<()> {
     assert!(!ran.stderr.contains("wipe"), "{ran:?}");
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn input_that_would_be_misread_is_refused_or_reported() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    make_viewer(cluster.client(1)).await?;
+    let run = async |args: &[&str]| run_in(&[("PORTCULLIS_ENDPOINT", &cluster.node(1).client_address)], args).await;
+    let grant = ["grant", "user:kim", "viewer", "document:plan", "--for"];
+    for ambiguous in ["30M", "1h 30M"] {
+        run(&[&grant[..], &[ambiguous]].concat()).await?.assert_refused(&[ambiguous, "is ambiguous"]);
+    }
+    let granted = run(&[&grant[..], &["30m"]].concat()).await?;
+    assert!(granted.stderr.starts_with("the grant ends at 2"), "{granted:?}");
+
+    let folder = tempfile::tempdir()?;
+    let file = folder.path().join("schema.zed").display().to_string();
+    let source = "use partial\ndefinition user {}\n// agreed\npartial unused {\n    relation keeper: user\n}\n";
+    fs::write(&file, source)?;
+    run(&["schema", "fmt", "--write", &file]).await?.assert_refused(&["uses partials"]);
+    assert_eq!(fs::read_to_string(&file)?, source);
+    fs::write(&file, "")?;
+    let written = run(&["schema", "write", &file]).await?;
+    assert!(written.stderr.contains("defines no type"), "{written:?}");
+
+    let data_dir = folder.path().join("data").display().to_string();
+    let serve = ["serve", "--node-id", "1", "--data-dir", &data_dir, "--log-level", "warning"];
+    run_in(&[], &serve).await?.assert_refused(&["`log-level` is `warning`"]);
+    cluster.finish()
+}

@@ -73,7 +73,8 @@ impl Ran {
 
     /// It was done, and returns what was printed.
     pub(crate) fn done(self) -> String {
-        assert_eq!((self.status, self.stderr.as_str()), (Some(0), ""), "{self:?}");
+        let is_quiet = self.stderr.lines().all(|line| line.starts_with("the grant ends "));
+        assert!(self.status == Some(0) && is_quiet, "{self:?}");
         self.stdout
     }
 }

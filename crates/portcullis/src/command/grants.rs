@@ -137,7 +137,12 @@ pub(crate) async fn create(client: &Client, output: Output, grant: Grant) -> any
         options: Some(write_options(grant.write)),
     };
     let answer = client.create_grant(request).await?;
-    output::one(output, &answer.grant.unwrap_or_default(), |grant| grant.id.clone());
+    let grant = answer.grant.unwrap_or_default();
+    output::one(output, &grant, |grant| grant.id.clone());
+    match &grant.end {
+        Some(end) => eprintln!("the grant ends at {}", time(end)),
+        None => eprintln!("the grant ends only when it is revoked"),
+    }
     Ok(())
 }
 

@@ -62,11 +62,11 @@ impl Command {
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
     match command {
         Command::Write { file, write } => {
-            let request = v1::WriteSchemaRequest {
-                tenant: String::new(),
-                schema: sendable(&file)?,
-                options: Some(write_options(write)),
-            };
+            let schema = sendable(&file)?;
+            if compile(&schema).is_ok_and(|schema| schema.definitions().next().is_none()) {
+                eprintln!("warning: `{}` defines no type, and replaces the whole schema", file.display());
+            }
+            let request = v1::WriteSchemaRequest { tenant: String::new(), schema, options: Some(write_options(write)) };
             let answer = client.write_schema(request).await?;
             output::one(output, &answer, |answer| {
                 format!("written at revision {}", revision(answer.position.as_ref()))
@@ -109,11 +109,17 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 pub(crate) fn run_locally(output: Output, command: Command) -> anyhow::Result<()> {
     match command {
         Command::Fmt { file, write } => {
-            let text = print(&compiled(&file)?);
+            let source = read(&file)?;
+            let text = print(&compile(&source).map_err(|problems| anyhow!("`{}`: {problems}", file.display()))?);
             if !write {
                 output::line(text.trim_end());
             } else if file == Path::new("-") {
                 bail!("standard input cannot be written back: leave out `--write`");
+            } else if count_partials(&text) < count_partials(&source) {
+                bail!(
+                    "`{}` uses partials, which formatting would inline or delete: leave out `--write` to print the result",
+                    file.display()
+                );
             } else {
                 std::fs::write(&file, text).with_context(|| format!("`{}` cannot be written", file.display()))?;
             }
@@ -138,6 +144,11 @@ pub(crate) fn run_locally(output: Output, command: Command) -> anyhow::Result<()
         }
     }
     Ok(())
+}
+
+/// Counts the word `partial`. The printed schema keeps it in names and comments, but not as a keyword.
+fn count_partials(text: &str) -> usize {
+    text.split(|letter: char| !letter.is_alphanumeric() && letter != '_').filter(|word| *word == "partial").count()
 }
 
 fn compiled(file: &Path) -> anyhow::Result<Schema> {
