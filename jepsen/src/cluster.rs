@@ -4,6 +4,7 @@ pub mod binary;
 pub mod cgroups;
 pub mod clocks;
 pub mod disks;
+pub mod duplicate;
 pub mod facility;
 pub mod identities;
 pub mod leftovers;

@@ -25,6 +25,7 @@ mod kill;
 mod leases;
 mod loss;
 mod membership;
+mod operator;
 mod outage;
 mod partition;
 mod pause;
@@ -103,11 +104,13 @@ pub enum Nemesis {
     ClockWild,
     /// Gives all links wide-area delay and bandwidth.
     Wan,
+    /// Makes the mistakes of an operator.
+    Operator,
 }
 
 impl Nemesis {
     /// All of them.
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 27] = [
         Self::Partition,
         Self::Kill,
         Self::Pause,
@@ -134,6 +137,7 @@ impl Nemesis {
         Self::Region,
         Self::ClockWild,
         Self::Wan,
+        Self::Operator,
     ];
 
     /// What it is.
@@ -165,6 +169,7 @@ impl Nemesis {
             Self::Region => &region::Region,
             Self::ClockWild => &clock_wild::ClockWild,
             Self::Wan => &wan::Wan,
+            Self::Operator => &operator::Operator,
         }
     }
 

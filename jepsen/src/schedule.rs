@@ -119,7 +119,7 @@ mod tests {
     const MINUTE: Duration = Duration::from_mins(1);
 
     /// The second and the third fault of each that came after the first five.
-    const LATER: [&str; 21] = [
+    const LATER: [&str; 22] = [
         "cpu: 10909+3609 Starve(Holder, 10), 17257+5583 Starve(Leader, 5)",
         "power: 6931+1781 CutPower(Holder), 9811+3516 CutPower(Holder)",
         "disk-slow: 11156+8880 Slow(Holder, 31), 21553+2355 Slow(Holder, 10)",
@@ -141,6 +141,7 @@ mod tests {
         "region: 8885+5013 Lost(Holder, Killed), 15191+5840 Lost(Leader, Killed)",
         "clock-wild: 14183+9320 Swing(Holder, 22), 26249+9020 Swing(Leader, 22)",
         "wan: 18715+12128 Link { one_way_ms: 26, mbit: 20 }, 33046+14953 Link { one_way_ms: 39, mbit: 11 }",
+        "operator: 12385+9992 RemoveLiveVoter, 24298+9725 MoveLog(Leader)",
     ];
 
     fn of(nemesis: Nemesis, steps: &[Step]) -> Vec<&Step> {

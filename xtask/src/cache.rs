@@ -9,6 +9,7 @@
 //!   model/<hash>                      marks inputs with which the model check passed
 //!   spicedb/, authzed-python/         see `interop`
 //!   cargo-deb/                        see `dist`
+//!   cargo-deny/                       see `test`
 //!   build/                            cargo's intermediate artefacts, see `cargo`
 //! ```
 

@@ -108,7 +108,7 @@ fn check_size(binary: &Path) -> Result<()> {
 }
 
 fn deb(root: &Path, work: &Path, version: &str, output: &Path) -> Result<PathBuf> {
-    let mut command = Command::new(cargo_deb()?);
+    let mut command = Command::new(interop::cargo_tool("cargo-deb", CARGO_DEB_VERSION)?);
     cargo::clean_environment(&mut command);
     command.args(["--package", "portcullis", "--locked", "--no-build", "--no-strip"]);
     command.args(["--compress-system", "--compress-type", "gz", "--deb-version", &format!("{version}-1")]);
@@ -118,26 +118,6 @@ fn deb(root: &Path, work: &Path, version: &str, output: &Path) -> Result<PathBuf
     ensure!(finished.status.success(), "cargo-deb ended with {}", finished.status);
     let printed = String::from_utf8_lossy(&finished.stdout);
     Ok(printed.lines().next_back().context("cargo-deb did not print the path of the package")?.into())
-}
-
-/// Installs cargo-deb into the cache. It is built without optimisation, because the system's gzip does the compression.
-fn cargo_deb() -> Result<PathBuf> {
-    let folder = interop::installed("cargo-deb", CARGO_DEB_VERSION.as_bytes(), |folder| {
-        let mut install = Command::new(toolchain::cargo());
-        cargo::clean_environment(&mut install);
-        install.args([
-            "install",
-            "--locked",
-            "--debug",
-            "--no-default-features",
-            "--config",
-            "profile.dev.debug=false",
-        ]);
-        install.args(["--version", CARGO_DEB_VERSION, "cargo-deb", "--root"]).arg(folder);
-        install.env_remove("CARGO_BUILD_BUILD_DIR").env_remove("CARGO_TARGET_DIR");
-        cargo::finish(install)
-    })?;
-    Ok(folder.join("bin/cargo-deb"))
 }
 
 /// Adds the documents to the staged folder and archives it under `name`.

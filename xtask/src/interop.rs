@@ -42,14 +42,31 @@ pub(crate) fn installed(name: &str, versions: &[u8], install: impl FnOnce(&Path)
     let folder = cache::root()?.join(name);
     let _lock = files::lock(&folder.with_added_extension("lock"), &format!("installs {name}"))?;
     // The marker is written last, so an interrupted installation is repeated.
-    let marker = folder.join("installed.txt");
-    if !std::fs::read(&marker).is_ok_and(|installed| installed == versions) {
+    if !is_installed(name, versions)? {
         eprintln!("xtask: installing {name} into `{}`", folder.display());
         files::create_empty_dir(&folder)?;
         install(&folder)?;
-        files::write(&marker, versions)?;
+        files::write(&folder.join("installed.txt"), versions)?;
     }
     Ok(folder)
+}
+
+/// Whether [`installed`] would find these versions in the cache.
+pub(crate) fn is_installed(name: &str, versions: &[u8]) -> Result<bool> {
+    Ok(std::fs::read(cache::root()?.join(name).join("installed.txt")).is_ok_and(|installed| installed == versions))
+}
+
+/// Installs a tool from crates.io into the cache, and returns its binary. It is built without optimisation, because it runs briefly.
+pub(crate) fn cargo_tool(name: &str, version: &str) -> Result<PathBuf> {
+    let folder = installed(name, version.as_bytes(), |folder| {
+        let mut install = Command::new(crate::toolchain::cargo());
+        cargo::clean_environment(&mut install);
+        install.args(["install", "--locked", "--debug", "--no-default-features"]);
+        install.args(["--config", "profile.dev.debug=false", "--version", version, name, "--root"]).arg(folder);
+        install.env_remove("CARGO_BUILD_BUILD_DIR").env_remove("CARGO_TARGET_DIR");
+        cargo::finish(install)
+    })?;
+    Ok(folder.join("bin").join(name))
 }
 
 /// Creates a Python environment in `folder` with the packages of a requirements file.

@@ -22,6 +22,8 @@ pub(crate) const DEFAULT: Plan =
 pub(crate) const FIVE_NODES: Plan =
     Plan { name: "5-nodes", args: "--nodes 5 --nemesis partition,kill --seed 8 --time 20" };
 pub(crate) const BULK: Plan = Plan { name: "bulk", args: "--nodes 3 --workload bulk --nemesis wan --seed 1 --time 36" };
+/// The seed draws each mistake once.
+pub(crate) const OPERATOR: Plan = Plan { name: "operator", args: "--nodes 3 --nemesis operator --seed 103 --time 58" };
 pub(crate) const UPGRADE: Plan =
     Plan { name: "upgrade", args: "--nodes 3 --nemesis restart,partition --seed 9 --time 40" };
 

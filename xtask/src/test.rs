@@ -8,7 +8,7 @@ mod options;
 mod steps;
 
 use std::path::Path;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result, bail, ensure};
 
@@ -16,7 +16,9 @@ use crate::cargo::{self, Cargo};
 use crate::files::Scratch;
 use crate::mirror::Mirror;
 use crate::tree::{Finding, Tree};
-use crate::{build, cache, dist, files, jepsen, layering, model, previous_release, sim, tidy, toolchain, workspace};
+use crate::{
+    build, cache, dist, files, interop, jepsen, layering, model, previous_release, sim, tidy, toolchain, workspace,
+};
 use executables::{BLACK_BOX, Executables};
 use options::Options;
 use steps::{Outcome, Steps};
@@ -24,6 +26,7 @@ use steps::{Outcome, Steps};
 /// Simulation seeds of the default run. From 50 seeds on, the simulation also requires that every failpoint was reached.
 const SEEDS: &str = "60";
 const SEEDS_FULL: &str = "300";
+const CARGO_DENY_VERSION: &str = "0.22.3";
 
 /// Runs the steps that the arguments select, prints a summary, and fails if any step failed.
 pub(crate) fn run(checkout: &Path, args: &[&str]) -> Result<ExitCode> {
@@ -64,7 +67,7 @@ impl Run<'_> {
             no_findings(&layering::check(&workspace::metadata(self.checkout)?, &Tree::read(self.checkout)?)?)
         });
         steps.check("tidy", || no_findings(&tidy::check(&Tree::read(self.checkout)?)));
-        steps.run("deny", || deny(self.cargo));
+        steps.run("deny", || deny(self.cargo, self.options.full));
         steps.check("clippy", || clippy(self.cargo));
     }
 
@@ -99,6 +102,7 @@ impl Run<'_> {
             steps.check("mutants", || cargo::finish(sim::command(self.cargo, &["--mutants"])));
             steps.run("jepsen-5", || self.harness(&jepsen::FIVE_NODES, None));
             steps.run("bulk", || self.harness(&jepsen::BULK, None));
+            steps.run("operator", || self.harness(&jepsen::OPERATOR, None));
             steps.run("upgrade", || self.harness(&jepsen::UPGRADE, Some(&previous_release::binary(self.checkout)?)));
             self.release(steps, &built);
         }
@@ -172,14 +176,15 @@ fn clippy(cargo: &Cargo) -> Result<()> {
     cargo::finish(command)
 }
 
-fn deny(cargo: &Cargo) -> Result<Outcome> {
-    let mut probe = cargo.command(["deny", "--version"]);
-    let installed = probe.stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok_and(|status| status.success());
-    if !installed {
-        let remedy = "cargo-deny is not installed (cargo install --locked cargo-deny)";
-        return Ok(Outcome::Skipped(remedy.to_owned()));
+/// Checks licences and bans. Only a full run installs cargo-deny; other runs use it if it is in the cache.
+fn deny(cargo: &Cargo, full: bool) -> Result<Outcome> {
+    if !full && !interop::is_installed("cargo-deny", CARGO_DENY_VERSION.as_bytes())? {
+        return Ok(Outcome::Skipped("cargo-deny is not in the cache; `--full` installs it".to_owned()));
     }
-    cargo.run(["deny", "--workspace", "--locked", "check", "bans", "licenses", "sources"])?;
+    let mut command = Command::new(interop::cargo_tool("cargo-deny", CARGO_DENY_VERSION)?);
+    cargo::clean_environment(&mut command);
+    command.args(["--workspace", "--locked", "check", "bans", "licenses", "sources"]).current_dir(cargo.root());
+    cargo::finish(command)?;
     Ok(Outcome::Passed)
 }
 

@@ -19,8 +19,15 @@ const STALL_US_MAX: u64 = 8_000_000;
 /// A stall is held against the cluster only if it was asked at least this often meanwhile.
 const ATTEMPTS_MIN: usize = 3;
 /// Faults that take their victims out of the cluster and leave the other nodes alone.
-const OUTAGES: [Nemesis; 6] =
-    [Nemesis::Kill, Nemesis::Pause, Nemesis::Stall, Nemesis::Partition, Nemesis::Power, Nemesis::Region];
+const OUTAGES: [Nemesis; 7] = [
+    Nemesis::Kill,
+    Nemesis::Pause,
+    Nemesis::Stall,
+    Nemesis::Partition,
+    Nemesis::Power,
+    Nemesis::Region,
+    Nemesis::Operator,
+];
 
 /// A time in which the same faults are active.
 struct Period {
@@ -35,7 +42,9 @@ fn check(history: &History) -> Findings {
     let calls: Vec<Call> = if history.operations.is_empty() { writes.collect() } else { revocations.collect() };
     let (mut findings, mut longest_us) = (Findings::default(), 0);
     for Period { from_us, until_us, affected } in periods(history) {
-        let acknowledged = calls.iter().filter(|call| call.answered).map(|call| call.completed_us);
+        // A leader that nobody can call still serves its own clients, which does not help those of the majority.
+        let acknowledged =
+            calls.iter().filter(|call| call.answered && !affected.contains(&call.node)).map(|call| call.completed_us);
         let mut times: Vec<u64> =
             acknowledged.filter(|at| (from_us..until_us).contains(at)).chain([from_us, until_us]).collect();
         times.sort_unstable();
@@ -119,6 +128,7 @@ mod tests {
         assert!(fails(21..30, &[]), "until the end");
         assert!(fails(10..20, &[(Nemesis::Wan, &[1, 2, 3], 5, 14), (Nemesis::Wan, &[1, 2, 3], 16, 25)]));
         assert!(fails(10..20, &[(Nemesis::Kill, &[3], 9, 25)]));
+        assert!(fails(10..20, &[(Nemesis::Operator, &[3], 9, 25)]));
     }
 
     #[test]

@@ -160,6 +160,26 @@ impl Namespaces {
         Ok(())
     }
 
+    /// Adds or removes a firewall rule at a node that drops all packets for one of its TCP ports.
+    pub(super) fn block_port(&self, node: u64, port: u16, is_blocked: bool) -> anyhow::Result<()> {
+        let inside = format!("ip netns exec {}", self.name(node));
+        match self.cutter {
+            Cutter::Nft if is_blocked => {
+                let chain = format!("type filter hook input priority 0; tcp dport {port} drop;");
+                shell::run_with(
+                    &format!("{inside} nft -f -"),
+                    &format!("table ip firewall {{\nchain input {{ {chain} }}\n}}"),
+                )
+            }
+            Cutter::Nft => shell::run(&format!("{inside} nft delete table ip firewall")),
+            Cutter::Iptables => {
+                let change = if is_blocked { "-A" } else { "-D" };
+                shell::run(&format!("{inside} iptables -w {change} INPUT -p tcp --dport {port} -j DROP"))
+            }
+        }
+        .map(drop)
+    }
+
     /// A cut that cuts nothing would make every run pass.
     fn proven(mut self) -> anyhow::Result<Self> {
         if self.nodes >= 2 {

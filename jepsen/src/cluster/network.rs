@@ -115,6 +115,14 @@ impl Network {
         }
     }
 
+    /// Drops or admits connections to the peer port of a node. Its outgoing connections are not affected.
+    pub fn block_peer_port(&self, node: u64, is_blocked: bool) -> anyhow::Result<()> {
+        match &self.0 {
+            Joined::Namespaces(namespaces) => namespaces.block_port(node, PEER_PORT, is_blocked),
+            Joined::Loopback(_) => bail!("loopback has no firewall"),
+        }
+    }
+
     /// Says why that cannot be done, if so.
     pub(super) fn try_slow(&self) -> anyhow::Result<()> {
         match &self.0 {
