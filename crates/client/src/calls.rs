@@ -455,6 +455,10 @@ impl Client {
         /// Sets the regions in which the leader should be.
         set_leader_preference: ClusterClient, SetLeaderPreferenceRequest => SetLeaderPreferenceResponse, write, key
     );
+    method!(
+        /// Sets the time of the log back to the confirmed time, and lists what began or ended early.
+        reset_time: ClusterClient, ResetTimeRequest => ResetTimeResponse, write, key
+    );
 
     method!(
         /// Makes a token that lets one node in, and is shown once. When it is tried again, it may make another, which nobody knows.

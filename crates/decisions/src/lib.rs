@@ -25,7 +25,7 @@ mod writer;
 pub use entry::{Access, Answer, Entry, Kind, Recorded};
 pub use export::{Export, Format};
 pub use folder::Keep;
-pub use log::{AccessOf, Log, Options};
+pub use log::{AccessOf, ConfirmedTime, Log, Options};
 pub use noted::Decided;
 pub use policy::{Policy, PolicyError};
 pub use verify::{End, Flaw, Intact, Verifier};

@@ -25,6 +25,9 @@ pub(crate) const QUEUE_MAX: usize = 8_192;
 /// Says how a grant came about, if that can be told. It may block on the disk.
 pub type AccessOf = Box<dyn Fn(&TenantId, &GrantId) -> Option<Access> + Send>;
 
+/// Returns the time, if it is certain enough to delete segments by their age.
+pub type ConfirmedTime = Box<dyn Fn() -> Option<SystemTime> + Send>;
+
 /// How a log is kept.
 pub struct Options {
     /// The folder for its segments.
@@ -61,7 +64,7 @@ pub(crate) struct Meter {
 
 impl Log {
     /// Starts the thread that writes the log. Begin with this once metrics are collected.
-    pub fn start(options: Options, access_of: AccessOf) -> io::Result<Self> {
+    pub fn start(options: Options, access_of: AccessOf, time: ConfirmedTime) -> io::Result<Self> {
         let (queue, noted) = sync_channel(QUEUE_MAX);
         let group = GroupId::FIRST.to_string();
         let meter = Meter {
@@ -77,7 +80,8 @@ impl Log {
             queue,
             writer: Mutex::default(),
         });
-        let writer = Writer::new(Arc::clone(&open), noted, access_of, (options.folder, options.node, options.keep));
+        let writer =
+            Writer::new(Arc::clone(&open), noted, (access_of, time), (options.folder, options.node, options.keep));
         let thread = std::thread::Builder::new().name("decisions".to_owned()).spawn(|| writer.run())?;
         *open.writer.lock().expect("INVARIANT: nothing panics while holding the thread") = Some(thread);
         Ok(Self(Some(open)))

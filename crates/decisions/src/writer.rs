@@ -15,7 +15,7 @@ use portcullis_model::NodeId;
 use crate::chain::Chain;
 use crate::entry::{Access, Kind};
 use crate::folder::{self, Keep};
-use crate::log::{AccessOf, Open, QUEUE_MAX, now};
+use crate::log::{AccessOf, ConfirmedTime, Open, QUEUE_MAX, now};
 use crate::noted::Noted;
 use crate::segment::{SEGMENT_BYTES, Segment};
 
@@ -34,6 +34,9 @@ pub(crate) struct Writer {
     open: Arc<Open>,
     noted: Receiver<Noted>,
     access_of: AccessOf,
+    time: ConfirmedTime,
+    /// Whether old segments wait for a confirmed time to be deleted.
+    is_pruning_due: bool,
     folder: PathBuf,
     node: NodeId,
     keep: Keep,
@@ -54,13 +57,15 @@ impl Writer {
     pub(crate) fn new(
         open: Arc<Open>,
         noted: Receiver<Noted>,
-        access_of: AccessOf,
+        (access_of, time): (AccessOf, ConfirmedTime),
         (folder, node, keep): (PathBuf, NodeId, Keep),
     ) -> Self {
         Self {
             open,
             noted,
             access_of,
+            time,
+            is_pruning_due: false,
             folder,
             node,
             keep,
@@ -141,7 +146,13 @@ impl Writer {
         self.write()?;
         // A segment in which nothing stands has held nothing, whatever the machine went through.
         self.sync()?;
-        folder::prune(&self.folder, self.keep, SystemTime::now())
+        self.prune((self.time)())
+    }
+
+    /// Deletes old segments. Without a confirmed time, only the limit on their size applies.
+    fn prune(&mut self, now: Option<SystemTime>) -> io::Result<()> {
+        self.is_pruning_due = now.is_none();
+        folder::prune(&self.folder, self.keep, now.unwrap_or(SystemTime::UNIX_EPOCH))
     }
 
     fn take(&mut self, noted: Noted) {
@@ -176,6 +187,9 @@ impl Writer {
         if segment.bytes >= SEGMENT_BYTES || is_old {
             self.seal()?;
             self.begin(nth + 1, None)?;
+        }
+        if let Some(now) = self.is_pruning_due.then(&self.time).flatten() {
+            self.prune(Some(now))?;
         }
         Ok(())
     }

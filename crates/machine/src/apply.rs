@@ -97,9 +97,12 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
         }
     };
 
-    let Envelope { tenant, actor, reason, salt, command, .. } = envelope;
+    let Envelope { tenant, actor, reason, salt, stamp, command, .. } = envelope;
     let at = clock.reading;
-    let change = Change { revision, tenant, actor, reason, at, salt, command, result: stored, repeats, effects };
+    let mut change = Change { revision, tenant, actor, reason, at, salt, command, result: stored, repeats, effects };
+    if change.resets_time() {
+        change.at = Clock::from(stamp).reading;
+    }
     Ok(Applied { revision: decided_at, result, change })
 }
 

@@ -17,7 +17,7 @@ pub struct Change {
     pub actor: Actor,
     /// Why.
     pub reason: Option<Reason>,
-    /// When, by the leader's clock; never earlier than that of the change before.
+    /// When, by the leader's clock; never earlier than that of the change before, unless it [resets the time](Self::resets_time).
     pub at: Timestamp,
     /// From which the commitments of personal fields are salted.
     pub salt: [u8; 16],
@@ -38,5 +38,12 @@ impl Change {
             Command::Annotated(annotated) => Some(&annotated.metadata),
             _ => None,
         }
+    }
+}
+
+impl Change {
+    /// Returns whether this change set the time of the log to its own stamp.
+    pub fn resets_time(&self) -> bool {
+        matches!(self.command, Command::ResetTime(_)) && self.result.is_ok() && self.repeats.is_none()
     }
 }

@@ -49,6 +49,8 @@ pub mod since {
     pub const UNSTORED_DIAGNOSTICS: u32 = 9;
     /// The cluster has a preference for the region of its leader.
     pub const LEADER_PREFERENCE: u32 = 9;
+    /// The time of the log can be set back, by [`ResetTime`](crate::command::ResetTime).
+    pub const TIME_RESET: u32 = 9;
     /// An authenticated caller neither weakens its own restrictions nor approves a request that it made in another name.
     pub const NO_SELF_SERVICE: u32 = 9;
     /// The last API key of the cluster's administrators is protected.

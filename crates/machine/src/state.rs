@@ -44,7 +44,7 @@ pub enum RoleUser {
 pub trait State {
     /// The version that gates commands, records and rules; 1 before it was ever raised.
     fn active_version(&self) -> Read<u32>;
-    /// The stamp of the last command. Stamps never go back.
+    /// The stamp of the last command. Stamps go back only when the time is reset.
     fn last_stamp(&self) -> Read<Timestamp>;
     /// The identity of the cluster, once it is initialised.
     fn cluster(&self) -> Read<Option<ClusterId>>;

@@ -7,8 +7,9 @@ use portcullis_machine::command::{
     AdmitByToken, AdmitNode, Annotated, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken, CreateLock,
     CreateRole, CreateTenant, CreateWebhook, DeleteLock, DeleteRelationships, DeleteRole, DeleteTenant, DeleteTuples,
     DeleteWebhook, DropAuthority, End, EraseSubject, Initialise, InstallAuthority, RaiseAlert, RaiseVersion,
-    RedeliverEvents, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey, SetLeaderPreference,
-    SetNotBefore, SetRisk, SettleLeases, Update, UpdateRole, WitnessHead, WriteRelationships, WriteSchema,
+    RedeliverEvents, ResetTime, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey,
+    SetLeaderPreference, SetNotBefore, SetRisk, SettleLeases, Update, UpdateRole, WitnessHead, WriteRelationships,
+    WriteSchema,
 };
 use portcullis_machine::elevation::{Elevation, RoleContents, WriteRole};
 use portcullis_machine::{Command, Envelope, Idempotency, Precondition, Stamp, Target, since};
@@ -169,6 +170,8 @@ pub enum Action {
     SetRisk(SetRisk),
     /// Sets the regions in which the leader should be.
     SetLeaderPreference(SetLeaderPreference),
+    /// Sets the time of the log to the confirmed time.
+    ResetTime,
 }
 
 /// Whether an action adds to what is stored.
@@ -231,6 +234,7 @@ impl Draft {
             Action::WitnessHead(_) => since::WITNESSED_HEADS,
             Action::SetRisk(_) => since::RISK_SCORES,
             Action::SetLeaderPreference(_) => since::LEADER_PREFERENCE,
+            Action::ResetTime => since::TIME_RESET,
             _ => 1,
         };
         let of_precondition = |precondition: &Precondition| match precondition {
@@ -342,6 +346,7 @@ impl Action {
             | Self::EraseSubject(_)
             | Self::RaiseAlert(_)
             | Self::SetLeaderPreference(_)
+            | Self::ResetTime
             | Self::WitnessHead(_) => Adds::Not,
         }
     }
@@ -417,6 +422,7 @@ impl Action {
             Self::WitnessHead(command) => Command::WitnessHead(command),
             Self::SetRisk(command) => Command::SetRisk(command),
             Self::SetLeaderPreference(command) => Command::SetLeaderPreference(command),
+            Self::ResetTime => Command::ResetTime(ResetTime),
         }
     }
 }

@@ -160,7 +160,8 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
         Some(Action::SetRisk(_)) => {
             Action::SetLeaderPreference(SetLeaderPreference { regions: vec!["a".parse().unwrap()] })
         }
-        Some(Action::SetLeaderPreference(_)) => return None,
+        Some(Action::SetLeaderPreference(_)) => Action::ResetTime,
+        Some(Action::ResetTime) => return None,
     })
 }
 
@@ -250,7 +251,9 @@ fn alarm_after(previous: Option<&Alarm>) -> Option<Alarm> {
         Some(Alarm::ClockUnsynchronised) => Alarm::ClockError { error_ms: 300, most_ms: 250 },
         Some(Alarm::ClockError { .. }) => Alarm::TenantsSpilled { tenants: 300 },
         Some(Alarm::TenantsSpilled { .. }) => Alarm::CertificateEnds { hours: -300 },
-        Some(Alarm::CertificateEnds { .. }) => return None,
+        Some(Alarm::CertificateEnds { .. }) => Alarm::TimeUnconfirmed { by_ms: 2 },
+        Some(Alarm::TimeUnconfirmed { .. }) => Alarm::TimeAhead { by_ms: 2 },
+        Some(Alarm::TimeAhead { .. }) => return None,
     })
 }
 

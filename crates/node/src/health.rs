@@ -1,8 +1,8 @@
-//! What a node watches around itself: its disk, its memory, and how its clock agrees with those of others.
+//! What a node watches around itself: its disk, its memory, and its clock.
 //!
 //! A disk that is nearly full refuses what adds, so that revocations still succeed: some space is kept in reserve for
 //! them. One member whose disk is low is enough, because every entry is written by every member. A leader whose wall
-//! clock is far from those of most voters neither stamps nor expires: it hands leadership to one of them.
+//! clock is far from those of most voters works by the confirmed time, and hands leadership to one of them.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, Weak};
@@ -10,21 +10,18 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use nix::sys::statvfs::statvfs;
+use portcullis_consensus::NodeStatus;
 use portcullis_consensus::clock::WallError;
-use portcullis_consensus::{NodeRole, NodeStatus};
 use portcullis_model::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::config::ClockSync;
-use crate::internal::About;
 use crate::node::Node;
 use crate::recovery;
 
 /// How often a node looks around.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// How far the leader's wall clock may be from those of most voters, in milliseconds.
-const DEVIATION_MS_MAX: u64 = 2_000;
 const HOUR_MS: i64 = 60 * 60 * 1_000;
 /// What is left of a certificate when it should have been renewed: 14 days, and it is renewed a day before.
 const CERTIFICATE_LEFT_MS_MIN: i64 = 14 * 24 * HOUR_MS;
@@ -83,6 +80,24 @@ pub enum Alarm {
         /// When; negative since it has.
         hours: i64,
     },
+    /// No majority of voters confirms the time.
+    #[error(
+        "TIME_UNCONFIRMED: the clocks leave the time in doubt by {by_ms} ms, so access that is limited in time may be denied: \
+         correct them; a step of all clocks is accepted after 60 s"
+    )]
+    TimeUnconfirmed {
+        /// The difference between the earliest and the latest time that may be right.
+        by_ms: i64,
+    },
+    /// The log has a later time than the clocks.
+    #[error(
+        "TIME_AHEAD: the time of the log is {by_ms} ms ahead of the clocks, so access cannot be granted for a time: if the \
+         clocks are right, run `cluster reset-time`"
+    )]
+    TimeAhead {
+        /// By how much.
+        by_ms: i64,
+    },
 }
 
 /// A member whose disk is nearly full.
@@ -109,8 +124,6 @@ struct Seen {
     free_bytes: Option<u64>,
     /// A member whose disk is low, where this node leads.
     low_disk: Option<LowDisk>,
-    /// By how much the clock is off, where this node leads.
-    deviation_ms: Option<i64>,
     /// What the machine says of its own clock.
     wall_error: WallError,
 }
@@ -165,15 +178,15 @@ impl Node {
         [
             disk.map(|free_bytes| Alarm::DiskReserve { free_bytes, reserve_bytes }),
             (used_bytes > budget_bytes).then_some(Alarm::MemoryBudget { used_bytes, budget_bytes }),
-            seen.deviation_ms.map(|by_ms| Alarm::ClockDeviates { by_ms }),
             self.clock_alarm(),
             Some(self.spilled_tenants())
                 .filter(|tenants| *tenants > 0)
                 .map(|tenants| Alarm::TenantsSpilled { tenants }),
-            self.certificate_ends().and_then(|ends| certificate_alarm(ends, self.clock.wall())),
+            self.certificate_ends().and_then(|ends| certificate_alarm(ends, self.wall().reading)),
         ]
         .into_iter()
         .flatten()
+        .chain(self.time_alarms())
         .collect()
     }
 
@@ -205,11 +218,6 @@ impl Node {
     pub(crate) fn low_disk(&self) -> Option<LowDisk> {
         self.health.seen().low_disk
     }
-
-    /// By how much this leader's clock is off those of most voters, in milliseconds, if it is too much.
-    pub(crate) fn clock_deviation_ms(&self) -> Option<i64> {
-        self.health.seen().deviation_ms
-    }
 }
 
 /// Looks around now and then. Ends when the node is dropped.
@@ -223,12 +231,12 @@ pub(crate) async fn look_around(node: Weak<Node>) {
         let before = node.clock_alarm();
         let seen = look(&node).await;
         node.health.see(seen);
-        node.uses.keep(node.clock.wall());
+        node.uses.keep(node.wall().reading);
         recovery::go_on(&node).await;
         if let Some(alarm) = node.clock_alarm().filter(|alarm| before.as_ref() != Some(alarm)) {
             tracing::warn!(%alarm, "the clock of this machine is not to be relied on");
         }
-        if let Some(by_ms) = seen.deviation_ms {
+        if let Some(by_ms) = node.clock_deviation_ms().filter(|_| node.group_status().leads) {
             tracing::error!(by_ms, "the clock of this leader is wrong; it hands over leadership");
             hand_over(&node).await;
         }
@@ -249,13 +257,10 @@ async fn look(node: &Arc<Node>) -> Seen {
         reserve_bytes: node.config.disk_reserve_bytes,
     });
     let disks = heard.iter().filter_map(|heard| heard.disk).chain(own);
-    let voters = status.nodes.iter().filter(|member| member.role != NodeRole::Learner).count();
-    let ahead_ms: Vec<i64> = heard.iter().filter_map(|heard| heard.ahead_ms).collect();
     node.raise_version(heard.iter().map(|heard| heard.command_version)).await;
     Seen {
         free_bytes,
         low_disk: disks.filter(|disk| disk.free_bytes < disk.reserve_bytes).min_by_key(|disk| disk.free_bytes),
-        deviation_ms: deviation(voters, &ahead_ms),
         wall_error,
     }
 }
@@ -272,39 +277,19 @@ fn clock_alarm(wall_error: WallError, most_ms: u64) -> Option<Alarm> {
 /// What a member has said.
 struct Heard {
     disk: Option<LowDisk>,
-    /// By how much this node's clock is ahead of the member's, if that votes.
-    ahead_ms: Option<i64>,
     /// The newest version of commands that it carries out.
     command_version: Option<u32>,
 }
 
 async fn hear(node: &Arc<Node>, member: &NodeStatus) -> Heard {
-    let asked = node.clock.wall();
     let about = node.ask_about(member).await;
-    let answered = node.clock.wall();
-    let votes = member.role != NodeRole::Learner;
-    let ahead = |about: &About| {
-        // The member read its clock at some moment in between; only what is certain counts.
-        if about.wall_ms < asked.0 { asked.0 - about.wall_ms } else { (answered.0 - about.wall_ms).min(0) }
-    };
     Heard {
         disk: about.as_ref().and_then(|about| {
             let (free_bytes, reserve_bytes) = (about.disk_free_bytes?, about.disk_reserve_bytes);
             Some(LowDisk { node: member.id, free_bytes, reserve_bytes })
         }),
-        ahead_ms: about.as_ref().filter(|_| votes).map(ahead),
         command_version: about.as_ref().map(|about| about.command_version),
     }
-}
-
-/// By how much a leader's clock is off, if more than half of the voters agree that it is off too much in one direction.
-fn deviation(voters: usize, ahead_ms: &[i64]) -> Option<i64> {
-    let far = |ahead: &&i64| ahead.unsigned_abs() > DEVIATION_MS_MAX;
-    let (ahead, behind): (Vec<i64>, Vec<i64>) = ahead_ms.iter().filter(far).partition(|ahead| **ahead > 0);
-    [ahead, behind]
-        .into_iter()
-        .filter(|agreed| agreed.len() * 2 > voters)
-        .find_map(|agreed| agreed.into_iter().min_by_key(|ahead| ahead.unsigned_abs()))
 }
 
 async fn hand_over(node: &Arc<Node>) {
@@ -343,16 +328,5 @@ mod tests {
         assert_eq!(clock_alarm(WallError::Kept(251), 250), Some(Alarm::ClockError { error_ms: 251, most_ms: 250 }));
         assert_eq!(clock_alarm(WallError::Unsynchronised, u64::MAX), Some(Alarm::ClockUnsynchronised));
         assert_eq!(clock_alarm(WallError::Unknown, 0), None);
-    }
-
-    #[test]
-    fn a_clock_is_wrong_when_most_voters_say_so() {
-        assert_eq!(deviation(3, &[2_500, 3_000]), Some(2_500));
-        assert_eq!(deviation(3, &[-2_500, -3_000]), Some(-2_500));
-        assert_eq!(deviation(3, &[2_500]), None);
-        assert_eq!(deviation(3, &[2_500, -3_000]), None);
-        assert_eq!(deviation(3, &[1_999, 3_000]), None);
-        assert_eq!(deviation(5, &[2_500, 3_000, 0, 2_001]), Some(2_001));
-        assert_eq!(deviation(1, &[]), None);
     }
 }

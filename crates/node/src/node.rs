@@ -10,7 +10,7 @@ use portcullis_consensus::clock::{Clock, Reading};
 use portcullis_consensus::{AnswerError, CallError, Group, LeaseStatus, NodeRole, NodeStatus, Status, TransportError};
 use portcullis_fault::Points;
 use portcullis_lease::Faults;
-use portcullis_model::{Clock as WallClock, ClusterId, GroupId, IdempotencyKey, NodeId, Timestamp};
+use portcullis_model::{ClusterId, GroupId, IdempotencyKey, NodeId, Timestamp};
 use portcullis_storage::codec;
 use portcullis_storage::state::{Reader, Sum};
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,7 @@ use crate::past::Remade;
 use crate::proofs::Uses;
 use crate::recovery::Pending;
 use crate::replication::RaisedAlarms;
+use crate::time::Time;
 use crate::turnstile::Turnstile;
 use crate::watch::Watchers;
 use crate::write_budget::WriteBudget;
@@ -42,6 +43,7 @@ pub struct Node {
     /// When the copy was last known to hold everything acknowledged, and was published.
     pub(crate) last_fresh: watch::Sender<Reading>,
     pub(crate) health: Health,
+    pub(crate) time: Time,
     /// Who is told of the points that this node passes.
     pub(crate) points: Points,
     /// Versions of the past.
@@ -131,11 +133,6 @@ impl Node {
     /// Makes the node one of a cluster, for ever. Only a node that belongs to none can.
     pub fn adopt(&self, cluster: ClusterId) -> Result<ClusterId, String> {
         self.identity.adopt(cluster)
-    }
-
-    /// Its wall clock, and the most that it may be wrong.
-    pub fn wall(&self) -> WallClock {
-        WallClock { reading: self.clock.wall(), error_ms: self.config.max_clock_error_ms }
     }
 
     /// A name for a write whose caller gave none, so that it may be tried again.
@@ -284,7 +281,7 @@ impl Node {
             wall_ms: self.clock.wall().0,
             disk_free_bytes: self.disk_free_bytes(),
             disk_reserve_bytes: self.config.disk_reserve_bytes,
-            alarms: self.alarms(),
+            alarms: self.alarms_for_peers(),
             lease: self.lease(),
         }
     }

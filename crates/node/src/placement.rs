@@ -90,7 +90,7 @@ impl Node {
             return false;
         }
         let Some(about) = self.ask_about(voter).await else { return false };
-        about.wall_ms.abs_diff(self.clock.wall().0) <= CLOCK_DIFFERENCE_MS_MAX && self.may_lead(voter).await
+        about.wall_ms.abs_diff(self.wall().reading.0) <= CLOCK_DIFFERENCE_MS_MAX && self.may_lead(voter).await
     }
 }
 

@@ -31,7 +31,7 @@ pub(crate) async fn keep_history_short(node: Weak<Node>) {
             if ripe.replaces || ripe.upto.0 - begins.0 > IDLE_ENTRIES_MAX {
                 let command = Command::CompactHistory(CompactHistory { floor: ripe.upto });
                 node.points.wait(Point::RetentionBeforePropose).await;
-                propose(&node, node.wall(), command).await;
+                propose(&node, node.reached_clock(), command).await;
                 node.points.wait(Point::RetentionProposed).await;
             }
             seen = ripe.upto;
@@ -44,12 +44,12 @@ pub(crate) async fn keep_history_short(node: Weak<Node>) {
 
 /// What is too old, behind where history begins and what was seen before, if this node leads.
 fn ripe(node: &Arc<Node>, seen: Revision) -> Option<Ripe> {
-    let leads = node.leader() == Some(node.id()) && node.clock_deviation_ms().is_none();
+    let leads = node.leader() == Some(node.id());
     if !leads || node.reader.active_version().ok()? < since::HISTORY_COMPACTION {
         return None;
     }
     let retention_ms = u64::try_from(node.config.history_retention.as_millis()).unwrap_or(u64::MAX);
-    let by = node.wall().earliest().minus_ms(retention_ms);
+    let by = node.confirmed_clock()?.earliest().minus_ms(retention_ms);
     let begins = node.reader.history_floor().ok()?;
     match node.reader.ripe(begins.max(seen), by) {
         Ok(ripe) => ripe,

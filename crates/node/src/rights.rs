@@ -258,7 +258,7 @@ impl Node {
                 // A remembered admission is invalidated only by changes in `system`, so it would miss a lock in the tenant.
                 let until = if self.check_suspension(&request, &actor, deadline).await? { ANY_TIME } else { until };
                 if let Claim::Key(id, _) = &request.claim {
-                    self.uses.note(*id, self.clock.wall());
+                    self.uses.note(*id, self.wall().reading);
                 }
                 let decided = Decided { request: request.into(), served, until };
                 Ok(Admission { actor, decided: Some(decided.into()) })

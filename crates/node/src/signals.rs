@@ -22,7 +22,7 @@ const CALLER: &str = "cluster:signals";
 impl Node {
     /// Whether this node looks at what is changed: one does, and alerts are known to all.
     pub fn looks_at_changes(&self) -> bool {
-        self.leader() == Some(self.id()) && self.clock_deviation_ms().is_none() && self.can_alert()
+        self.leader() == Some(self.id()) && self.can_alert()
     }
 
     /// By what whoever made each of some changes has given themself more than they had, where they have.

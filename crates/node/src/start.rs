@@ -33,6 +33,7 @@ use crate::recovery::Pending;
 use crate::replication::{RaisedAlarms, monitor_links, monitor_replication};
 use crate::retention::keep_history_short;
 use crate::settle::settle_leases;
+use crate::time::{Time, confirm_time};
 use crate::timekeeper::keep_time;
 use crate::turnstile::Turnstile;
 use crate::watch::Watchers;
@@ -155,6 +156,7 @@ impl Node {
                 last_fresh,
                 points,
                 health: Health::default(),
+                time: Time::new(config.max_clock_error_ms),
                 uses: Uses::read(&config.data_dir),
                 recovery: Pending::read(&config.data_dir),
                 config,
@@ -172,6 +174,7 @@ impl Node {
                 removal: tokio::sync::Mutex::new(()),
             });
             node.spawn_essential("lease settlement", settle_leases(Arc::downgrade(&node)).boxed());
+            node.spawn_essential("time confirmation", confirm_time(Arc::downgrade(&node)).boxed());
             node.spawn_essential("scheduler", keep_time(Arc::downgrade(&node)).boxed());
             node.spawn_essential("history retention", keep_history_short(Arc::downgrade(&node)).boxed());
             node.spawn_essential("erasure", leave_nothing(Arc::downgrade(&node)).boxed());

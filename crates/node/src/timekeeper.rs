@@ -28,14 +28,14 @@ pub(crate) async fn keep_time(node: std::sync::Weak<Node>) {
     loop {
         looks.tick().await;
         let Some(node) = node.upgrade() else { return };
-        if node.leader() == Some(node.id()) && node.clock_deviation_ms().is_none() {
+        if node.leader() == Some(node.id()) {
             propose_due(&node).await;
         }
     }
 }
 
 async fn propose_due(node: &Arc<Node>) {
-    let clock = node.wall();
+    let clock = node.reached_clock();
     let due = match node.reader.due(clock.earliest(), clock.latest().plus_ms(LEAD_MS), BATCH_MAX) {
         Ok(due) => due,
         Err(error) => {

@@ -69,7 +69,7 @@ impl Standing {
 impl Node {
     /// Whom to tell what changes, while this node leads: the same value until that is another.
     pub fn webhooks_to_tell(&self) -> Arc<Webhooks> {
-        let leads = self.leader() == Some(self.id()) && self.clock_deviation_ms().is_none();
+        let leads = self.leader() == Some(self.id());
         let can = self.reader.active_version().is_ok_and(|version| version >= since::WEBHOOKS);
         if leads && can { Arc::clone(self.reader.view().resident.webhooks()) } else { Arc::default() }
     }
@@ -88,7 +88,7 @@ impl Node {
 
     /// Has the cluster note how far webhooks have come; returns whether it has. It does no harm to say it again.
     pub async fn note_deliveries(self: &Arc<Self>, webhooks: BTreeMap<(TenantId, WebhookId), Deliveries>) -> bool {
-        propose(self, self.wall(), Command::NoteDeliveries(NoteDeliveries { webhooks })).await
+        propose(self, self.reached_clock(), Command::NoteDeliveries(NoteDeliveries { webhooks })).await
     }
 
     /// A webhook, and where it stands. As of now, whatever was asked for.

@@ -90,8 +90,11 @@ pub enum WriteError {
         .0.node, .0.free_bytes, .0.reserve_bytes
     )]
     LowDisk(LowDisk),
-    /// The leader's clock is wrong. Nothing was changed; a retry is safe, and helps once another node leads.
-    #[error("the clock of the leader is {0} ms off those of most voters: correct it; another node is asked to lead")]
+    /// The write depends on the time, which is in doubt. Nothing was changed; a retry is safe, and helps once it is confirmed.
+    #[error(
+        "the time is in doubt by {0} ms, so access cannot be granted for a time: correct the clocks, and run `cluster reset-time` \
+         if `cluster status` shows TIME_AHEAD"
+    )]
     ClockDeviates(i64),
     /// Too many entries wait to become visible. Nothing was changed; a retry is safe, and helps once the holder that holds
     /// them up has caught up or lost its lease.
@@ -244,9 +247,6 @@ impl Node {
         if let Some(low) = self.low_disk().filter(|_| adds) {
             return Answer::LowDisk(low);
         }
-        if let Some(by_ms) = self.clock_deviation_ms() {
-            return Answer::ClockDeviates(by_ms);
-        }
         let (place, permit) = match self.admit_write(&draft).await {
             Ok(admitted) => admitted,
             Err(Crowded(tenant)) => return Answer::Crowded(tenant),
@@ -256,6 +256,10 @@ impl Node {
             Ok(Some(over)) => return Answer::OverQuota(over),
             Err(error) => return Answer::Failed(error.to_string()),
         }
+        let clock = match self.clock_for(&draft.action).await {
+            Ok(clock) => clock,
+            Err(by_ms) => return Answer::ClockDeviates(by_ms),
+        };
         let pending = self.group.newest().pending();
         if pending > PENDING_MAX && adds {
             return Answer::TooManyPending(pending);
@@ -272,7 +276,7 @@ impl Node {
             ));
         }
         let ack = draft.ack;
-        let envelope = draft.stamp(version, self.wall(), self.entropy.bytes(), self.entropy.bytes());
+        let envelope = draft.stamp(version, clock, self.entropy.bytes(), self.entropy.bytes());
         self.points.wait(Point::WriteBeforePropose).await;
         let mut proposing = Proposing { group: &self.group, permit: Some(permit) };
         let proposed = self.group.propose(&envelope, ack, taken_by).await;

@@ -40,7 +40,7 @@ pub(crate) fn options(settings: &Settings, config: &Config) -> anyhow::Result<Op
 /// Starts the log of a node.
 pub(crate) fn start(options: Option<Options>, node: &Arc<Node>) -> anyhow::Result<Log> {
     let Some(options) = options else { return Ok(Log::default()) };
-    let node = Arc::downgrade(node);
+    let (node, clock) = (Arc::downgrade(node), Arc::downgrade(node));
     let log = Log::start(
         options,
         Box::new(move |tenant, grant| {
@@ -50,6 +50,7 @@ pub(crate) fn start(options: Option<Options>, node: &Arc<Node>) -> anyhow::Resul
                 Origin::Emergency => Access::Emergency,
             })
         }),
+        Box::new(move || clock.upgrade()?.confirmed_time()),
     );
     log.context("the decision log does not start")
 }

@@ -1,7 +1,5 @@
 //! Who signs the certificates of nodes.
 
-use std::time::SystemTime;
-
 use portcullis_model::{Authority, Fingerprint, TenantId};
 use portcullis_node::Action;
 use portcullis_pki::authority;
@@ -22,7 +20,8 @@ pub(crate) async fn rotate(
         return Err(error::proves_nothing("nobody signs for them"));
     };
     let papers = credentials.papers();
-    let made = authority::found(papers.name.cluster, &papers.cluster_key, Some(before), SystemTime::now());
+    let made =
+        authority::found(papers.name.cluster, &papers.cluster_key, Some(before), crate::time::confirmed(&call.node)?);
     let made = made.map_err(|problem| Status::internal(problem.to_string()))?;
     let (node, options) = (call.node.clone(), call.message.options.clone());
     let action = Action::InstallAuthority(Box::new(made.clone()));

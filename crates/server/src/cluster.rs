@@ -190,6 +190,13 @@ impl Cluster for Service {
         leader_preference::set(Call::new(&self.gate, request).await?).await.map(Response::new)
     }
 
+    async fn reset_time(
+        &self,
+        request: Request<v1::ResetTimeRequest>,
+    ) -> Result<Response<v1::ResetTimeResponse>, Status> {
+        crate::time::reset(Call::new(&self.gate, request).await?).await.map(Response::new)
+    }
+
     async fn create_join_token(
         &self,
         request: Request<v1::CreateJoinTokenRequest>,

@@ -1,7 +1,7 @@
 //! Letting nodes in by tokens.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use portcullis_machine::command::{AdmitByToken, CreateJoinToken};
 use portcullis_model::{JoinTokenId, NodeId, TenantId, Trust};
@@ -40,7 +40,8 @@ pub(crate) async fn admit(
     let name = NodeName { cluster: papers.name.cluster, node: NodeId(call.message.id) };
     let hosts = hosts([call.message.peer.as_str(), &call.message.client]);
     let request = &call.message.certificate_request;
-    let certificate = authority::issue(signer, &papers.cluster_key, name, &hosts, request, SystemTime::now());
+    let certificate =
+        authority::issue(signer, &papers.cluster_key, name, &hosts, request, crate::time::confirmed(&call.node)?);
     Ok(v1::JoinResponse {
         certificate: certificate.map_err(|problem| error::invalid("certificate_request", &problem.to_string()))?,
         authorities: trust.authorities.iter().map(authorities::wire).collect(),

@@ -50,6 +50,7 @@ mod signals;
 mod signing;
 mod tenant_metrics;
 mod tenants;
+mod time;
 mod tls;
 mod told;
 mod transport;

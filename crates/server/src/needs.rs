@@ -177,6 +177,7 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::SetLeaseConfigRequest: [Administer];
     v1::GetLeaderPreferenceRequest: [Read];
     v1::SetLeaderPreferenceRequest: [Administer];
+    v1::ResetTimeRequest: [Administer];
     v1::CreateJoinTokenRequest: [Administer];
     v1::ListJoinTokensRequest: [Read];
     v1::RevokeJoinTokenRequest: [Administer];

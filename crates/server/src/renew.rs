@@ -44,7 +44,10 @@ pub fn keep(node: &Arc<Node>, credentials: Credentials, data_dir: PathBuf, hosts
 
 fn renew(node: &Node, credentials: &Credentials, data_dir: &Path, hosts: &[String]) -> Result<(), String> {
     let trust = node.trust_here().map_err(|error| error.to_string())?;
-    let renewed = credentials.papers().renewed(&trust.authorities, hosts, SystemTime::now());
+    // An expired certificate keeps this node from the peers that would confirm the time.
+    let has_expired = ends(credentials).is_some_and(|ends| ends <= node.wall().earliest());
+    let Some(now) = node.confirmed_time().or_else(|| has_expired.then(SystemTime::now)) else { return Ok(()) };
+    let renewed = credentials.papers().renewed(&trust.authorities, hosts, now);
     let Some(renewed) = renewed.map_err(|error| error.to_string())? else { return Ok(()) };
     renewed.write(data_dir).map_err(|error| error.to_string())?;
     tracing::info!(authorities = renewed.authorities.len(), "the certificates of this node are new");

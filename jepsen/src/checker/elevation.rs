@@ -17,7 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::history::{Event, History, Told};
 use crate::workload::elevation::{Answer, Deed, Held, Standing, id};
 
-use super::expiry::BEYOND;
 use super::{Findings, Judge, Rule, Violation, about, unreadable};
 
 /// The judge.
@@ -72,13 +71,10 @@ fn judge(history: &History) -> Findings {
     };
     let requests = requests(&told);
     let mut findings = Findings::default();
-    let is_promised = history.run.nemeses.iter().all(|nemesis| nemesis != BEYOND);
-    let (mut seen, mut outside) = (Seen::default(), 0_u64);
+    let mut seen = Seen::default();
     for (key, request) in &requests {
         seen.add(request);
-        let given_outside = request.before_start().or_else(|| request.after_end());
-        outside += u64::from(given_outside.is_some());
-        findings.violations.extend(given_outside.filter(|_| is_promised));
+        findings.violations.extend(request.before_start().or_else(|| request.after_end()));
         findings.violations.extend(request.decided_twice());
         findings.violations.extend(request.not_agreed());
         findings.violations.extend(request.wrong_grants(*key));
@@ -86,9 +82,6 @@ fn judge(history: &History) -> Findings {
         findings.margin_us = [findings.margin_us, request.margin_us()].into_iter().flatten().min();
     }
     findings.untried = seen.lacks();
-    if !is_promised {
-        findings.facts.push(format!("{outside} given outside their windows, under clocks that nobody reckons with"));
-    }
     let Seen { agreed, refused, later, given_up, ran_out } = seen;
     findings.facts.push(format!(
         "of {} requests {agreed} were agreed to by reviewers and used, {refused} refused or taken back; {later} grants were seen to begin \

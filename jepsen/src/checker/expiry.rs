@@ -6,8 +6,7 @@
 //! is what they said, without any slack. A restriction is the other way round: what it keeps closed is never open before its
 //! end. And time does not go back: once anybody was told that something has ended, nobody is told otherwise.
 //!
-//! Windows are promised as long as clocks are no further wrong than nodes reckon with. Where a nemesis takes them further, what lies
-//! outside is counted and is no violation; that nothing comes back rests on the log, and is asked for all the same.
+//! No nemesis excuses an answer outside its window: a majority of voters corrects a wrong wall clock, the leader's included.
 
 use std::collections::BTreeMap;
 
@@ -19,9 +18,6 @@ use super::{Findings, Judge, Rule, Violation, about, unreadable};
 /// The judge.
 pub const JUDGE: Judge =
     Judge { name: "expiry", what: "nothing is given outside its window, and nothing that ended comes back", judge };
-
-/// The nemesis that makes clocks more wrong than nodes reckon with.
-pub(super) const BEYOND: &str = "clock-far";
 
 /// What was said of one key.
 struct Said<'a> {
@@ -37,12 +33,10 @@ fn judge(history: &History) -> Findings {
         Err(foreign) => return unreadable(&foreign),
     };
     let mut findings = Findings::default();
-    let is_promised = history.run.nemeses.iter().all(|nemesis| nemesis != BEYOND);
-    let (mut begun, mut ended, mut outside) = (0_u64, 0_u64, 0_u64);
+    let (mut begun, mut ended) = (0_u64, 0_u64);
     let (mut before_us, mut after_us) = (u64::MAX, u64::MAX);
     for said in said(&told).values() {
-        outside += u64::from(said.outside().is_some());
-        findings.violations.extend(said.outside().filter(|_| is_promised));
+        findings.violations.extend(said.outside());
         findings.violations.extend(said.comes_back());
         let allows = said.looks.iter().filter(|(_, allowed)| *allowed).map(|(look, _)| *look);
         match said.window {
@@ -65,9 +59,6 @@ fn judge(history: &History) -> Findings {
     }
     if begun == 0 || ended == 0 {
         findings.untried.push("nothing was seen to be given, or to have ended".to_owned());
-    }
-    if !is_promised {
-        findings.facts.push(format!("{outside} given outside their windows, under clocks that nobody reckons with"));
     }
     findings.facts.push(format!(
         "{begun} seen within their windows, {ended} seen over; closest {} us after a beginning or the end of a restriction, \
@@ -187,13 +178,13 @@ mod tests {
     }
 
     #[test]
-    fn under_clocks_that_nobody_reckons_with_only_order_is_judged() {
+    fn a_wall_clock_that_is_far_off_is_no_excuse() {
         let rules = |events: Vec<Event>| {
             let mut history = of_events(events);
             history.run.nemeses = vec!["clock-far".to_owned()];
             judge(&history).violations.into_iter().map(|violation| violation.rule).collect::<Vec<_>>()
         };
-        assert_eq!(rules(vec![given(), look(200, 201, true)]), []);
+        assert_eq!(rules(vec![given(), look(200, 201, true)]), [Rule::AfterEnd]);
         let back = vec![given(), look(110, 111, true), look(150, 151, false), look(152, 153, true)];
         assert_eq!(rules(back), [Rule::CameBack]);
     }

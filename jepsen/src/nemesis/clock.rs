@@ -1,8 +1,7 @@
 //! `clock` and `clock-far`: wall clocks jump and run at another rate; clocks that measure elapsed time stay as they are.
 //!
 //! `clock` keeps each wall clock within the error that nodes are told to reckon with, so everything that is promised has to hold.
-//! `clock-far` goes beyond it, for which nothing is promised about grants with a start or an end. No revocation depends on a wall
-//! clock, so what is promised about those has to hold all the same.
+//! `clock-far` goes beyond it. The other voters correct such a clock, so every promise holds there too.
 
 use std::sync::Arc;
 

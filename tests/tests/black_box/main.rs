@@ -10,6 +10,7 @@ mod authzed_conformance;
 mod authzed_fresh;
 mod authzed_traces;
 mod callers;
+mod clocks;
 mod command_line;
 mod confined;
 mod conformance;

@@ -19,7 +19,7 @@ fn start(folder: &Path, policy: &str) -> Log {
     let access_of = |_: &TenantId, grant: &GrantId| {
         Some(if grant.as_str().starts_with('e') { Access::Elevated } else { Access::Standing })
     };
-    Log::start(options, Box::new(access_of)).unwrap()
+    Log::start(options, Box::new(access_of), Box::new(|| Some(std::time::SystemTime::now()))).unwrap()
 }
 
 fn note(log: &Log, subject: &str, answer: Answer, grant: Option<&str>, locked: bool) {

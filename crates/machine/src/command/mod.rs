@@ -37,6 +37,7 @@ mod note_deliveries;
 mod raise_alert;
 mod raise_version;
 mod redeliver_events;
+mod reset_time;
 mod retire_node;
 mod revoke_by_filter;
 mod revoke_grants;
@@ -84,6 +85,7 @@ pub use note_deliveries::{Deliveries, NoteDeliveries};
 pub use raise_alert::RaiseAlert;
 pub use raise_version::RaiseVersion;
 pub use redeliver_events::RedeliverEvents;
+pub use reset_time::ResetTime;
 pub use retire_node::RetireNode;
 pub use revoke_by_filter::RevokeByFilter;
 pub use revoke_grants::RevokeGrants;
@@ -193,6 +195,8 @@ pub enum Command {
     SetRisk(SetRisk),
     /// Sets the regions in which the leader should be.
     SetLeaderPreference(SetLeaderPreference),
+    /// Sets the time of the log back.
+    ResetTime(ResetTime),
 }
 
 /// What a command decides with.
@@ -290,6 +294,7 @@ macro_rules! each {
             Command::WitnessHead($command) => $body,
             Command::SetRisk($command) => $body,
             Command::SetLeaderPreference($command) => $body,
+            Command::ResetTime($command) => $body,
         }
     };
 }
@@ -331,6 +336,7 @@ impl Command {
             | Self::RotateSigningKey(_)
             | Self::EraseSubject(_)
             | Self::SetLeaderPreference(_)
+            | Self::ResetTime(_)
             | Self::WitnessHead(_) => true,
             Self::CreateRole(_)
             | Self::UpdateRole(_)

@@ -14,9 +14,9 @@ use crate::command::{
     AdmitByToken, AdmitNode, Annotated, CompactHistory, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
     CreateLock, CreateRole, CreateTenant, DeleteLock, DeleteRelationships, DeleteRole, DeleteTenant, DeleteTuples,
     DropAuthority, DueEnd, DueLock, DueRelationship, DueStart, End, EraseSubject, ExpireGrants, ExpireLocks,
-    ExpireRelationships, Initialise, InstallAuthority, RaiseVersion, RetireNode, RevokeByFilter, RevokeGrants,
-    RevokeJoinToken, RotateSigningKey, SetLeaderPreference, SetNotBefore, SetRisk, SettleLeases, StartGrants, Update,
-    UpdateRole, WitnessHead, WriteRelationships, WriteSchema,
+    ExpireRelationships, Initialise, InstallAuthority, RaiseVersion, ResetTime, RetireNode, RevokeByFilter,
+    RevokeGrants, RevokeJoinToken, RotateSigningKey, SetLeaderPreference, SetNotBefore, SetRisk, SettleLeases,
+    StartGrants, Update, UpdateRole, WitnessHead, WriteRelationships, WriteSchema,
 };
 use crate::{Command, Envelope, Idempotency, Precondition, Target};
 
@@ -118,6 +118,7 @@ fn about_trust(words: &[&str]) -> Result<Option<Command>, Spoilt> {
             let regions = regions.iter().map(|region| region.parse()).collect::<Result<_, _>>()?;
             Command::SetLeaderPreference(SetLeaderPreference { regions })
         }
+        ["reset-time"] => Command::ResetTime(ResetTime),
         ["install-authority", name] => Command::InstallAuthority(InstallAuthority { authority: authority(name) }),
         ["drop-authority", name] => Command::DropAuthority(DropAuthority { fingerprint: authority(name).fingerprint }),
         _ => return Ok(None),

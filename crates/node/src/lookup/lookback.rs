@@ -271,9 +271,11 @@ impl Node {
         loop {
             if lookback.changes.is_empty() && lookback.reached < lookback.end.revision {
                 let (reader, after, upto) = (self.reader.clone(), lookback.reached, lookback.end.revision);
-                let read = blocking(move || Ok(reader.changes(after, upto, PIECE)?)).await?;
+                let read = blocking(move || Ok((reader.changes(after, upto, PIECE)?, reader.time_resets()?)));
+                let (read, resets) = read.await?;
                 lookback.reached = read.reached;
-                lookback.changes.extend(read.records.into_iter().map(|record| record.change));
+                let changes = read.records.into_iter().map(|record| record.change);
+                lookback.changes.extend(changes.map(|change| Change { at: resets.time_of(&change), ..change }));
                 if Instant::now() >= lookback.deadline {
                     return Err(CheckError::DeadlineExceeded.into());
                 }

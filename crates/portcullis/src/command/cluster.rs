@@ -5,7 +5,7 @@ use portcullis_client::{Client, v1};
 use portcullis_model::Object;
 use portcullis_wire::json::to_json;
 
-use super::{authority, join_token, leader_preference, lease_config, recover};
+use super::{authority, join_token, leader_preference, lease_config, recover, reset_time};
 use crate::args::Output;
 use crate::output;
 
@@ -58,6 +58,8 @@ pub(crate) enum Command {
     /// Show and change the regions in which the leader should be.
     #[command(subcommand)]
     LeaderPreference(leader_preference::Command),
+    /// Reset the time of the log after clocks were ahead, and list what began or ended early.
+    ResetTime(reset_time::ResetTime),
     /// Hand leadership to another voter.
     TransferLeader {
         /// To whom; by default the voter that is furthest.
@@ -98,6 +100,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         Command::JoinToken(command) => join_token::run(client, output, command).await?,
         Command::Authority(command) => authority::run(client, output, command).await?,
         Command::LeaseConfig(command) => lease_config::run(client, output, command).await?,
+        Command::ResetTime(command) => reset_time::run(client, output, command).await?,
         Command::LeaderPreference(command) => leader_preference::run(client, output, command).await?,
         Command::TransferLeader { to } => {
             let answer = client.transfer_leader(v1::TransferLeaderRequest { to }).await?;

@@ -23,6 +23,7 @@ pub(crate) mod relationship;
 mod replay;
 pub(crate) mod report;
 pub(crate) mod request;
+mod reset_time;
 pub(crate) mod risk;
 pub(crate) mod role;
 pub(crate) mod schema;

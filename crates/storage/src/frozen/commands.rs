@@ -9,7 +9,7 @@ use portcullis_machine::command::{
     CreateLock, CreateRole, CreateTenant, CreateWebhook, DeleteLock, DeleteRelationships, DeleteRole, DeleteTenant,
     DeleteTuples, DeleteWebhook, Deliveries, DropAuthority, DueEnd, DueLock, DueRelationship, DueStart, End,
     EraseSubject, ExpireGrants, ExpireLocks, ExpireRelationships, Initialise, InstallAuthority, NoteDeliveries,
-    RaiseAlert, RaiseVersion, RedeliverEvents, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken,
+    RaiseAlert, RaiseVersion, RedeliverEvents, ResetTime, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken,
     RotateSigningKey, SetLeaderPreference, SetNotBefore, SetRisk, SettleLeases, StartGrants, Update, UpdateRole,
     WitnessHead, WriteRelationships, WriteSchema,
 };
@@ -171,7 +171,8 @@ pub(super) fn after(previous: Option<&Command>) -> Option<Command> {
         Some(Command::SetRisk(_)) => {
             Command::SetLeaderPreference(SetLeaderPreference { regions: vec!["a".parse().unwrap()] })
         }
-        Some(Command::SetLeaderPreference(_)) => return None,
+        Some(Command::SetLeaderPreference(_)) => Command::ResetTime(ResetTime),
+        Some(Command::ResetTime(_)) => return None,
     })
 }
 

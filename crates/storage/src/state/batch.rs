@@ -17,6 +17,7 @@ mod names;
 use super::compaction;
 use super::keys::{Family, Key, Keys};
 use super::measure::measure;
+use super::moment::TimeResets;
 use super::reads::{Ahead, Reads, StoreError, qualifier};
 use super::row;
 use super::sum::Sum;
@@ -54,6 +55,10 @@ impl<'a> Batch<'a> {
             self.effect(effect)?;
         }
         self.put(None, Family::Cluster, self.keys.global(Family::Cluster).text("stamp"), &change.at.0)?;
+        if change.resets_time() {
+            let resets = TimeResets::read(self.reads)?.with(change);
+            self.put(None, Family::Cluster, self.keys.time_resets(), &resets)?;
+        }
         let nameless = self.nameless(change);
         self.put(None, Family::Change, self.keys.change(change.revision), nameless.as_ref().unwrap_or(change))
     }

@@ -11,6 +11,7 @@ use portcullis_machine::{Change, Effect};
 use portcullis_model::{Revision, Timestamp};
 
 use super::keys::{Family, Key, Keys, lifetime};
+use super::moment::TimeResets;
 use super::reads::{Reads, StoreError};
 use super::row;
 use crate::codec::DecodeError;
@@ -35,9 +36,10 @@ pub struct Ripe {
 pub(super) fn ripe(reads: &Reads, after: Revision, by: Timestamp) -> Result<Option<Ripe>, StoreError> {
     let mut ripe: Option<Ripe> = None;
     let (mut changes, mut effects) = (0, 0);
+    let resets = TimeResets::read(reads)?;
     for change in changes_behind(reads, after) {
         let change = change?;
-        if change.at > by {
+        if resets.time_of(&change) > by {
             break;
         }
         changes += 1;

@@ -441,6 +441,10 @@ impl Keys {
         self.global(Family::Cluster).text("leader-preference")
     }
 
+    pub(super) fn time_resets(self) -> Key {
+        self.global(Family::Cluster).text("time-resets")
+    }
+
     pub(super) fn signing_keys(self) -> Key {
         self.global(Family::Cluster).text("signing-keys")
     }

@@ -46,7 +46,7 @@ pub use erasure::{InUse, NamedIn};
 pub use foresight::Foresight;
 pub use incoming::{Inbox, Incoming, ReceiveError, Received};
 pub use keys::{Family, Key, Keys, place};
-pub use moment::Moment;
+pub use moment::{Moment, TimeResets};
 pub use open::{OpenError, Options, Progress};
 pub use past::{Past, PastError};
 pub use present::Present;

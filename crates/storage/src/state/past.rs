@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 
 use super::keys::{Family, Key, Keys, LIFETIME_BYTES, lifetime};
 use super::load::{self, Rows};
+use super::moment::TimeResets;
 use super::reader::{Page, View, page};
 use super::reads::{RawRow, Reads, StoreError, whole_tuple};
 use super::row;
@@ -69,7 +70,7 @@ impl Past {
         if !frozen.has_tenant(tenant)? {
             return Ok(None);
         }
-        Ok(Some(frozen.stamp()?))
+        Ok(Some(frozen.stamp(&TimeResets::read(&self.reads)?)?))
     }
 
     /// What checks read of one tenant, made anew. Its relationships stay on disk if they are there now, or if they were very
@@ -222,14 +223,14 @@ impl Frozen {
     }
 
     /// When the last change up to the revision was made.
-    fn stamp(&self) -> Result<Timestamp, StoreError> {
+    fn stamp(&self, resets: &TimeResets) -> Result<Timestamp, StoreError> {
         let mut options = ReadOptions::default();
         options.set_iterate_lower_bound(self.keys().global(Family::Change).as_bytes());
         let last = self.keys().change(self.revision);
         let from = IteratorMode::From(last.as_bytes(), Direction::Reverse);
         let Some(row) = self.still.iterate(from, options).next() else { return Ok(Timestamp(0)) };
         let (key, value) = row?;
-        Ok(decode::<Change>(&key, &value)?.at)
+        Ok(resets.time_of(&decode::<Change>(&key, &value)?))
     }
 
     fn get<T: DeserializeOwned>(&self, tenant: &TenantId, key: &Key) -> Result<Option<T>, PastError> {

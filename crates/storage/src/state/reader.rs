@@ -174,6 +174,11 @@ impl Reader {
         self.reads().active_version()
     }
 
+    /// Returns the time of the last applied command.
+    pub fn last_stamp(&self) -> Read<Timestamp> {
+        self.reads().last_stamp()
+    }
+
     /// Whether a node id was used up.
     pub fn is_retired(&self, node: NodeId) -> Read<bool> {
         self.reads().is_retired(node)

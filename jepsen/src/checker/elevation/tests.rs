@@ -155,13 +155,13 @@ fn a_renewal_that_nobody_knows_of_leaves_the_end_open_until_somebody_looks() {
 }
 
 #[test]
-fn under_clocks_that_nobody_reckons_with_only_order_is_judged() {
+fn a_wall_clock_that_is_far_off_is_no_excuse() {
     let rules = |events: Vec<Event>| {
         let mut history = of_events(agreed().into_iter().chain(events));
-        history.run.nemeses = vec![BEYOND.to_owned()];
+        history.run.nemeses = vec!["clock-far".to_owned()];
         judge(&history).violations.into_iter().map(|violation| violation.rule).collect::<Vec<_>>()
     };
-    assert_eq!(rules(vec![list(20, &[held(false, 100)]), look(100, true)]), []);
+    assert_eq!(rules(vec![list(20, &[held(false, 100)]), look(100, true)]), [Rule::AfterEnd]);
     assert_eq!(rules(vec![look(20, true), look(30, false), look(40, true)]), [Rule::CameBack]);
 }
 

@@ -1,0 +1,273 @@
+//! The time of day, confirmed by a majority of voters.
+//!
+//! A node never acts on its wall clock alone. It compares the wall clocks of all voters in the background and carries the result
+//! forward on its boot clock, so a check needs no round trip and a step is noticed at the reading that shows it. While the time
+//! is unconfirmed, checks assume the least favourable time, nothing is scheduled early, and writes that grant for a time are
+//! refused. Revocations and locks always commit.
+
+mod estimate;
+mod reset;
+
+use std::sync::Weak;
+use std::time::{Duration, SystemTime};
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use portcullis_consensus::{NodeRole, NodeStatus};
+use portcullis_machine::command::End;
+use portcullis_machine::elevation::Elevation;
+use portcullis_machine::since;
+use portcullis_model::{Clock, Timestamp};
+use tokio::sync::{Notify, watch};
+
+use crate::draft::Action;
+use crate::health::Alarm;
+use crate::node::Node;
+use estimate::{Certainty, Estimate, Range, Round, Sample};
+pub use reset::{TimeFinding, TimeReport};
+
+/// How often the clocks are compared while the time is confirmed.
+const COMPARE_EVERY: Duration = Duration::from_secs(2);
+/// How often the node looks for a step, and compares the clocks while the time is unconfirmed.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// How long a write waits for the first comparison after a start or a step.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(2);
+/// How far a clock or the log may be from the confirmed time without an alarm, in milliseconds.
+const DEVIATION_MS_MAX: u64 = 2_000;
+
+/// What a node knows of the time.
+pub(crate) struct Time {
+    estimate: watch::Sender<Estimate>,
+    compare_now: Notify,
+}
+
+/// One reading of the time.
+struct Now {
+    best: Timestamp,
+    /// The range of readings that may be right, before the configured clock error is added.
+    earliest: Timestamp,
+    latest: Timestamp,
+    local: Timestamp,
+    certainty: Certainty,
+}
+
+impl Now {
+    fn is_confirmed(&self) -> bool {
+        self.certainty == Certainty::Confirmed
+    }
+}
+
+/// What an action does with its stamp.
+#[derive(Clone, Copy)]
+enum TimeUse {
+    /// It gives access from or until a time.
+    Grants,
+    /// It denies access until or before a time, so a later time is the safe one.
+    Restricts,
+    /// It makes the stamp the log's time.
+    Resets,
+    /// It only records it.
+    Records,
+}
+
+impl TimeUse {
+    fn of(action: &Action) -> Self {
+        match action {
+            Action::Annotated(_, action) => Self::of(action),
+            Action::CreateGrant { start: None, end: End::Never, .. } => Self::Records,
+            Action::CreateJoinToken(_) | Action::AdmitByToken(_) => Self::Grants,
+            Action::CreateLock { end: End::After(_), .. } | Action::SetNotBefore(_) => Self::Restricts,
+            Action::ResetTime => Self::Resets,
+            Action::Elevate { step, .. } if matches!(**step, Elevation::WriteRole(_)) => Self::Records,
+            action if action.may_grant() => Self::Grants,
+            _ => Self::Records,
+        }
+    }
+}
+
+impl Time {
+    pub(crate) fn new(error_ms: u64) -> Self {
+        Self { estimate: watch::Sender::new(Estimate::new(error_ms)), compare_now: Notify::new() }
+    }
+}
+
+impl Node {
+    /// Returns the time and a bound on its error. While the time is unconfirmed, the bound covers every reading that may be right.
+    pub fn wall(&self) -> Clock {
+        self.covering(&self.now())
+    }
+
+    /// Returns the time if a majority of voters has confirmed it. Use it for anything that is issued or deleted.
+    pub fn confirmed_time(&self) -> Option<SystemTime> {
+        let since_epoch = u64::try_from(self.confirmed_clock()?.reading.0).ok()?;
+        Some(SystemTime::UNIX_EPOCH + Duration::from_millis(since_epoch))
+    }
+
+    pub(crate) fn confirmed_clock(&self) -> Option<Clock> {
+        let now = self.now();
+        now.is_confirmed().then(|| self.covering(&now))
+    }
+
+    /// Returns the confirmed time, or else one that has certainly been reached.
+    pub(crate) fn reached_clock(&self) -> Clock {
+        let now = self.now();
+        if now.is_confirmed() { self.covering(&now) } else { self.plain(self.reached(&now)) }
+    }
+
+    /// Returns the clock with which the leader stamps an action, or by how many milliseconds the time is in doubt.
+    pub(crate) async fn clock_for(&self, action: &Action) -> Result<Clock, i64> {
+        let now = self.examined_now().await;
+        match (TimeUse::of(action), now.is_confirmed()) {
+            // The state machine counts from the last stamp of the log if that is later.
+            (TimeUse::Grants, true) => self.log_ahead_ms(&now).map_or(Ok(self.covering(&now)), Err),
+            (TimeUse::Grants | TimeUse::Resets, false) => Err(now.latest.0 - now.earliest.0),
+            (TimeUse::Restricts, false) => {
+                // The state machine counts the error from the last stamp of the log if that is later.
+                let best = self.reached(&now).max(self.last_stamp().unwrap_or(now.earliest));
+                Ok(self.covering(&Now { best, earliest: best, ..now }))
+            }
+            (TimeUse::Records, false) => Ok(self.plain(self.reached(&now))),
+            (TimeUse::Resets | TimeUse::Restricts | TimeUse::Records, true) => Ok(self.covering(&now)),
+        }
+    }
+
+    /// Returns how far the local wall clock is ahead of the confirmed time, in milliseconds, if that is too much either way.
+    pub(crate) fn clock_deviation_ms(&self) -> Option<i64> {
+        let now = self.now();
+        let by_ms = now.local.0 - now.best.0;
+        (now.is_confirmed() && by_ms.unsigned_abs() > self.deviation_ms_max()).then_some(by_ms)
+    }
+
+    pub(crate) fn time_alarms(&self) -> impl Iterator<Item = Alarm> {
+        let now = self.now();
+        let by_ms = now.latest.0 - now.earliest.0;
+        let is_confirmed = now.is_confirmed();
+        let alarms = [
+            self.clock_deviation_ms().map(|by_ms| Alarm::ClockDeviates { by_ms }),
+            (!is_confirmed && by_ms > 0).then_some(Alarm::TimeUnconfirmed { by_ms }),
+            self.log_ahead_ms(&now).filter(|_| is_confirmed).map(|by_ms| Alarm::TimeAhead { by_ms }),
+        ];
+        alarms.into_iter().flatten()
+    }
+
+    /// Returns the alarms in a form that every node of the cluster can decode.
+    pub(crate) fn alarms_for_peers(&self) -> Vec<Alarm> {
+        let is_understood = self.active_version().is_some_and(|version| version >= since::TIME_RESET);
+        let translate = |alarm| match alarm {
+            Alarm::TimeUnconfirmed { by_ms } if !is_understood => Some(Alarm::ClockDeviates { by_ms }),
+            Alarm::TimeAhead { .. } if !is_understood => None,
+            alarm => Some(alarm),
+        };
+        self.alarms().into_iter().filter_map(translate).collect()
+    }
+
+    /// Returns the time after waiting briefly for the first comparison since a start or a step.
+    async fn examined_now(&self) -> Now {
+        let now = self.now();
+        if now.certainty != Certainty::Unexamined {
+            return now;
+        }
+        let mut changes = self.time.estimate.subscribe();
+        self.time.compare_now.notify_one();
+        let examined =
+            async { while self.now().certainty == Certainty::Unexamined && changes.changed().await.is_ok() {} };
+        // After a timeout the time is still unconfirmed, which the caller handles.
+        let _ = tokio::time::timeout(COMPARISON_TIMEOUT, examined).await;
+        self.now()
+    }
+
+    /// Returns a time that has been reached whichever clock is right.
+    fn reached(&self, now: &Now) -> Timestamp {
+        // Before the first comparison the local clock has no support but the log.
+        let logged = self.last_stamp().filter(|logged| logged.0 > 0 && now.certainty == Certainty::Unexamined);
+        logged.map_or(now.earliest, |logged| logged.min(now.earliest))
+    }
+
+    fn log_ahead_ms(&self, now: &Now) -> Option<i64> {
+        let ahead_ms = self.last_stamp()?.0 - now.latest.0;
+        (ahead_ms > 0 && ahead_ms.unsigned_abs() > self.deviation_ms_max()).then_some(ahead_ms)
+    }
+
+    fn last_stamp(&self) -> Option<Timestamp> {
+        self.reader.last_stamp().ok()
+    }
+
+    fn deviation_ms_max(&self) -> u64 {
+        DEVIATION_MS_MAX.max(self.config.max_clock_error_ms.saturating_mul(2))
+    }
+
+    fn now(&self) -> Now {
+        let (boot_ms, local) = (self.boot_ms(), self.clock.wall());
+        let verdict = self.time.estimate.borrow().verdict(local.0 - boot_ms);
+        let at = |offset: i64| Timestamp(boot_ms + offset);
+        let (earliest, latest) = (at(verdict.possible.low), at(verdict.possible.high));
+        Now { best: at(verdict.best), earliest, latest, local, certainty: verdict.certainty }
+    }
+
+    fn covering(&self, now: &Now) -> Clock {
+        let doubt_ms = now.best.0.abs_diff(now.earliest.0).max(now.best.0.abs_diff(now.latest.0));
+        Clock { reading: now.best, error_ms: self.config.max_clock_error_ms.saturating_add(doubt_ms) }
+    }
+
+    fn plain(&self, reading: Timestamp) -> Clock {
+        Clock { reading, error_ms: self.config.max_clock_error_ms }
+    }
+
+    fn boot_ms(&self) -> i64 {
+        i64::try_from(self.clock.read().boot.as_millis()).expect("INVARIANT: a machine does not run for aeons")
+    }
+}
+
+/// Keeps the time confirmed. Ends when the node is dropped.
+pub(crate) async fn confirm_time(node: Weak<Node>) {
+    let (mut compared, mut was_disputed) = (tokio::time::Instant::now(), false);
+    loop {
+        let Some(node) = node.upgrade() else { return };
+        if !node.now().is_confirmed() || compared.elapsed() >= COMPARE_EVERY {
+            compare(&node).await;
+            compared = tokio::time::Instant::now();
+        }
+        let now = node.now();
+        let is_disputed = now.certainty == Certainty::Disputed;
+        if is_disputed && !was_disputed {
+            let (earliest, latest) = (now.earliest, now.latest);
+            tracing::warn!(%earliest, %latest, "the time is unconfirmed; access that is limited in time may be denied");
+        } else if was_disputed && now.is_confirmed() {
+            tracing::info!(time = %now.best, "the time is confirmed");
+        }
+        was_disputed = is_disputed;
+        // A timeout is the usual way to go on.
+        let _ = tokio::time::timeout(LOOK_EVERY, node.time.compare_now.notified()).await;
+    }
+}
+
+async fn compare(node: &Node) {
+    let members = node.group_status().nodes;
+    let voters: Vec<&NodeStatus> = members.iter().filter(|member| member.role != NodeRole::Learner).collect();
+    let before = node.boot_ms();
+    let wall = node.clock.wall().0;
+    let own = Sample { offset: Range { low: wall - node.boot_ms(), high: wall - before }, is_steady_peer: false };
+    let local = own.offset.low;
+    let mut samples = Vec::from_iter(voters.iter().any(|voter| voter.id == node.id()).then_some(own));
+    let peers = voters.iter().filter(|voter| voter.id != node.id());
+    let mut answers: FuturesUnordered<_> = peers.map(|peer| sample(node, peer)).collect();
+    loop {
+        let round = Round { samples: &samples, voters: voters.len(), local, boot_ms: node.boot_ms() };
+        // A voter that does not answer must not prolong a doubt that the others settle.
+        let settles = node.now().certainty == Certainty::Unexamined && node.time.estimate.borrow().agrees(&round);
+        if settles || answers.is_empty() {
+            node.time.estimate.send_modify(|estimate| estimate.observe(&round));
+        }
+        let Some(answer) = answers.next().await else { return };
+        samples.extend(answer);
+    }
+}
+
+async fn sample(node: &Node, peer: &NodeStatus) -> Option<Sample> {
+    let asked = node.boot_ms();
+    let about = node.ask_about(peer).await?;
+    let wall = about.wall_ms.clamp(0, Timestamp::MAX.0);
+    let offset = Range::at(wall - node.boot_ms()).with(Range::at(wall - asked));
+    let is_unsteady = |alarm: &Alarm| matches!(alarm, Alarm::ClockDeviates { .. } | Alarm::TimeUnconfirmed { .. });
+    Some(Sample { offset, is_steady_peer: !about.alarms.iter().any(is_unsteady) })
+}

@@ -1,0 +1,147 @@
+//! Reports what a log whose time is ahead has begun or ended early.
+
+use portcullis_machine::elevation::Elevation;
+use portcullis_machine::{Change, Command, Effect};
+use portcullis_model::{Grant, GrantState, Revision, TenantId, Timestamp};
+use portcullis_storage::state::{Most, Reader, StoreError};
+use tokio::time::Instant;
+
+use crate::administer::AdministerError;
+use crate::node::Node;
+use crate::past::blocking;
+
+const PIECE: Most = Most { records: 1_000, bytes: 1_024 * 1_024 };
+/// How many findings a report lists, so that it fits a message.
+const FINDINGS_MAX: usize = 1_000;
+
+/// The changes whose time is ahead of the confirmed time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TimeReport {
+    /// The confirmed time.
+    pub now: Timestamp,
+    /// The time of the last change.
+    pub logged: Timestamp,
+    /// The last revision whose time is not ahead; `None` if the log is not ahead.
+    pub last_correct: Option<Revision>,
+    /// The first findings, in the order of the log.
+    pub findings: Vec<TimeFinding>,
+    /// How many further findings there are.
+    pub omitted: u64,
+}
+
+/// Something that began or ended at the wrong time, or may do so.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TimeFinding {
+    /// What happened, such as `LOCK_ENDED_EARLY`.
+    pub kind: &'static str,
+    /// Its tenant.
+    pub tenant: TenantId,
+    /// The id or the text of what it happened to.
+    pub name: String,
+    /// The start or end that it was given, if that is still known.
+    pub due: Option<Timestamp>,
+    /// The change that did it.
+    pub revision: Revision,
+}
+
+impl Node {
+    /// Compares the time of the log with the confirmed time.
+    pub async fn time_report(&self, deadline: Instant) -> Result<TimeReport, AdministerError> {
+        let refused = |error: &dyn std::error::Error| AdministerError::Refused(error.to_string());
+        self.prove_fresh(deadline).await.map_err(|error| refused(&error))?;
+        let now = self.examined_now().await;
+        if !now.is_confirmed() {
+            let why =
+                "the time is unconfirmed: correct the clocks, and try again once the alarm TIME_UNCONFIRMED has ended";
+            return Err(AdministerError::Refused(why.to_owned()));
+        }
+        let logged = self.last_stamp().unwrap_or(now.best);
+        let mut report = TimeReport { now: now.best, logged, last_correct: None, findings: Vec::new(), omitted: 0 };
+        if self.log_ahead_ms(&now).is_none() {
+            return Ok(report);
+        }
+        let (reader, correct_until) = (self.reader.clone(), now.latest.plus_ms(self.deviation_ms_max()));
+        let filled = blocking(move || Ok(report.fill(&reader, correct_until).map(|()| report)?));
+        filled.await.map_err(|error| refused(&error))
+    }
+}
+
+impl TimeReport {
+    fn fill(&mut self, reader: &Reader, correct_until: Timestamp) -> Result<(), StoreError> {
+        let upto = reader.view().revision;
+        let mut after = reader.moment(correct_until, upto)?.last;
+        self.last_correct = Some(after);
+        while after < upto {
+            let read = reader.changes(after, upto, PIECE)?;
+            for change in read.records.iter().map(|record| &record.change).filter(|change| change.result.is_ok()) {
+                self.examine(reader, change);
+            }
+            after = read.reached;
+        }
+        Ok(())
+    }
+
+    fn examine(&mut self, reader: &Reader, change: &Change) {
+        let (now, revision) = (self.now, change.revision);
+        let mut found = |kind, tenant: &TenantId, name: String, due: Option<Timestamp>| match due {
+            Some(due) if due <= now => {}
+            _ if self.findings.len() == FINDINGS_MAX => self.omitted += 1,
+            _ => self.findings.push(TimeFinding { kind, tenant: tenant.clone(), name, due, revision }),
+        };
+        match &change.command {
+            Command::ExpireRelationships(command) => {
+                for due in &command.due {
+                    found("RELATIONSHIP_ENDED_EARLY", &due.tenant, due.relationship.to_string(), Some(due.expires));
+                }
+            }
+            Command::Elevate(Elevation::ExpireRequests(command)) => {
+                for due in &command.due {
+                    found("REQUEST_EXPIRED_EARLY", &due.tenant, due.id.to_string(), None);
+                }
+            }
+            Command::Elevate(Elevation::CompleteReview(due)) => {
+                found("REVIEW_COMPLETED_EARLY", &due.tenant, due.id.to_string(), None);
+            }
+            _ => {}
+        }
+        for effect in &change.effects {
+            match effect {
+                Effect::PutGrant { tenant, grant } => {
+                    for (kind, due) in grant_findings(grant, change) {
+                        found(kind, tenant, grant.id.to_string(), Some(due));
+                    }
+                }
+                Effect::PutLock { tenant, lock } if lock.end.is_some() => {
+                    found("LOCK_MAY_END_LATE", tenant, format!("{} on {}", lock.id, lock.target), lock.end);
+                }
+                Effect::DeleteLock { tenant, id, target } if matches!(change.command, Command::ExpireLocks(_)) => {
+                    // The history that holds the lock's end may have been deleted by the same wrong clock.
+                    let lock = reader.past(Revision(revision.0 - 1)).lock(tenant, id).ok().flatten();
+                    found("LOCK_ENDED_EARLY", tenant, format!("{id} on {target}"), lock.and_then(|lock| lock.end));
+                }
+                Effect::PutNotBefore { subject, time } => {
+                    found("NOT_BEFORE_AHEAD", &change.tenant, subject.to_string(), Some(*time));
+                }
+                Effect::HistoryFloor(floor) => {
+                    found("HISTORY_DELETED_EARLY", &change.tenant, format!("before revision {floor}"), None);
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+fn grant_findings(grant: &Grant, change: &Change) -> impl Iterator<Item = (&'static str, Timestamp)> {
+    let has_run_out = matches!(change.command, Command::ExpireGrants(_));
+    let has_begun = grant.state == GrantState::Active;
+    let findings = [
+        grant.window.start.filter(|_| has_begun).map(|start| ("GRANT_BEGAN_EARLY", start)),
+        grant.window.end.filter(|_| has_run_out).map(|end| ("GRANT_ENDED_EARLY", end)),
+        grant
+            .window
+            .end
+            .filter(|_| grant.state.is_live() && !matches!(change.command, Command::StartGrants(_)))
+            .map(|end| ("GRANT_MAY_END_LATE", end)),
+    ];
+    findings.into_iter().flatten()
+}

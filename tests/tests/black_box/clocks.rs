@@ -1,0 +1,189 @@
+//! Wall clocks that step, or are wrong from the start.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context, ensure};
+use portcullis_client::v1;
+use portcullis_model::Timestamp;
+use portcullis_tests::{Cluster, wait};
+use tempfile::TempDir;
+
+use crate::asking::{assert_allowed, assert_denied, make_viewer, may_view, views};
+use crate::shell::{Ran, run_in};
+
+const TIMEOUT: Duration = Duration::from_mins(1);
+const DAY_S: i64 = 86_400;
+
+/// The wall clock of a node.
+struct WallClock {
+    folder: TempDir,
+}
+
+impl WallClock {
+    /// Restarts a node with a wall clock that is off by `offset_s`.
+    async fn attach(cluster: &mut Cluster, node: u64, offset_s: i64) -> anyhow::Result<Self> {
+        let clock = Self { folder: tempfile::tempdir()? };
+        let (source, library) = (clock.file("offset.c"), clock.file("offset.so"));
+        std::fs::write(&source, include_str!("clocks/offset.c"))?;
+        let compiled = Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).status();
+        ensure!(compiled.context("there is no `cc`: install a C compiler")?.success(), "`cc` failed");
+        clock.set(offset_s)?;
+        cluster.terminate(node).await?;
+        cluster.restart_adjusted(node, |command| {
+            command.env("LD_PRELOAD", &library).env("CLOCK_OFFSET_FILE", clock.file("offset"));
+        })?;
+        cluster.until_ready(node).await?;
+        Ok(clock)
+    }
+
+    fn set(&self, offset_s: i64) -> anyhow::Result<()> {
+        std::fs::write(self.file("next"), offset_s.to_string())?;
+        Ok(std::fs::rename(self.file("next"), self.file("offset"))?)
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+}
+
+async fn run(cluster: &Cluster, line: &str) -> anyhow::Result<Ran> {
+    let endpoint = ["--endpoint", &cluster.node(1).client_address];
+    run_in(&[], &endpoint.into_iter().chain(line.split(' ')).collect::<Vec<_>>()).await
+}
+
+fn in_days(days: i64) -> anyhow::Result<Timestamp> {
+    let now_ms = i64::try_from(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_millis())?;
+    Ok(Timestamp(now_ms + days * DAY_S * 1_000))
+}
+
+/// Stores a lock and a grant that end in a week, and a grant that starts in ten days.
+async fn schedule(cluster: &Cluster) -> anyhow::Result<()> {
+    make_viewer(cluster.client(1)).await?;
+    run(cluster, "grant user:locked viewer document:plan").await?.done();
+    run(cluster, "lock add user:locked --reason stolen --for 7d").await?.done();
+    run(cluster, "grant user:weekly viewer document:plan --id weekly --for 7d").await?.done();
+    run(cluster, &format!("grant user:later viewer document:plan --id later --from {}", in_days(10)?)).await?.done();
+    Ok(())
+}
+
+async fn assert_unharmed(cluster: &Cluster) -> anyhow::Result<()> {
+    assert_denied(cluster, &views("locked", "plan")).await;
+    assert_denied(cluster, &views("later", "plan")).await;
+    assert_allowed(cluster, &views("weekly", "plan")).await;
+    assert_brief_grant_ends(cluster).await
+}
+
+async fn assert_brief_grant_ends(cluster: &Cluster) -> anyhow::Result<()> {
+    let granted = run(cluster, "grant user:brief viewer document:plan --for 2s").await?;
+    assert_eq!(granted.status, Some(0), "{granted:?}");
+    wait::until("a grant of 2 s to end", TIMEOUT, async || {
+        let answers = cluster.ask(&views("brief", "plan")).await;
+        Ok(answers.iter().all(|(_, answer)| matches!(answer, Ok(v1::Decision::Deny))).then_some(()))
+    })
+    .await
+}
+
+async fn until_alarm(cluster: &Cluster, alarm: &str, is_raised: bool) -> anyhow::Result<()> {
+    wait::until(&format!("the alarm {alarm} to be raised: {is_raised}"), TIMEOUT, async || {
+        let status = run(cluster, "cluster status").await?;
+        Ok((status.status == Some(0) && status.stdout.contains(alarm) == is_raised).then_some(()))
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_step_of_the_leaders_clock_leaves_nothing_behind() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    let clock = WallClock::attach(&mut cluster, 1, 0).await?;
+    schedule(&cluster).await?;
+    for (user, offset_s) in [("ahead", 30 * DAY_S), ("behind", -30 * DAY_S)] {
+        run(&cluster, &format!("grant user:{user} viewer document:plan --id {user}")).await?;
+        wait::until("node 1 to lead", TIMEOUT, async || {
+            Ok((run(&cluster, "cluster transfer-leader --to 1").await?.status == Some(0)).then_some(()))
+        })
+        .await?;
+        assert_allowed(&cluster, &views(user, "plan")).await;
+        clock.set(offset_s)?;
+        run(&cluster, &format!("revoke {user}")).await?.done();
+        assert_denied(&cluster, &views(user, "plan")).await;
+        until_alarm(&cluster, "CLOCK_DEVIATES", true).await?;
+        assert_unharmed(&cluster).await?;
+        clock.set(0)?;
+        until_alarm(&cluster, "CLOCK_DEVIATES", false).await?;
+    }
+    assert_unharmed(&cluster).await?;
+    cluster.agreed_hash().await?;
+    // A leader with a wrong clock logs an error.
+    cluster.dismiss();
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_denies_until_its_clock_is_confirmed() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    let clock = WallClock::attach(&mut cluster, 1, 0).await?;
+    schedule(&cluster).await?;
+    run(&cluster, "grant user:gone viewer document:plan --id gone").await?;
+    assert_allowed(&cluster, &views("gone", "plan")).await;
+
+    clock.set(30 * DAY_S)?;
+    until_alarm(&cluster, "TIME_UNCONFIRMED", true).await?;
+    run(&cluster, "revoke gone").await?.done();
+    run(&cluster, "lock add user:thief --reason stolen --for 1h").await?.done();
+    for user in ["gone", "locked", "later"] {
+        assert_denied(&cluster, &views(user, "plan")).await;
+    }
+    let unsure = run(&cluster, "--timeout 1s check user:weekly view document:plan").await?;
+    assert!(unsure.status != Some(0) && !unsure.stdout.contains("ALLOW"), "{unsure:?}");
+    run(&cluster, "--timeout 1s grant user:brief viewer document:plan --for 2s").await?.assert_refused(&["in doubt"]);
+
+    clock.set(0)?;
+    until_alarm(&cluster, "TIME_", false).await?;
+    assert_unharmed(&cluster).await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_whose_time_is_ahead_is_reset() -> anyhow::Result<()> {
+    // Version 8 stores what release 8c7dcba stores. A restart looks like a long stop, so the wrong time is accepted.
+    let mut cluster = Cluster::start_with(1, &["--active-version-max", "8"]).await?;
+    schedule(&cluster).await?;
+    assert!(run(&cluster, "cluster reset-time").await?.stderr.contains("is not ahead"));
+    let _clock = WallClock::attach(&mut cluster, 1, 30 * DAY_S).await?;
+    wait::until("the lock to end", TIMEOUT, async || {
+        Ok((run(&cluster, "check user:locked view document:plan").await?.status == Some(0)).then_some(()))
+    })
+    .await?;
+    cluster.terminate(1).await?;
+    cluster.set_flags(1, &[]);
+    cluster.restart(1).await?;
+
+    until_alarm(&cluster, "TIME_AHEAD", true).await?;
+    run(&cluster, "--timeout 1s grant user:brief viewer document:plan --for 2s").await?.assert_refused(&["reset-time"]);
+    let dry = run(&cluster, "cluster reset-time --dry-run").await?;
+    assert!(dry.stderr.contains("would be reset"), "{dry:?}");
+    let reset = run(&cluster, "cluster reset-time").await?;
+    assert!(reset.stderr.contains("was reset"), "{reset:?}");
+    for (kind, name) in
+        [("LOCK_ENDED_EARLY", "user:locked"), ("GRANT_BEGAN_EARLY", "later"), ("GRANT_ENDED_EARLY", "weekly")]
+    {
+        assert!(reset.stdout.lines().any(|line| line.contains(kind) && line.contains(name)), "{kind}: {reset:?}");
+    }
+
+    until_alarm(&cluster, "TIME_AHEAD", false).await?;
+    assert_brief_grant_ends(&cluster).await?;
+    cluster.client(1).create_grant(may_view("newcomer", "plan")).await?;
+    let past =
+        run(&cluster, &format!("check user:newcomer view document:plan --at {}", in_days(0)?.plus_ms(5))).await?;
+    assert_eq!(past.status, Some(0), "history is found by time again: {past:?}");
+    let exported = tempfile::tempdir()?;
+    let file = exported.path().join("audit").display().to_string();
+    let key = run(&cluster, "audit keys").await?.done();
+    for line in [format!("audit export --out {file}"), format!("audit verify {file} --key {}", key.trim())] {
+        let ran = run(&cluster, &line).await?;
+        assert_eq!(ran.status, Some(0), "{ran:?}");
+    }
+    cluster.finish()
+}
