@@ -17,6 +17,11 @@ async fn holder(cluster: &Cluster, subject: &str, role: &str, tenant: &str) -> a
     cluster.node(1).client_of(&key_of(cluster.client(1), subject).await?.key)
 }
 
+/// Returns a grant on one document, with an id that the cluster makes.
+fn views_plan(user: &str) -> v1::CreateGrantRequest {
+    v1::CreateGrantRequest { id: String::new(), ..may_view(user, "plan") }
+}
+
 fn lasting(seconds: u64, grant: v1::CreateGrantRequest) -> anyhow::Result<v1::CreateGrantRequest> {
     Ok(v1::CreateGrantRequest { until: Some(Until::Duration(Duration::from_secs(seconds).try_into()?)), ..grant })
 }
@@ -63,20 +68,20 @@ async fn a_grant_does_not_outlast_the_access_that_permits_it() -> anyhow::Result
     make_viewer(root).await?;
     // Gina holds the role for ten minutes, and Tom the right to grant.
     let gina = holder(&cluster, "user:gina", "granter", "default").await?;
-    root.create_grant(lasting(600, may_view("gina", "plan"))?).await?;
+    root.create_grant(lasting(600, views_plan("gina"))?).await?;
     root.create_grant(lasting(600, right("user:tom", "granter", "default"))?).await?;
-    root.create_grant(may_view("tom", "plan")).await?;
+    root.create_grant(views_plan("tom")).await?;
     let tom = cluster.node(1).client_of(&key_of(root, "user:tom").await?.key)?;
     for granter in [&gina, &tom] {
-        for grant in [may_view("gina", "plan"), lasting(601, may_view("bob", "plan"))?] {
+        for grant in [views_plan("gina"), lasting(601, views_plan("bob"))?] {
             let refused = granter.create_grant(grant).await.unwrap_err();
             assert_eq!(refused.reason(), "PERMISSION_DENIED");
             assert!(refused.to_string().contains("would outlast"), "{refused}");
         }
-        granter.create_grant(lasting(300, may_view("bob", "plan"))?).await?;
+        granter.create_grant(lasting(300, views_plan("bob"))?).await?;
     }
     root.create_grant(right("user:gina", "escalate", "default")).await?;
-    gina.create_grant(may_view("bob", "plan")).await?;
+    gina.create_grant(views_plan("bob")).await?;
     cluster.finish()
 }
 
@@ -86,7 +91,8 @@ async fn an_unanswered_review_leaves_the_administrator_its_key() -> anyhow::Resu
     let root = cluster.client(1);
     let bob = holder(&cluster, "user:bob", "reader", "default").await?;
     let key = key_of(root, "user:root").await?.key;
-    let create = "--tenant system access-review create r --all --reviewer user:lena --due 1h --unanswered revoke";
+    let create =
+        "--tenant system access-review create r --all --reviewer user:lena --due 1h --unanswered revoke --reason q";
     for command in [create, "--tenant system access-review complete r"] {
         run_by(&cluster, &key, &command.split(' ').collect::<Vec<_>>()).await?.done();
     }

@@ -166,7 +166,7 @@ async fn a_list_refuses_the_page_token_of_another() -> anyhow::Result<()> {
             Ok(_) => assert_eq!(method.name(), "Roles/ListRoles"),
             Err(status) => {
                 assert_eq!(status.code(), tonic::Code::InvalidArgument, "{}: {status}", method.name());
-                assert!(status.message().contains("page_token"), "{}: {status}", method.name());
+                assert!(status.message().contains(&page_token), "{}: {status}", method.name());
                 refused += 1;
             }
         }
