@@ -331,7 +331,7 @@ fn what_is_pending_lies_between_the_bounds() {
     let count = |counter: &Cell<u32>| counter.set(counter.get() + 1);
     let some = prop::collection::vec(any::<Index>(), 3..7);
     let worlds = (schema(), prop::collection::btree_set(tuple(), 25..50), some);
-    let tested = runner(300).run(&worlds, |(schema, tuples, indices)| {
+    let tested = runner(450).run(&worlds, |(schema, tuples, indices)| {
         let schema = compile(&schema).unwrap();
         let pending_at: BTreeSet<usize> = indices.iter().map(|index| index.index(tuples.len())).collect();
         let numbered = || tuples.iter().enumerate();
