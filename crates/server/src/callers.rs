@@ -326,7 +326,7 @@ fn refresh(keeper: &mut Keeper, elapsed: std::time::Duration) {
         Err(problem) if keeper.is_stale(elapsed) => tracing::error!(
             %issuer,
             why = told(&problem),
-            "JWKS_STALE: the issuer's tokens are refused once its keys are older than `jwks-max-age`"
+            "JWKS_STALE: keys that the issuer has withdrawn stay trusted until a fetch succeeds, or up to `jwks-max-age` if that is set"
         ),
         Err(problem) => tracing::warn!(%issuer, why = told(&problem), "keys were not fetched"),
     }

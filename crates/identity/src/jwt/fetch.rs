@@ -122,9 +122,9 @@ impl Keeper {
         &self.defects
     }
 
-    /// Whether the keys have passed half of their maximum age, and at least one fetch has failed.
+    /// Whether fetches have failed for an hour, or for half of the keys' maximum age if that is less.
     pub fn is_stale(&self, elapsed: Duration) -> bool {
-        self.age(elapsed) > self.trusted.issuer.jwks_max_age / 2 + TIME_LIMIT
+        self.age(elapsed) > (self.trusted.issuer.jwks_max_age / 2).min(Duration::from_hours(1)) + TIME_LIMIT
     }
 
     fn age(&self, elapsed: Duration) -> Duration {

@@ -16,8 +16,6 @@ const ENTRIES_MAX: usize = 64;
 /// Longest address of an issuer or of its keys, in bytes.
 const URL_BYTES_MAX: usize = 2_048;
 
-/// How long keys stay trusted after their last successful fetch, unless configured otherwise.
-const JWKS_MAX_AGE_DEFAULT: Duration = Duration::from_hours(24);
 /// Two fetch intervals, so that keys do not expire between successful fetches.
 const JWKS_MAX_AGE_MIN: Duration = Duration::from_mins(10);
 
@@ -30,7 +28,7 @@ const JWKS_MAX_AGE_MIN: Duration = Duration::from_mins(10);
 /// algorithms = ["RS256", "ES256"]             # RS256/384/512, PS256/384/512, ES256, ES384, EdDSA
 /// jwks-url = "https://login.example.org/keys" # or jwks-file = "/etc/portcullis/keys.json"
 /// jwks-ca-file = "/etc/portcullis/ca.pem"     # in place of the authorities of the system
-/// jwks-max-age = "24h"                        # how long keys stay trusted while they cannot be fetched
+/// jwks-max-age = "24h"                        # how long keys stay trusted while they cannot be fetched; no limit by default
 /// subject = "user:{sub}"                      # claims in braces; the type is fixed
 /// groups = { claim = "groups", object = "group:{}" }
 /// context = ["department"]                    # for conditions, beside acr, amr and auth_time
@@ -236,7 +234,7 @@ impl TryFrom<Written> for Issuer {
         });
         let max_age = max_age.transpose()?;
         let jwks_max_age = match jwks_max_age {
-            None => JWKS_MAX_AGE_DEFAULT,
+            None => Duration::MAX,
             // `M` would be read as months.
             Some(text) => match humantime::parse_duration(&text) {
                 Ok(age) if age >= JWKS_MAX_AGE_MIN && !text.contains('M') => age,
