@@ -199,6 +199,18 @@ impl<T> Call<T> {
         options: Option<&v1::WriteOptions>,
         action: Action,
     ) -> Result<Written, Status> {
+        let draft = self.draft(tenant, options, action).await?;
+        let to_status = if draft.idempotency_key.is_some() { error::keyed_write } else { error::write };
+        self.carry_out(draft).await.map_err(|error| self.hinted(to_status(&error)))
+    }
+
+    /// Returns the caller's write with all its options.
+    pub(crate) async fn draft(
+        &self,
+        tenant: TenantId,
+        options: Option<&v1::WriteOptions>,
+        action: Action,
+    ) -> Result<Draft, Status> {
         let draft = Draft {
             tenant,
             actor: self.admission.actor.clone(),
@@ -209,8 +221,7 @@ impl<T> Call<T> {
             action: action.annotated(wire::metadata(options).map_err(error::field)?),
         };
         self.check_may_require(&draft).await?;
-        let to_status = if draft.idempotency_key.is_some() { error::keyed_write } else { error::write };
-        self.carry_out(draft).await.map_err(|error| self.hinted(to_status(&error)))
+        Ok(draft)
     }
 
     /// Whether a precondition holds tells what is in a tenant, so only who may read there may give one.

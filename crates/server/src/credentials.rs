@@ -4,14 +4,13 @@
 //! whom the key acts for, and its role bounds what for. So it is listed, ends and is revoked like any other grant, at every
 //! node at once.
 
-use portcullis_consensus::Ack;
 use portcullis_identity::api_key::{ApiKey, OBJECT_TYPE, RANDOM_BYTES};
 use portcullis_machine::command::{End, SetNotBefore};
 use portcullis_machine::{Outcome, Precondition, Target};
 use portcullis_model::{
     BuiltInRole, Grant, GrantFilter, GrantId, KeyId, Object, Right, RoleId, Subject, TenantId, limit,
 };
-use portcullis_node::{Action, Claim, Draft, Freshness, Written};
+use portcullis_node::{Action, Claim, Freshness, Written};
 use portcullis_wire::v1::credentials_server::Credentials;
 use portcullis_wire::{self as wire, v1};
 use tonic::{Code, Request, Response, Status};
@@ -215,22 +214,17 @@ async fn make<T>(
     Ok((shown, position(&call.node, &written)))
 }
 
-/// Writes under a name that nobody else knows: the same request would make another key.
+/// Writes with an idempotency key, so that a change of leader does not leave the outcome unknown. A caller's repeat of a call that makes
+/// a secret is refused as a reuse of its key, because the secret differs.
 async fn write<T>(
     call: &Call<T>,
     preconditions: Vec<Precondition>,
     action: Action,
     options: Option<&v1::WriteOptions>,
 ) -> Result<Written, Status> {
-    let draft = Draft {
-        tenant: TenantId::system(),
-        actor: call.admission.actor.clone(),
-        reason: wire::reason(options).map_err(error::field)?,
-        idempotency_key: Some(call.node.new_key()),
-        preconditions,
-        ack: Ack::Everywhere,
-        action,
-    };
+    let mut draft = call.draft(TenantId::system(), options, action).await?;
+    draft.preconditions.extend(preconditions);
+    draft.idempotency_key.get_or_insert_with(|| call.node.new_key());
     call.carry_out(draft).await.map_err(|problem| call.hinted(error::write(&problem)))
 }
 

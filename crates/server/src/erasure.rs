@@ -14,9 +14,7 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
     let message = &call.message;
     let subject: Object = wire::field("subject", &message.subject).map_err(error::field)?;
     let reason = wire::reason(message.options.as_ref()).map_err(error::field)?;
-    if message.options.as_ref().is_some_and(|options| !options.idempotency_key.is_empty()) {
-        return Err(error::invalid("options.idempotency_key", "nothing is remembered of an erasure: leave it out"));
-    }
+    message.options.as_ref().map_or(Ok(()), refuse_unsupported)?;
     let erasing = Erasing::from_bytes(&message.cursor);
     let erasing = erasing.ok_or_else(|| error::invalid("cursor", "it is none that an erasure has returned"))?;
     let step = call.node.erase(subject, erasing, message.forget_not_before, call.deadline).await;
@@ -44,4 +42,18 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
         answer.position = Some(position(&call.node, &written));
     }
     Ok(answer)
+}
+
+fn refuse_unsupported(options: &v1::WriteOptions) -> Result<(), Status> {
+    let v1::WriteOptions { reason: _, idempotency_key, preconditions, ack: _, metadata } = options;
+    let unsupported = [
+        (!idempotency_key.is_empty(), "options.idempotency_key", "nothing is remembered of an erasure: leave it out"),
+        (!preconditions.is_empty(), "options.preconditions", "an erasure takes several commits: leave them out"),
+        (!metadata.is_empty(), "options.metadata", "it would be stored, and could name the subject: leave it out"),
+        (options.ack() == v1::Ack::Quorum, "options.ack", "an erasure is acknowledged everywhere: leave it out"),
+    ];
+    unsupported
+        .into_iter()
+        .find(|(is_given, ..)| *is_given)
+        .map_or(Ok(()), |(_, field, why)| Err(error::invalid(field, why)))
 }

@@ -218,3 +218,33 @@ async fn a_watched_grant_has_the_same_fields_as_one_that_is_read() -> anyhow::Re
     drop(events);
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn write_options_of_keys_and_erasures_are_honoured_or_refused() -> anyhow::Result<()> {
+    let cluster = Cluster::start_authenticated(1, &[]).await?;
+    let client = cluster.client(1);
+    let create = |options| {
+        client.create_api_key(v1::CreateApiKeyRequest { subject: "user:bob".to_owned(), options, ..<_>::default() })
+    };
+    let keyed = Some(v1::WriteOptions { idempotency_key: "once".to_owned(), ..<_>::default() });
+    let id = create(keyed.clone()).await?.api_key.unwrap_or_default().id;
+    assert_eq!(create(keyed).await.unwrap_err().reason(), "IDEMPOTENCY_KEY_REUSED");
+
+    let unmet = v1::Precondition {
+        target: Some(v1::precondition::Target::Role("absent".to_owned())),
+        expectation: v1::precondition::Expectation::Exists.into(),
+        ..<_>::default()
+    };
+    let options = Some(v1::WriteOptions { preconditions: vec![unmet], ..<_>::default() });
+    let revoke = v1::RevokeApiKeyRequest { id: id.clone(), secret: 0, options: options.clone() };
+    let refusals = [
+        create(options.clone()).await.unwrap_err(),
+        client.rotate_api_key(v1::RotateApiKeyRequest { id, options: options.clone() }).await.unwrap_err(),
+        client.revoke_api_key(revoke).await.unwrap_err(),
+    ];
+    assert_eq!(refusals.each_ref().map(Error::reason), ["PRECONDITION_FAILED"; 3]);
+    let erase = v1::EraseSubjectRequest { subject: "user:gone".to_owned(), options, ..<_>::default() };
+    let refused = client.erase_subject(erase).await.unwrap_err().to_string();
+    assert!(refused.contains("options.preconditions"), "{refused}");
+    cluster.finish()
+}
