@@ -42,7 +42,8 @@ fn json<M: Document>(message: &M) {
 pub(crate) fn one<M: Document>(output: Output, message: &M, people: impl FnOnce(&M) -> String) {
     match output {
         Output::Json => json(message),
-        Output::Table | Output::Csv => line(people(message)),
+        Output::Table => line(people(message)),
+        Output::Csv => people(message).lines().for_each(|text| csv_row(&[text])),
     }
 }
 
@@ -76,11 +77,21 @@ pub(crate) fn rows(output: Output, header: &[&str], rows: &[Vec<String>]) {
     }
 }
 
+/// Prints one row of CSV, for lists that are printed as they arrive.
+pub(crate) fn csv_row(cells: &[&str]) {
+    line(records([cells]).trim_end_matches('\n'));
+}
+
 fn csv(header: &[&str], rows: &[Vec<String>]) -> String {
-    let mut writer = csv::Writer::from_writer(Vec::new());
     let header: Vec<String> = header.iter().map(|name| name.to_lowercase()).collect();
-    for row in std::iter::once(&header).chain(rows) {
-        writer.write_record(row.iter().map(|cell| inert(cell))).expect("INVARIANT: rows are as long as their header");
+    records(std::iter::once(&header).chain(rows))
+}
+
+fn records<Row: IntoIterator<Item: AsRef<str>>>(rows: impl IntoIterator<Item = Row>) -> String {
+    let mut writer = csv::Writer::from_writer(Vec::new());
+    for row in rows {
+        let cells = row.into_iter().map(|cell| inert(cell.as_ref()));
+        writer.write_record(cells).expect("INVARIANT: rows are as long as their header");
     }
     let written = writer.into_inner().expect("INVARIANT: memory takes what is written to it");
     String::from_utf8(written).expect("INVARIANT: what was text is text")

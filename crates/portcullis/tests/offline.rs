@@ -61,3 +61,26 @@ fn the_packaged_configuration_is_valid_with_its_examples_enabled() {
         assert_eq!(settings["tls"]["value"], tls);
     }
 }
+
+#[test]
+fn validate_fails_files_whose_assertions_would_not_be_tested() {
+    let base = "schema: |-\n  definition user {}\n  definition note {\n    relation reader: user | user:*\n    relation banned: user\n    \
+                permission read = reader - banned\n  }\nrelationships: |-\n  note:a#reader@user:*\n  note:a#banned@user:kim\n";
+    let expected = |lines: &str| format!("validation:\n  note:a#read: [{lines}]\n");
+    for (rest, says) in [
+        (expected(r#""[user:* - {user:kim}] is <note:a#reader>""#), None),
+        (expected(r#""[user:*] is <note:a#reader>""#), Some("user:kim is an exception")),
+        (expected(""), Some("[user:*]")),
+        ("assertions:\n  assertfalse: []\n".to_owned(), Some("assertfalse")),
+        ("assertions:\nassertFalse: []\n".to_owned(), Some("assertFalse")),
+        ("assertions:\n  assertFalse: [\"note:a#read@users:kim\"]\n".to_owned(), Some("no type `users`")),
+        ("assertions:\n  assertFalse: [\"note:a#read@note:b#raeder\"]\n".to_owned(), Some("no `note#raeder`")),
+    ] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), format!("{base}{rest}")).unwrap();
+        let ran = run(&["validate", file.path().to_str().unwrap()]);
+        let said = String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap();
+        assert_eq!(ran.status.success(), says.is_none(), "{rest}: {said}");
+        assert!(said.contains(says.unwrap_or("ok")), "{rest}: {said}");
+    }
+}

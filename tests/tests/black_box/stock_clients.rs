@@ -9,6 +9,7 @@ use portcullis_tests::{Cluster, requests, schedule, wait};
 use portcullis_wire::v1::grants_client::GrantsClient;
 
 use crate::asking::{make_viewer, may_view};
+use crate::shell::run_in;
 
 /// The ids of the grants in a session and with a tag, read in pages of two.
 async fn listed(client: &Client, session: &str, tag: &str) -> anyhow::Result<Vec<Vec<String>>> {
@@ -246,5 +247,24 @@ async fn write_options_of_keys_and_erasures_are_honoured_or_refused() -> anyhow:
     let erase = v1::EraseSubjectRequest { subject: "user:gone".to_owned(), options, ..<_>::default() };
     let refused = client.erase_subject(erase).await.unwrap_err().to_string();
     assert!(refused.contains("options.preconditions"), "{refused}");
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn user_text_stays_in_its_cell_of_csv() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let run = async |line: &str| {
+        let start = ["--endpoint", &cluster.node(1).client_address, "-o", "csv"];
+        anyhow::Ok(run_in(&[], &start.into_iter().chain(line.split(' ')).collect::<Vec<_>>()).await?.done())
+    };
+    make_viewer(cluster.client(1)).await?;
+    run("grant user:kim viewer document:plan --id one --reason =1,=2").await?;
+    run("access-review create yearly --all --reviewer user:lee --due 3d --reason yearly").await?;
+    run("--as user:lee access-review certify yearly one --reason a,=2").await?;
+    let tail = run("audit tail").await?;
+    assert!(tail.starts_with("index,time,") && tail.contains(",\"'=1,=2\"\n"), "{tail}");
+    let review = run("access-review get yearly").await?;
+    let certified = review.lines().find(|line| line.contains("a,=2")).unwrap_or_default();
+    assert!(certified.starts_with('"') && certified.ends_with('"'), "{review}");
     cluster.finish()
 }

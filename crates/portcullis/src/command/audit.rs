@@ -186,6 +186,9 @@ async fn tail(client: &Client, output: Output, since: Option<&str>, follow: bool
         Some(since) => moment(since)?,
         None => From::Index(head(client).await?.tree_size.saturating_sub(TAIL)),
     };
+    if matches!(output, Output::Csv) {
+        output::csv_row(&["index", "time", "tenant", "caller", "on behalf of", "command", "changes", "reason"]);
+    }
     loop {
         let mut leaves = client.read_leaves(v1::ReadLeavesRequest { from: Some(from), ..Default::default() }).await?;
         while let Some(some) = leaves.try_next().await? {
@@ -195,7 +198,8 @@ async fn tail(client: &Client, output: Output, since: Option<&str>, follow: bool
                 let leaf = Leaf::from_bytes(leaf.as_bytes())?.told(|stands| known.get(stands).copied());
                 match output {
                     Output::Json => output::line(String::from_utf8(leaf.to_bytes())?),
-                    Output::Table | Output::Csv => output::line(words(&leaf)),
+                    Output::Table => output::line(words(&leaf)),
+                    Output::Csv => output::csv_row(&cells(&leaf).each_ref().map(String::as_str)),
                 }
             }
             from = From::Index(some.next_index);
@@ -223,16 +227,22 @@ fn moment(since: &str) -> anyhow::Result<From> {
 
 /// A leaf for people.
 fn words(leaf: &Leaf) -> String {
-    let Leaf { index, time, tenant, caller, command, changed, .. } = leaf;
+    let [index, time, tenant, caller, _, command, changes, _] = cells(leaf);
     let whom = leaf.on_behalf_of.as_ref().map(|whom| format!(" for {whom}")).unwrap_or_default();
+    let reason = leaf.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
+    format!("{index}  {time}  {tenant}  {caller}{whom}  {command}  {changes}{reason}")
+}
+
+fn cells(leaf: &Leaf) -> [String; 8] {
+    let Leaf { index, time, tenant, caller, on_behalf_of, command, changed, reason, .. } = leaf.clone();
     let named = leaf.changes.join("; ");
-    let came = match (leaf.refused, changed.saturating_sub(leaf.changes.len() as u64)) {
+    let changes = match (leaf.refused, changed.saturating_sub(leaf.changes.len() as u64)) {
         (true, _) => "refused".to_owned(),
         (false, 0) => named,
         (false, more) => format!("{named}; and {more} more"),
     };
-    let reason = leaf.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
-    format!("{index}  {time}  {tenant}  {caller}{whom}  {command}  {came}{reason}")
+    let [on_behalf_of, reason] = [on_behalf_of, reason].map(Option::unwrap_or_default);
+    [index.to_string(), time, tenant, caller, on_behalf_of, command, changes, reason]
 }
 
 /// Erases somebody, and says how much there was.

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Who is listed has to have it, `[...]` under a condition; whoever has it otherwise than as one of all objects of a type has
-//! to be listed; and each relation between the angle brackets has to hold the subject itself, or all objects of its type.
+//! to be listed, as does a wildcard with all its exceptions; and each relation between the angle brackets has to hold the subject itself, or all objects of its type.
 
 use std::collections::BTreeSet;
 
@@ -52,6 +52,14 @@ pub(super) fn compare(
                 differences.push(format!("- {relation}: {text}\n  + {subject} has it"));
             }
         }
+        if let Subject::Wildcard(all) = &line.subject {
+            let is_of_type = |subject: &&Subject| matches!(subject, Subject::Object(one) if one.object_type == *all);
+            for subject in subjects(world).into_iter().filter(is_of_type).filter(|one| !line.without.contains(one)) {
+                if world.check(subject, &permission, &resource, None)? == Verdict::Deny {
+                    differences.push(format!("- {relation}: {text}\n  + {subject} is an exception"));
+                }
+            }
+        }
         for (object, name) in &line.by {
             let holds = |one: &Relationship| {
                 one.resource == *object && one.relation.as_str() == name && is_or_holds(&one.subject, &line.subject)
@@ -62,15 +70,19 @@ pub(super) fn compare(
         }
         listed.insert(line.subject);
     }
-    let subjects: BTreeSet<&Subject> = singles.tuples.iter().map(|tuple| &tuple.relationship.subject).collect();
-    for subject in subjects.into_iter().filter(|subject| matches!(subject, Subject::Object(_))) {
-        let has_it = singles.check(subject, &permission, &resource, None)? != Verdict::Deny
+    for subject in subjects(world).into_iter().filter(|subject| !matches!(subject, Subject::Userset { .. })) {
+        let is_wildcard = matches!(subject, Subject::Wildcard(_));
+        let has_it = (is_wildcard || singles.check(subject, &permission, &resource, None)? != Verdict::Deny)
             && world.check(subject, &permission, &resource, None)? != Verdict::Deny;
         if has_it && !listed.contains(subject) {
             differences.push(format!("+ {relation}: [{subject}]"));
         }
     }
     Ok(differences)
+}
+
+fn subjects(world: &World) -> BTreeSet<&Subject> {
+    world.tuples.iter().map(|tuple| &tuple.relationship.subject).collect()
 }
 
 fn is_or_holds(stored: &Subject, subject: &Subject) -> bool {

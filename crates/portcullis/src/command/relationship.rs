@@ -149,7 +149,8 @@ async fn export(client: &Client, output: Output, as_of: &AsOf) -> anyhow::Result
 fn print(output: Output, relationship: &str) {
     match output {
         Output::Json => output::line(serde_json::json!({ "relationship": relationship })),
-        Output::Table | Output::Csv => output::line(relationship),
+        Output::Table => output::line(relationship),
+        Output::Csv => output::csv_row(&[relationship]),
     }
 }
 

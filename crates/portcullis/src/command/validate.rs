@@ -16,8 +16,9 @@ use super::{expected, schema};
 use crate::args::Output;
 use crate::output;
 
-/// A validation file, as far as we know it.
+/// A validation file. A misspelt or misplaced key is an error, because its assertions would never run.
 #[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct File {
     schema: Option<String>,
     /// The name of a file beside it.
@@ -33,7 +34,7 @@ struct File {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 struct Assertions {
     #[serde(rename = "assertTrue")]
     allowed: Option<Vec<String>>,
@@ -118,6 +119,7 @@ pub(super) enum Verdict {
 /// A schema and relationships.
 pub(super) struct World {
     memory: Memory,
+    schema: Schema,
     pub(super) tuples: Vec<Tuple>,
     now: Timestamp,
 }
@@ -133,7 +135,7 @@ impl World {
             check_tuple(schema, tuple).map_err(|refusal| anyhow!("{refusal}"))?;
             memory.put(&Fact::Tuple(tuple.clone()));
         }
-        Ok(Self { memory, tuples, now })
+        Ok(Self { memory, schema: schema.clone(), tuples, now })
     }
 
     /// The same without what is said of all objects of a type at once.
@@ -150,6 +152,7 @@ impl World {
         resource: &Object,
         context: Option<&Context>,
     ) -> anyhow::Result<Verdict> {
+        self.check_known(subject)?;
         let clock = Some(Clock { reading: self.now, error_ms: 0 });
         let is_late = || false;
         let query = Query { subject, permission, resource };
@@ -159,6 +162,22 @@ impl World {
             Some(false) => Verdict::Deny,
             None => Verdict::Conditional,
         })
+    }
+
+    /// Refuses a subject that the schema cannot have, since it would be denied everything.
+    fn check_known(&self, subject: &Subject) -> anyhow::Result<()> {
+        let (object_type, relation) = match subject {
+            Subject::Object(object) => (&object.object_type, None),
+            Subject::Userset { object, relation } => (&object.object_type, Some(relation)),
+            Subject::Wildcard(object_type) => (object_type, None),
+        };
+        let Some(definition) = self.schema.definition(object_type) else {
+            bail!("the schema has no type `{object_type}`: correct the subject `{subject}`");
+        };
+        match relation.filter(|relation| definition.member(relation.as_str()).is_none()) {
+            Some(relation) => bail!("the schema has no `{object_type}#{relation}`: correct the subject `{subject}`"),
+            None => Ok(()),
+        }
     }
 
     /// Where an assertion does not hold: `document:plan#view@user:alice with {"ip": "10.0.0.1"}`.

@@ -37,17 +37,18 @@ pub(crate) async fn run(client: &Client, output: Output, watch: Watch) -> anyhow
         })?;
         match output {
             Output::Json => output::one(output, &event, |_| String::new()),
-            Output::Table | Output::Csv => lines(&event).for_each(output::line),
+            Output::Table => rows(&event).for_each(|row| output::line(row.join("  "))),
+            Output::Csv => rows(&event).for_each(|row| output::csv_row(&row.each_ref().map(String::as_str))),
         }
     }
 }
 
-/// A commit for people: a line for each change.
-fn lines(event: &v1::WatchResponse) -> impl Iterator<Item = String> {
+/// Returns the revision, the caller and a description for each change of a commit.
+fn rows(event: &v1::WatchResponse) -> impl Iterator<Item = [String; 3]> {
     let at = revision(event.position.as_ref());
     let by = event.actor.as_ref().map(|actor| actor.caller.clone()).unwrap_or_default();
     let changes = event.changes.iter().filter_map(|change| change.change.as_ref());
-    changes.map(move |change| format!("{at}  {by}  {}", words(change)))
+    changes.map(move |change| [at.to_string(), by.clone(), words(change)])
 }
 
 fn words(change: &Change) -> String {
