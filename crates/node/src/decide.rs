@@ -22,6 +22,8 @@ use crate::view::{Freshness, Served, ServedBy, ViewError};
 
 /// How long an answer lies until it leaves, where it is not looked at again.
 const LIES: Duration = Duration::from_millis(5);
+/// How soon a check that depends on the time is evaluated again, since a confirmation of the time publishes nothing.
+const TIME_RETRY: Duration = Duration::from_millis(100);
 
 /// Why there is no decision. It is never an allow. A retry, here or at another node, is safe.
 #[derive(Debug, thiserror::Error)]
@@ -149,10 +151,13 @@ impl Node {
                 Err(CheckError::Undecided) if self.faults.has(Fault::GrantEndsByLocalClock) => {
                     judge(&Ground::certain(&view.state, true))?
                 }
-                // Only time is in doubt: the end of a grant is about to become visible.
+                // Only time is in doubt: the end of a grant is about to become visible, or the time is unconfirmed.
                 Err(CheckError::Undecided) => {
-                    let next = self.group.wait_published(base + 1, deadline).await;
-                    next.map_err(|_| CheckError::Undecided)?;
+                    let until = deadline.min(Instant::now() + TIME_RETRY);
+                    let next = self.group.wait_published(base + 1, until).await;
+                    if next.is_err() && !(until..deadline).contains(&Instant::now()) {
+                        return Err(CheckError::Undecided.into());
+                    }
                     continue;
                 }
                 Err(error) => return Err(error.into()),
