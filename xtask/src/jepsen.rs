@@ -24,6 +24,9 @@ pub(crate) const FIVE_NODES: Plan =
 pub(crate) const BULK: Plan = Plan { name: "bulk", args: "--nodes 3 --workload bulk --nemesis wan --seed 1 --time 36" };
 /// The seed draws each mistake once.
 pub(crate) const OPERATOR: Plan = Plan { name: "operator", args: "--nodes 3 --nemesis operator --seed 103 --time 58" };
+/// The seed aims half of the faults at the leader.
+pub(crate) const CLOCKS: Plan =
+    Plan { name: "clocks", args: "--nodes 3 --workload expiry --nemesis clock-far --seed 1012 --time 40 --clients 8" };
 pub(crate) const UPGRADE: Plan =
     Plan { name: "upgrade", args: "--nodes 3 --nemesis restart,partition --seed 9 --time 40" };
 

@@ -103,6 +103,7 @@ impl Run<'_> {
             steps.run("jepsen-5", || self.harness(&jepsen::FIVE_NODES, None));
             steps.run("bulk", || self.harness(&jepsen::BULK, None));
             steps.run("operator", || self.harness(&jepsen::OPERATOR, None));
+            steps.run("clocks", || self.harness(&jepsen::CLOCKS, None));
             steps.run("upgrade", || self.harness(&jepsen::UPGRADE, Some(&previous_release::binary(self.checkout)?)));
             self.release(steps, &built);
         }
