@@ -154,7 +154,9 @@ pub enum CheckError {
     #[error("the deadline came before the decision")]
     DeadlineExceeded,
     /// The answer is changing at this very moment: a grant ends, and its end is not visible yet.
-    #[error("the answer is changing right now, because a grant on which it depends is about to end: ask again")]
+    #[error(
+        "the answer is changing right now, because a grant on which it depends is about to end, or the time is unconfirmed: ask again"
+    )]
     Undecided,
     /// This node cannot read its state.
     #[error("this node cannot read its state: ask another node")]

@@ -83,7 +83,7 @@ pub enum Alarm {
     /// No majority of voters confirms the time.
     #[error(
         "TIME_UNCONFIRMED: the clocks leave the time in doubt by {by_ms} ms, so access that is limited in time may be denied: \
-         correct them; a step of all clocks is accepted after 60 s"
+         correct them, and do not restart the node before that. If they agree, their time is accepted after 60 s"
     )]
     TimeUnconfirmed {
         /// The difference between the earliest and the latest time that may be right.

@@ -224,7 +224,11 @@ impl Node {
     }
 
     async fn member_status(&self, node: NodeStatus) -> MemberStatus {
-        let about = if node.id == self.id() { Ok(self.about()) } else { self.query_about(&node).await };
+        let about = if node.id == self.id() {
+            Ok(About { alarms: self.alarms(), ..self.about() })
+        } else {
+            self.query_about(&node).await
+        };
         match about {
             Ok(about) => MemberStatus {
                 node,

@@ -114,6 +114,12 @@ impl Node {
         if now.is_confirmed() { self.covering(&now) } else { self.plain(self.reached(&now)) }
     }
 
+    /// Returns the time by which access is ended. After a step back, grants still end when they would have without it.
+    pub(crate) fn ending_clock(&self) -> Clock {
+        let now = self.now();
+        if now.certainty == Certainty::Disputed { self.plain(now.best) } else { self.reached_clock() }
+    }
+
     /// Returns the clock with which the leader stamps an action, or by how many milliseconds the time is in doubt.
     pub(crate) async fn clock_for(&self, action: &Action) -> Result<Clock, i64> {
         let now = self.examined_now().await;
@@ -223,7 +229,8 @@ pub(crate) async fn confirm_time(node: Weak<Node>) {
     let (mut compared, mut was_disputed) = (tokio::time::Instant::now(), false);
     loop {
         let Some(node) = node.upgrade() else { return };
-        if !node.now().is_confirmed() || compared.elapsed() >= COMPARE_EVERY {
+        let before = node.now();
+        if !before.is_confirmed() || compared.elapsed() >= COMPARE_EVERY {
             compare(&node).await;
             compared = tokio::time::Instant::now();
         }
@@ -233,7 +240,7 @@ pub(crate) async fn confirm_time(node: Weak<Node>) {
             let (earliest, latest) = (now.earliest, now.latest);
             tracing::warn!(%earliest, %latest, "the time is unconfirmed; access that is limited in time may be denied");
         } else if was_disputed && now.is_confirmed() {
-            tracing::info!(time = %now.best, "the time is confirmed");
+            tracing::warn!(from = %before.best, to = %now.best, "the time is confirmed again");
         }
         was_disputed = is_disputed;
         // A timeout is the usual way to go on.

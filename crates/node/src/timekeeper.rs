@@ -36,7 +36,7 @@ pub(crate) async fn keep_time(node: std::sync::Weak<Node>) {
 
 async fn propose_due(node: &Arc<Node>) {
     let clock = node.reached_clock();
-    let due = match node.reader.due(clock.earliest(), clock.latest().plus_ms(LEAD_MS), BATCH_MAX) {
+    let due = match node.reader.due(clock.earliest(), node.ending_clock().latest().plus_ms(LEAD_MS), BATCH_MAX) {
         Ok(due) => due,
         Err(error) => {
             tracing::error!(%error, "starts and ends cannot be read");

@@ -92,8 +92,8 @@ pub enum WriteError {
     LowDisk(LowDisk),
     /// The write depends on the time, which is in doubt. Nothing was changed; a retry is safe, and helps once it is confirmed.
     #[error(
-        "the time is in doubt by {0} ms, so access cannot be granted for a time: correct the clocks, and run `cluster reset-time` \
-         if `cluster status` shows TIME_AHEAD"
+        "the clocks are {0} ms apart from each other or from the log, so access cannot be granted for a time: correct them; if they \
+         are right, run `cluster reset-time`"
     )]
     ClockDeviates(i64),
     /// Too many entries wait to become visible. Nothing was changed; a retry is safe, and helps once the holder that holds

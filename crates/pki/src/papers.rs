@@ -163,7 +163,7 @@ impl Papers {
     }
 
     /// The same with certificates of today: the authorities that the cluster trusts now, and a new certificate for the node
-    /// where its own is about to end, is signed by another than the last of them, or lacks a host. `None` if all is well.
+    /// where its own is about to end or not yet valid, is signed by another than the last of them, or lacks a host. `None` if all is well.
     pub fn renewed(
         &self,
         authorities: &[Authority],
@@ -173,7 +173,7 @@ impl Papers {
         let trusted: Vec<Vec<u8>> = authorities.iter().map(|authority| authority.certificate.clone()).collect();
         let Some(signer) = authorities.last() else { return Ok(None) };
         let is_signer_known = self.authorities.last() == Some(&signer.certificate);
-        let is_long = self.ends().is_some_and(|end| end > now + RENEW_WITHIN);
+        let is_long = self.ends().is_some_and(|end| end > now + RENEW_WITHIN) && self.begins() <= Some(now);
         if self.authorities == trusted && self.founding.is_none() && is_long && self.has_hosts(hosts) {
             return Ok(None);
         }
@@ -195,6 +195,13 @@ impl Papers {
     pub fn ends(&self) -> Option<SystemTime> {
         let (_, certificate) = X509Certificate::from_der(&self.certificate).ok()?;
         let seconds = u64::try_from(certificate.validity().not_after.timestamp()).ok()?;
+        Some(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds))
+    }
+
+    /// Returns when the node's certificate becomes valid; `None` if it cannot be read.
+    pub fn begins(&self) -> Option<SystemTime> {
+        let (_, certificate) = X509Certificate::from_der(&self.certificate).ok()?;
+        let seconds = u64::try_from(certificate.validity().not_before.timestamp()).ok()?;
         Some(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds))
     }
 

@@ -44,9 +44,10 @@ pub fn keep(node: &Arc<Node>, credentials: Credentials, data_dir: PathBuf, hosts
 
 fn renew(node: &Node, credentials: &Credentials, data_dir: &Path, hosts: &[String]) -> Result<(), String> {
     let trust = node.trust_here().map_err(|error| error.to_string())?;
-    // An expired certificate keeps this node from the peers that would confirm the time.
-    let has_expired = ends(credentials).is_some_and(|ends| ends <= node.wall().earliest());
-    let Some(now) = node.confirmed_time().or_else(|| has_expired.then(SystemTime::now)) else { return Ok(()) };
+    // A certificate that is invalid by every clock in question keeps this node from the peers that would confirm the time.
+    let (clock, begins) = (node.wall(), credentials.papers().begins().and_then(timestamp));
+    let is_invalid = ends(credentials).is_some_and(|ends| ends <= clock.earliest()) || begins > Some(clock.latest());
+    let Some(now) = node.confirmed_time().or_else(|| is_invalid.then(SystemTime::now)) else { return Ok(()) };
     let renewed = credentials.papers().renewed(&trust.authorities, hosts, now);
     let Some(renewed) = renewed.map_err(|error| error.to_string())? else { return Ok(()) };
     renewed.write(data_dir).map_err(|error| error.to_string())?;
@@ -56,6 +57,10 @@ fn renew(node: &Node, credentials: &Credentials, data_dir: &Path, hosts: &[Strin
 
 /// When the certificate that is used now ends.
 fn ends(credentials: &Credentials) -> Option<Timestamp> {
-    let since = credentials.papers().ends()?.duration_since(SystemTime::UNIX_EPOCH).ok()?;
+    timestamp(credentials.papers().ends()?)
+}
+
+fn timestamp(time: SystemTime) -> Option<Timestamp> {
+    let since = time.duration_since(SystemTime::UNIX_EPOCH).ok()?;
     i64::try_from(since.as_millis()).ok().map(Timestamp)
 }

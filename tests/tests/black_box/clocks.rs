@@ -22,8 +22,14 @@ struct WallClock {
 }
 
 impl WallClock {
-    /// Restarts a node with a wall clock that is off by `offset_s`.
+    /// Restarts a node with a wall clock that is off by `offset_s`, and waits until it is ready.
     async fn attach(cluster: &mut Cluster, node: u64, offset_s: i64) -> anyhow::Result<Self> {
+        let clock = Self::restart(cluster, node, offset_s).await?;
+        cluster.until_ready(node).await?;
+        Ok(clock)
+    }
+
+    async fn restart(cluster: &mut Cluster, node: u64, offset_s: i64) -> anyhow::Result<Self> {
         let clock = Self { folder: tempfile::tempdir()? };
         let (source, library) = (clock.file("offset.c"), clock.file("offset.so"));
         std::fs::write(&source, include_str!("clocks/offset.c"))?;
@@ -34,7 +40,6 @@ impl WallClock {
         cluster.restart_adjusted(node, |command| {
             command.env("LD_PRELOAD", &library).env("CLOCK_OFFSET_FILE", clock.file("offset"));
         })?;
-        cluster.until_ready(node).await?;
         Ok(clock)
     }
 
@@ -137,11 +142,34 @@ async fn a_single_node_denies_until_its_clock_is_confirmed() -> anyhow::Result<(
     }
     let unsure = run(&cluster, "--timeout 1s check user:weekly view document:plan").await?;
     assert!(unsure.status != Some(0) && !unsure.stdout.contains("ALLOW"), "{unsure:?}");
-    run(&cluster, "--timeout 1s grant user:brief viewer document:plan --for 2s").await?.assert_refused(&["in doubt"]);
+    run(&cluster, "--timeout 1s grant user:brief viewer document:plan --for 2s").await?.assert_refused(&["ms apart"]);
 
     clock.set(0)?;
     until_alarm(&cluster, "TIME_", false).await?;
     assert_unharmed(&cluster).await?;
+
+    run(&cluster, "grant user:early viewer document:plan --for 3s").await?.done();
+    clock.set(-DAY_S)?;
+    wait::until("a grant to end although the clock went back", TIMEOUT / 2, async || {
+        Ok((run(&cluster, "check user:early view document:plan").await?.status == Some(1)).then_some(()))
+    })
+    .await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_certificate_that_a_wrong_clock_issued_is_replaced() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start_authenticated(1, &[]).await?;
+    let file = cluster.node(1).data_dir.join("tls/papers.json");
+    let certificate =
+        || anyhow::Ok(serde_json::from_slice::<serde_json::Value>(&std::fs::read(&file)?)?["certificate"].clone());
+    let issued = certificate()?;
+    let _clock = WallClock::restart(&mut cluster, 1, 20 * DAY_S).await?;
+    wait::until("the certificate to be renewed", TIMEOUT, async || Ok((certificate()? != issued).then_some(())))
+        .await?;
+    cluster.terminate(1).await?;
+    cluster.restart(1).await?;
+    make_viewer(cluster.client(1)).await?;
     cluster.finish()
 }
 

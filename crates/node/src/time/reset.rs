@@ -94,6 +94,9 @@ impl TimeReport {
                     found("RELATIONSHIP_ENDED_EARLY", &due.tenant, due.relationship.to_string(), Some(due.expires));
                 }
             }
+            Command::CreateJoinToken(token) => {
+                found("JOIN_TOKEN_MAY_END_LATE", &change.tenant, token.id.to_string(), Some(token.expires));
+            }
             Command::Elevate(Elevation::ExpireRequests(command)) => {
                 for due in &command.due {
                     found("REQUEST_EXPIRED_EARLY", &due.tenant, due.id.to_string(), None);
