@@ -71,7 +71,10 @@ async fn a_node_stops_when_its_data_folder_is_moved_or_emptied() -> anyhow::Resu
     cluster.restart(1).await?;
     assert_allowed(&cluster, &views("alice", "plan")).await;
 
-    fs::remove_dir_all(data_dir.join("log"))?;
+    // The node may create a file while the folder is being removed.
+    while let Err(error) = fs::remove_dir_all(data_dir.join("log")) {
+        assert_eq!(error.kind(), std::io::ErrorKind::DirectoryNotEmpty, "{error}");
+    }
     assert_eq!(cluster.until_ended(1).await?.code(), Some(FAILED));
     let log = cluster.node(1).log();
     assert_eq!(log.matches("was deleted or replaced while the node ran").count(), 2, "{log}");

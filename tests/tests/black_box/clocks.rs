@@ -192,7 +192,11 @@ async fn a_log_whose_time_is_ahead_is_reset() -> anyhow::Result<()> {
     run(&cluster, "--timeout 1s grant user:brief viewer document:plan --for 2s").await?.assert_refused(&["reset-time"]);
     let dry = run(&cluster, "cluster reset-time --dry-run").await?;
     assert!(dry.stderr.contains("would be reset"), "{dry:?}");
-    let reset = run(&cluster, "cluster reset-time").await?;
+    let reset = wait::until("the cluster version to be raised", TIMEOUT, async || {
+        let reset = run(&cluster, "cluster reset-time").await?;
+        Ok((!reset.stderr.contains("needs cluster version 9")).then_some(reset))
+    })
+    .await?;
     assert!(reset.stderr.contains("was reset"), "{reset:?}");
     for (kind, name) in
         [("LOCK_ENDED_EARLY", "user:locked"), ("GRANT_BEGAN_EARLY", "later"), ("GRANT_ENDED_EARLY", "weekly")]

@@ -48,7 +48,7 @@ fn rows(event: &v1::WatchResponse) -> impl Iterator<Item = [String; 3]> {
     let at = revision(event.position.as_ref());
     let by = event.actor.as_ref().map(|actor| actor.caller.clone()).unwrap_or_default();
     let changes = event.changes.iter().filter_map(|change| change.change.as_ref());
-    changes.map(move |change| [at.to_string(), by.clone(), words(change)])
+    changes.map(move |change| [at.clone(), by.clone(), words(change)])
 }
 
 fn words(change: &Change) -> String {
