@@ -83,6 +83,21 @@ async fn a_node_stops_when_its_data_folder_is_moved_or_emptied() -> anyhow::Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_stops_when_its_write_ahead_log_is_deleted() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    for entry in fs::read_dir(cluster.node(1).data_dir.join("log/entries"))? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "log") {
+            fs::remove_file(path)?;
+        }
+    }
+    assert_eq!(cluster.until_ended(1).await?.code(), Some(FAILED));
+    assert!(cluster.node(1).log().contains("*.log` was deleted"));
+    cluster.dismiss();
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn recover_gives_its_file_to_the_owner_of_the_folder() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let (data_dir, other_file) = (folder.path().join("data"), folder.path().join("other"));

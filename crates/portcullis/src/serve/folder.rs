@@ -29,15 +29,18 @@ pub(super) fn watch(data_dir: &Path) -> anyhow::Result<oneshot::Receiver<String>
         let found = std::fs::metadata(&path).with_context(|| format!("cannot read `{}`", path.display()))?;
         files.push(Expected { path, inode: OPEN_FILES.contains(&name).then(|| found.ino()) });
     }
+    let entries = data_dir.join("log/entries");
     let (sender, receiver) = oneshot::channel();
     // On its own thread, because `stat` blocks while the disk hangs.
     let check = move || {
         while !sender.is_closed() {
-            if let Some(lost) = files.iter().find(|file| file.is_lost()) {
+            let lost = files.iter().find(|file| file.is_lost()).map(|file| file.path.clone());
+            // One listing may miss both the old and the new file of a rotation.
+            if let Some(lost) = lost.or_else(|| (0..3).all(|_| lacks_wal(&entries)).then(|| entries.join("*.log"))) {
                 let _ = sender.send(format!(
                     "`{}` was deleted or replaced while the node ran, so a restart would lose its writes: if the data \
                      folder was moved, move it back; otherwise remove this node and join an empty folder under a new id",
-                    lost.path.display()
+                    lost.display()
                 ));
                 return;
             }
@@ -46,6 +49,14 @@ pub(super) fn watch(data_dir: &Path) -> anyhow::Result<oneshot::Receiver<String>
     };
     std::thread::Builder::new().name("data-folder".to_owned()).spawn(check).context("cannot watch the data folder")?;
     Ok(receiver)
+}
+
+/// Returns whether a database has no write-ahead log, as after a job that deletes `*.log`. An open RocksDB always has one.
+fn lacks_wal(database: &Path) -> bool {
+    let is_other = |entry: std::io::Result<std::fs::DirEntry>| {
+        entry.is_ok_and(|entry| entry.path().extension().is_none_or(|extension| extension != "log"))
+    };
+    std::fs::read_dir(database).is_ok_and(|mut entries| entries.all(is_other))
 }
 
 impl Expected {
