@@ -97,7 +97,14 @@ impl Error {
             Code::Ok | Code::Unknown | Code::Internal | Code::DataLoss => Kind::Internal,
         };
         let retry_after = status.get_details_retry_info().and_then(|info| info.retry_delay);
-        Self::Answered { kind, reason, message: status.message().to_owned(), retry_after }
+        let message = match (status.message(), status.code()) {
+            ("", Code::Unimplemented) => {
+                "the endpoint does not serve this call: give a node's client address, not its peer address, or upgrade the node".to_owned()
+            }
+            ("", code) => format!("the endpoint answered with the gRPC status {code:?} and no message"),
+            (message, _) => message.to_owned(),
+        };
+        Self::Answered { kind, reason, message, retry_after }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Keeps a client with several endpoints on one cluster.
 //!
 //! The client adopts the identity of the first cluster that answers, and names it in every later call, so that a node of another
-//! cluster refuses the call. It adopts a new identity only when all endpoints report it, as after a cluster was created anew.
+//! cluster refuses the call. It adopts a new identity only when all endpoints report it, as after a cluster was created again.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -97,6 +97,13 @@ impl Client {
         join_all(probes).await;
         let Some(message) = self.identities.conflict() else { return Ok(()) };
         Err(Error::Answered { kind: Kind::Refused, reason: CLUSTER_MISMATCH.to_owned(), message, retry_after: None })
+    }
+
+    /// Returns the endpoints whose cluster identity is unknown, provided that another endpoint has reported one.
+    pub fn unverified_endpoints(&self) -> Vec<&str> {
+        let known = self.identities.lock();
+        let is_unverified = |endpoint: &&str| known.adopted.is_some() && !known.by_endpoint.contains_key(*endpoint);
+        self.nodes.iter().map(|node| node.address.as_str()).filter(is_unverified).collect()
     }
 }
 

@@ -208,6 +208,7 @@ async fn clients_do_not_mix_the_endpoints_of_two_clusters() -> anyhow::Result<()
     let said = run_in(&[], &["--endpoint", &endpoints.join(","), "tenant", "list"]).await?;
     said.assert_refused(&["the cluster identities differ", &endpoints[0], &endpoints[1]]);
 
+    let both = endpoints.join(",");
     // The second call goes to the endpoint whose distance is not known yet, and the third has no other left.
     let client = Client::new(Options { timeout: Duration::from_secs(2), ..Options::new(endpoints) })?;
     make_viewer(&client).await?;
@@ -215,6 +216,10 @@ async fn clients_do_not_mix_the_endpoints_of_two_clusters() -> anyhow::Result<()
     cluster.kill(1)?;
     let error = client.check(views("alice", "plan")).await.unwrap_err();
     assert!(error.to_string().contains("the cluster identities differ"), "{error}");
+    let said = run_in(&[], &["--endpoint", &both, "role", "list"]).await?;
+    assert!(said.status == Some(0) && said.stderr.contains("did not report its cluster"), "{said:?}");
+    let said = run_in(&[], &["--endpoint", &other.node(1).peer_address, "role", "list"]).await?;
+    said.assert_refused(&["not its peer address"]);
     other.finish()?;
     cluster.finish()
 }

@@ -66,7 +66,7 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         command => command,
     };
     let client = client(&global.endpoint, global)?;
-    client.verify_endpoints().await?;
+    verify_endpoints(&client).await?;
     match command {
         Command::Cluster(command) => cluster::run(&client, output, command).await?,
         Command::Tenant(command) => tenant::run(&client, output, command).await?,
@@ -112,6 +112,16 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn verify_endpoints(client: &Client) -> anyhow::Result<()> {
+    client.verify_endpoints().await?;
+    for endpoint in client.unverified_endpoints() {
+        eprintln!(
+            "warning: `{endpoint}` did not report its cluster; the command goes to the cluster of the other endpoints"
+        );
+    }
+    Ok(())
 }
 
 /// The time, for relationships that end.
