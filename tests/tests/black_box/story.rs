@@ -120,6 +120,8 @@ async fn play(story: &str, least: usize) -> anyhow::Result<()> {
                     printed.push_str(before);
                     break status.to_owned();
                 }
+                // A guide may stop a node. The warning about it names a port that differs from run to run.
+                None if line.starts_with("warning: ") && line.contains("did not report its cluster") => {}
                 None => printed.extend([line.as_str(), "\n"]),
             }
         };
