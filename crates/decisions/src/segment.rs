@@ -26,7 +26,11 @@ pub(crate) struct Segment {
 impl Segment {
     /// Makes a segment, and its folder where there is none. Nobody but the user of the node can read either.
     pub(crate) fn create(folder: &Path, nth: u64) -> io::Result<Self> {
-        DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        // Never the parent: a data folder that was moved away could not be moved back onto a new one.
+        match DirBuilder::new().mode(0o700).create(folder) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
         let place = Place::new(folder, nth);
         let create = |path: &Path| OpenOptions::new().append(true).create_new(true).mode(0o600).open(path);
         let plain = create(&place.plain())?;
