@@ -33,7 +33,7 @@ use crate::recovery::Pending;
 use crate::replication::{RaisedAlarms, monitor_links, monitor_replication};
 use crate::retention::keep_history_short;
 use crate::settle::settle_leases;
-use crate::time::{Time, confirm_time};
+use crate::time::{Time, confirm_time, reset_after_first_sync};
 use crate::timekeeper::keep_time;
 use crate::turnstile::Turnstile;
 use crate::watch::Watchers;
@@ -174,7 +174,11 @@ impl Node {
                 removal: tokio::sync::Mutex::new(()),
             });
             node.spawn_essential("lease settlement", settle_leases(Arc::downgrade(&node)).boxed());
-            node.spawn_essential("time confirmation", confirm_time(Arc::downgrade(&node)).boxed());
+            let time = futures::future::join(
+                confirm_time(Arc::downgrade(&node)),
+                reset_after_first_sync(Arc::downgrade(&node)),
+            );
+            node.spawn_essential("time confirmation", time.map(drop).boxed());
             node.spawn_essential("scheduler", keep_time(Arc::downgrade(&node)).boxed());
             node.spawn_essential("history retention", keep_history_short(Arc::downgrade(&node)).boxed());
             node.spawn_essential("erasure", leave_nothing(Arc::downgrade(&node)).boxed());

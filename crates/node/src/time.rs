@@ -24,6 +24,7 @@ use crate::draft::Action;
 use crate::health::Alarm;
 use crate::node::Node;
 use estimate::{Certainty, Estimate, Range, Round, Sample};
+pub(crate) use reset::reset_after_first_sync;
 pub use reset::{TimeFinding, TimeReport};
 
 /// How often the clocks are compared while the time is confirmed.

@@ -219,3 +219,20 @@ async fn a_log_whose_time_is_ahead_is_reset() -> anyhow::Result<()> {
     }
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_synchronisation_backwards_needs_no_operator() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    let clock = WallClock::attach(&mut cluster, 1, 7_200).await?;
+    make_viewer(cluster.client(1)).await?;
+    clock.set(0)?;
+    until_alarm(&cluster, "TIME_UNCONFIRMED", true).await?;
+    // The step is accepted after a minute.
+    wait::until_true("a grant with an end to be accepted", TIMEOUT * 2, async || {
+        Ok(run(&cluster, "--timeout 1s grant user:first viewer document:plan --for 1h").await?.status == Some(0))
+    })
+    .await?;
+    until_alarm(&cluster, "TIME_", false).await?;
+    assert_brief_grant_ends(&cluster).await?;
+    cluster.finish()
+}

@@ -1,7 +1,11 @@
 //! Reports what a log whose time is ahead has begun or ended early.
 
+use std::sync::Weak;
+use std::time::Duration;
+
+use portcullis_machine::command::ResetTime;
 use portcullis_machine::elevation::Elevation;
-use portcullis_machine::{Change, Command, Effect};
+use portcullis_machine::{Change, Command, Effect, since};
 use portcullis_model::{Grant, GrantState, Revision, TenantId, Timestamp};
 use portcullis_storage::state::{Most, Reader, StoreError};
 use tokio::time::Instant;
@@ -9,10 +13,17 @@ use tokio::time::Instant;
 use crate::administer::AdministerError;
 use crate::node::Node;
 use crate::past::blocking;
+use crate::timekeeper::propose;
 
 const PIECE: Most = Most { records: 1_000, bytes: 1_024 * 1_024 };
 /// How many findings a report lists, so that it fits a message.
 const FINDINGS_MAX: usize = 1_000;
+/// How long after the start of a node a step back is taken for the machine's first time synchronisation.
+const FIRST_SYNC_WINDOW: Duration = Duration::from_hours(1);
+/// How often the leader looks for such a step.
+const FIRST_SYNC_POLL: Duration = Duration::from_secs(1);
+/// How long the leader waits for the report on such a step.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The changes whose time is ahead of the confirmed time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +74,36 @@ impl Node {
         let (reader, correct_until) = (self.reader.clone(), now.latest.plus_ms(self.deviation_ms_max()));
         let filled = blocking(move || Ok(report.fill(&reader, correct_until).map(|()| report)?));
         filled.await.map_err(|error| refused(&error))
+    }
+}
+
+/// Resets the time of the log without an operator after a first time synchronisation has stepped the clocks back.
+///
+/// A log that is ahead may also mean that the clocks are behind. So the leader resets it only if the times that are ahead were all
+/// logged since its recent start, and nothing depends on them.
+pub(crate) async fn reset_after_first_sync(node: Weak<Node>) {
+    let started = Instant::now();
+    let Some(logged_at_start) = node.upgrade().and_then(|node| node.last_stamp()) else { return };
+    while started.elapsed() < FIRST_SYNC_WINDOW {
+        tokio::time::sleep(FIRST_SYNC_POLL).await;
+        let Some(node) = node.upgrade() else { return };
+        let now = node.now();
+        let may_reset = node.leader() == Some(node.id())
+            && node.active_version().is_some_and(|version| version >= since::TIME_RESET)
+            && now.is_confirmed()
+            && logged_at_start <= now.latest
+            && node.log_ahead_ms(&now).is_some();
+        if !may_reset {
+            continue;
+        }
+        let Ok(report) = node.time_report(Instant::now() + REPORT_TIMEOUT).await else { continue };
+        if !report.findings.is_empty() {
+            return;
+        }
+        let Some(clock) = node.confirmed_clock() else { continue };
+        if propose(&node, clock, Command::ResetTime(ResetTime)).await {
+            tracing::warn!(from = %report.logged, to = %report.now, "the clocks stepped back, and the time of the log was reset");
+        }
     }
 }
 
