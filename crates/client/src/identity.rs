@@ -99,6 +99,13 @@ impl Client {
         Err(Error::Answered { kind: Kind::Refused, reason: CLUSTER_MISMATCH.to_owned(), message, retry_after: None })
     }
 
+    /// Returns the endpoints that have reported a cluster identity.
+    pub fn verified_endpoints(&self) -> Vec<&str> {
+        let known = self.identities.lock();
+        let addresses = self.nodes.iter().map(|node| node.address.as_str());
+        addresses.filter(|endpoint| known.by_endpoint.contains_key(*endpoint)).collect()
+    }
+
     /// Returns the endpoints whose cluster identity is unknown, provided that another endpoint has reported one.
     pub fn unverified_endpoints(&self) -> Vec<&str> {
         let known = self.identities.lock();

@@ -10,7 +10,10 @@ use rustls::{CertificateError, Error};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Trouble {
     /// The client does not encrypt, and the node does.
-    #[error("the node speaks TLS only: say whom to trust, by `--ca-file FILE` or `Options::trust`")]
+    #[error(
+        "the node speaks TLS only: a client needs `--ca-file FILE` or `Options::trust`, and a joining node `--tls` and \
+         `--join-token-file FILE`"
+    )]
     WantsTls,
     /// The client encrypts, and the node does not.
     #[error("the node does not speak TLS: leave `--ca-file` or `Options::trust` out, or start the node with `--tls`")]

@@ -35,6 +35,9 @@ pub(crate) async fn get(settings: &Settings, config: &Config) -> anyhow::Result<
                 config.id
             );
         }
+        if let Some(path) = &settings.authority_file.value {
+            warn_of_other_authority(path, &papers);
+        }
         return Ok(Some(papers));
     }
     if data_dir.join("log").exists() {
@@ -65,6 +68,18 @@ pub(crate) async fn get(settings: &Settings, config: &Config) -> anyhow::Result<
     };
     papers.write(data_dir)?;
     Ok(Some(papers))
+}
+
+/// Warns if `authority-file` does not hold an authority that the node already trusts. Only a first start reads that file.
+fn warn_of_other_authority(path: &Path, papers: &Papers) {
+    let compact = |pem: &str| pem.split_whitespace().collect::<String>();
+    let given = compact(&std::fs::read_to_string(path).unwrap_or_default());
+    if !papers.authorities.iter().any(|authority| given.contains(&compact(&portcullis_pki::pem(authority)))) {
+        tracing::warn!(
+            file = %path.display(),
+            "`authority-file` has no effect: this data folder already has another certificate authority"
+        );
+    }
 }
 
 /// The hosts that the node's certificate names.

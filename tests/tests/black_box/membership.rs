@@ -258,3 +258,18 @@ async fn a_promotion_without_an_available_majority_is_refused() -> anyhow::Resul
     cluster.promote(3).await?;
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn init_creates_no_second_cluster_beside_an_endpoint_that_has_one() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    cluster.launch_flagged(2, None, &[])?;
+    until_logged(&cluster, 2, "serving").await?;
+    let (empty, id) = (cluster.node(2).client_address.clone(), status(&cluster, 1).await?.cluster_id);
+    let both = format!("{empty},{}", cluster.node(1).client_address);
+    run_in(&[], &["--endpoint", &both, "cluster", "init"]).await?.assert_refused(&["already"]);
+    let said = run_in(&[], &["--endpoint", &both, "cluster", "status"]).await?;
+    assert!(said.stdout.contains(&id) && said.stderr.contains(&empty), "{said:?}");
+    assert_eq!(status(&cluster, 2).await?.cluster_id, "");
+    cluster.dismiss();
+    Ok(())
+}

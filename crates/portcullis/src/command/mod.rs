@@ -68,6 +68,13 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
     let client = client(&global.endpoint, global)?;
     verify_endpoints(&client).await?;
     match command {
+        // An uninitialised node would answer these itself, and `init` would create a second cluster there.
+        Command::Cluster(command @ (cluster::Command::Init { .. } | cluster::Command::Status))
+            if !client.unverified_endpoints().is_empty() =>
+        {
+            let members: Vec<String> = client.verified_endpoints().into_iter().map(str::to_owned).collect();
+            cluster::run(&self::client(&members, global)?, output, command).await?;
+        }
         Command::Cluster(command) => cluster::run(&client, output, command).await?,
         Command::Tenant(command) => tenant::run(&client, output, command).await?,
         Command::Role(command) => role::run(&client, output, command).await?,
