@@ -166,7 +166,7 @@ pub enum IssuersError {
         object: Template,
     },
     /// Its longest age is none.
-    #[error("the issuer `{issuer}` has `max-age` `{max_age}`: give a duration such as `90s` or `8h`, longer than none")]
+    #[error("the issuer `{issuer}` has `max-age` `{max_age}`: give a duration above zero, such as `30m` or `8h`")]
     MaxAge {
         /// The issuer.
         issuer: String,
@@ -228,14 +228,14 @@ impl TryFrom<Written> for Issuer {
         if let Some(groups) = groups.as_ref().filter(|groups| groups.object.places().collect::<Vec<_>>() != [""]) {
             return Err(IssuersError::Groups { issuer, object: groups.object.clone() });
         }
+        // In both ages, `M` would be read as months.
         let max_age = max_age.map(|text| match humantime::parse_duration(&text) {
-            Ok(age) if !age.is_zero() => Ok(age),
+            Ok(age) if !age.is_zero() && !text.contains('M') => Ok(age),
             Ok(_) | Err(_) => Err(IssuersError::MaxAge { issuer: issuer.clone(), max_age: text }),
         });
         let max_age = max_age.transpose()?;
         let jwks_max_age = match jwks_max_age {
             None => Duration::MAX,
-            // `M` would be read as months.
             Some(text) => match humantime::parse_duration(&text) {
                 Ok(age) if age >= JWKS_MAX_AGE_MIN && !text.contains('M') => age,
                 Ok(_) | Err(_) => return Err(IssuersError::JwksMaxAge { issuer, max_age: text }),
