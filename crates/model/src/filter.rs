@@ -185,13 +185,23 @@ impl fmt::Display for TupleFilter {
     }
 }
 
+/// Reads what `Display` writes, and its ASCII spelling: `doc:plan*` for a prefix, `#*` for any relation, `@user:**` for any subject of
+/// a type, and `@*` for any subject. `doc:a@b:c#*@*` selects the resource `doc:a@b:c`.
 impl FromStr for TupleFilter {
     type Err = NameError;
 
     fn from_str(text: &str) -> Result<Self, NameError> {
-        let (resource, subject) = halves(text);
+        let (resource, subject) = match halves(text) {
+            (resource, Some("*")) => (resource, None),
+            // Every subject has a colon, so this `@` is part of the resource's id.
+            (resource, Some(rest)) if resource.contains(':') && !resource.contains('#') && !rest.contains(':') => {
+                (text, None)
+            }
+            halves => halves,
+        };
         let subject = subject.map(str::parse).transpose()?;
         let (resource, relation) = match resource.split_once('#') {
+            Some((resource, ANY | "*")) => (resource, None),
             Some((resource, relation)) => (resource, Some(RelationName::new(relation)?)),
             None => (resource, None),
         };
@@ -199,7 +209,7 @@ impl FromStr for TupleFilter {
             Some((resource_type, id)) => (resource_type, Some(id)),
             None => (resource, None),
         };
-        let prefix = id.and_then(|id| id.strip_suffix(ANY));
+        let prefix = id.and_then(|id| id.strip_suffix(ANY).or_else(|| id.strip_suffix('*')));
         Ok(Self {
             resource_type: if resource_type == "*" { None } else { Some(TypeName::new(resource_type)?) },
             resource_key: id.filter(|_| prefix.is_none()).map(ObjectKey::new).transpose()?,
@@ -226,7 +236,7 @@ impl FromStr for SubjectFilter {
     fn from_str(text: &str) -> Result<Self, NameError> {
         let (object, relation) = match text.split_once('#') {
             None => (text, Some(None)),
-            Some((object, ANY)) => (object, None),
+            Some((object, ANY | "*")) => (object, None),
             Some((object, relation)) => (object, Some(Some(RelationName::new(relation)?))),
         };
         let malformed = || NameError::Malformed {
@@ -236,7 +246,7 @@ impl FromStr for SubjectFilter {
         };
         let (object_type, id) = object.split_once(':').ok_or_else(malformed)?;
         let which = match id {
-            ANY => None,
+            ANY | "**" => None,
             "*" => Some(Which::Wildcard),
             id => Some(Which::One(ObjectKey::new(id)?)),
         };
@@ -289,6 +299,29 @@ mod tests {
         assert_eq!((filter.to_string(), filter.resource_key), (mailbox.to_owned(), Some("a@b:c".parse().unwrap())));
         for bad in ["document:…", "document:pl…#", "document@user", "document@user:", "docu ment", "*@*:a"] {
             assert!(bad.parse::<TupleFilter>().is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn every_filter_has_an_ascii_spelling() {
+        for (ascii, shown) in [
+            ("document:pl*", "document:pl…"),
+            ("*@user:**", "*@user:…"),
+            ("document#*@group:**#*", "document@group:…#…"),
+            ("*@user:*", "*@user:*"),
+            ("document:plan#viewer@*", "document:plan#viewer"),
+        ] {
+            assert_eq!(ascii.parse::<TupleFilter>().unwrap().to_string(), shown);
+        }
+    }
+
+    #[test]
+    fn ids_that_contain_an_at_sign_can_be_selected() {
+        for (text, id) in
+            [("inbox:a@b.org", "a@b.org"), ("inbox:a@b.org#reader", "a@b.org"), ("inbox:a@b:c#*@*", "a@b:c")]
+        {
+            let filter: TupleFilter = text.parse().unwrap();
+            assert_eq!((filter.resource_key, filter.subject), (Some(id.parse().unwrap()), None), "{text}");
         }
     }
 
