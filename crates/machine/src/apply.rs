@@ -129,7 +129,9 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
     if *version >= since::CALLERS {
         for reduced in rights::reduced_in(state, tenant, &effects)? {
             if reduced != TenantId::system() {
-                if *version >= since::HOLDINGS {
+                let is_dropped =
+                    effects.iter().any(|effect| matches!(effect, Effect::DropTenant(gone) if *gone == reduced));
+                if *version >= since::HOLDINGS && !is_dropped {
                     effects.push(Effect::HoldingsReduced(reduced, revision));
                 }
                 continue;

@@ -55,6 +55,10 @@ pub mod since {
     pub const NO_SELF_SERVICE: u32 = 9;
     /// The last API key of the cluster's administrators is protected.
     pub const ADMINISTRATOR_KEYS: u32 = 9;
+    /// A write can create a relationship only if it is absent.
+    pub const CREATE_IF_ABSENT: u32 = 9;
+    /// The webhooks of a deleted tenant deliver their remaining events, and the revocations of its grants.
+    pub const WEBHOOK_DRAINING: u32 = 9;
 }
 
 /// A command, who gives it and why, and everything about the moment that the leader decided for all nodes.

@@ -457,8 +457,8 @@ impl State for Memory {
         Ok(self.contents(tenant).and_then(|contents| contents.webhooks.get(webhook).cloned()))
     }
 
-    fn webhook_count(&self, tenant: &TenantId) -> Read<usize> {
-        Ok(self.contents(tenant).map_or(0, |contents| contents.webhooks.len()))
+    fn webhooks(&self, tenant: &TenantId) -> Read<Vec<Webhook>> {
+        Ok(self.contents(tenant).iter().flat_map(|contents| contents.webhooks.values().cloned()).collect())
     }
 
     fn webhook_progress(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<Option<WebhookProgress>> {

@@ -152,8 +152,8 @@ pub trait State {
     fn reviewed_grants(&self, tenant: &TenantId, review: &AccessReviewId) -> Read<Vec<ReviewedGrant>>;
     /// A webhook.
     fn webhook(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<Option<Webhook>>;
-    /// How many webhooks a tenant has.
-    fn webhook_count(&self, tenant: &TenantId) -> Read<usize>;
+    /// The webhooks of a tenant, in the order of their ids.
+    fn webhooks(&self, tenant: &TenantId) -> Read<Vec<Webhook>>;
     /// How far a webhook has come, if it exists.
     fn webhook_progress(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<Option<WebhookProgress>>;
     /// The events that a webhook has given up, in the order of the log.

@@ -320,3 +320,33 @@ async fn a_grant_says_where_it_is_not_usable_yet() -> anyhow::Result<()> {
     until("slow", "hook: CONFIRMED").await?;
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_webhook_of_a_deleted_tenant_delivers_the_revocations_after_a_failover() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start_with(3, &LOOPBACK).await?;
+    let (all, mut endpoint) = (cluster.client_of_all()?, Endpoint::open().await?);
+    let (acme, system) = (all.for_tenant("acme"), all.for_tenant("system"));
+    let create = async || {
+        all.create_tenant(v1::CreateTenantRequest { id: "acme".to_owned(), options: None }).await?;
+        make_viewer(&acme).await
+    };
+    create().await?;
+    let secret = make(&acme, &endpoint.url()).await?;
+    endpoint.close().await;
+    acme.create_grant(may_view("alice", "plan")).await?;
+    all.delete_tenant(v1::DeleteTenantRequest { id: "acme".to_owned(), options: None }).await?;
+    create().await?;
+    acme.create_grant(may_view("bob", "successor")).await?;
+    let draining = async || anyhow::Ok(system.list_webhooks(v1::ListWebhooksRequest::default()).await?.webhooks.len());
+    assert_eq!(draining().await?, 1);
+
+    let leader = cluster.leader().await?;
+    cluster.kill(leader)?;
+    endpoint.reopen().await?;
+    wait::until_true("the drained webhook to be deleted", PATIENCE, async || Ok(draining().await? == 0)).await?;
+    assert_eq!(told(&endpoint.taken(), &secret)?, ["grant.created plan", "grant.revoked plan"]);
+    assert_eq!(endpoint.taken()[0].event()?["source"], "/tenants/acme");
+    cluster.restart(leader).await?;
+    cluster.agreed_hash().await?;
+    cluster.finish()
+}

@@ -34,7 +34,7 @@ impl CreateWebhook {
         if state.webhook(tenant, &self.id)?.is_some() {
             return Err(Refusal::WebhookExists(self.id.clone()).into());
         }
-        if state.webhook_count(tenant)? >= limit::WEBHOOKS_MAX {
+        if state.webhooks(tenant)?.len() >= limit::WEBHOOKS_MAX {
             return Err(Refusal::WebhooksFull { most: limit::WEBHOOKS_MAX as u64 }.into());
         }
         let webhook = Webhook {

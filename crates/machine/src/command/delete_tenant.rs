@@ -1,9 +1,9 @@
-use portcullis_model::{GrantFilter, Right, TenantId, limit};
+use portcullis_model::{EventKind, GrantFilter, Right, TenantId, Webhook, WebhookId, limit};
 use serde::{Deserialize, Serialize};
 
 use super::revoke_grants::revoke;
 use super::{Context, Decided, Stop};
-use crate::{Effect, Footprint, Outcome, Refusal, State, Touch, since};
+use crate::{Effect, Footprint, Outcome, Refusal, State, Touch, WebhookEffect, since};
 
 /// Deletes a tenant and everything in it but its change records, and revokes the rights that were granted over it. Given for the tenant `system`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +30,8 @@ impl DeleteTenant {
         if context.state.tenant(&self.id)?.is_none() {
             return Err(Refusal::TenantMissing(self.id.clone()).into());
         }
-        let mut effects = vec![Effect::DropTenant(self.id.clone())];
+        let mut effects = if context.version >= since::WEBHOOK_DRAINING { self.drain(context)? } else { Vec::new() };
+        effects.push(Effect::DropTenant(self.id.clone()));
         if context.version >= since::CALLERS {
             let most = limit::ENDED_BY_FILTER_MAX;
             let rights = context.state.live_grants(context.tenant, &self.rights(), most + 1)?;
@@ -40,5 +41,37 @@ impl DeleteTenant {
             effects.extend(revoke(context, rights).1);
         }
         Ok((Outcome::Done, effects))
+    }
+
+    /// Revokes the tenant's grants if a webhook subscribes to revocations, and moves its webhooks to `system`.
+    ///
+    /// A moved webhook is created at this revision but keeps its earlier progress, which no other webhook can have. It delivers
+    /// the tenant's events up to this revision, and is then deleted by `NoteDeliveries`.
+    fn drain<S: State>(&self, context: &Context<'_, S>) -> Result<Vec<Effect>, Stop> {
+        let Context { state, tenant: system, revision, .. } = *context;
+        let webhooks = state.webhooks(&self.id)?;
+        let mut effects = Vec::new();
+        if webhooks.iter().any(|webhook| webhook.wants(EventKind::GrantRevoked)) {
+            let most = limit::ENDED_BY_FILTER_MAX;
+            let live = state.live_grants(&self.id, &GrantFilter::default(), most + 1)?;
+            if live.len() > most {
+                return Err(Refusal::FilterTooWide { most: most as u64 }.into());
+            }
+            effects = revoke(&Context { tenant: &self.id, ..*context }, live).1;
+        }
+        let taken: Vec<WebhookId> = state.webhooks(system)?.into_iter().map(|webhook| webhook.id).collect();
+        let id = |nth: u64| {
+            format!("deleted-tenant-{revision}-{nth}").parse().expect("INVARIANT: the id matches the grammar")
+        };
+        for (webhook, id) in webhooks.into_iter().zip((1..).map(id).filter(|id: &WebhookId| !taken.contains(id))) {
+            let progress = state.webhook_progress(&self.id, &webhook.id)?;
+            let letters = state.dead_letters(&self.id, &webhook.id)?;
+            let moved = Webhook { id: id.clone(), created: revision, ..webhook };
+            let rows = std::iter::once(WebhookEffect::Put(Box::new(moved)))
+                .chain(progress.map(WebhookEffect::Told))
+                .chain(letters.into_iter().map(|letter| WebhookEffect::PutLetter(Box::new(letter))));
+            effects.extend(rows.map(|effect| Effect::webhook(system, &id, effect)));
+        }
+        Ok(effects)
     }
 }

@@ -36,6 +36,16 @@ impl NoteDeliveries {
         for ((tenant, id), deliveries) in &self.webhooks {
             let is_same = state.webhook(tenant, id)?.is_some_and(|webhook| webhook.created == deliveries.created);
             let Some(progress) = state.webhook_progress(tenant, id)?.filter(|_| is_same) else { continue };
+            // Only the webhook of a deleted tenant has progress before its creation: see `DeleteTenant`.
+            let end = EventPlace::end_of(deliveries.created);
+            if progress.upto < end
+                && deliveries.upto >= end
+                && deliveries.letters.values().all(Option::is_none)
+                && state.dead_letters(tenant, id)?.is_empty()
+            {
+                effects.push(Effect::webhook(tenant, id, WebhookEffect::Delete));
+                continue;
+            }
             let kept = if deliveries.letters.is_empty() { Vec::new() } else { state.dead_letters(tenant, id)? };
             let kept = kept.iter().map(|letter| letter.place).collect();
             let changed = deliveries.change(progress, &kept);

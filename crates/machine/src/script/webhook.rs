@@ -37,7 +37,7 @@ pub(super) fn command(words: &[&str]) -> Result<Command, Spoilt> {
 pub(super) fn ask<S: State>(state: &S, tenant: &TenantId, question: &[&str]) -> Result<String, Spoilt> {
     match question {
         ["webhook", id] => Ok(shown(state, tenant, &id.parse()?)?.unwrap_or_else(|| MISSING.to_owned())),
-        ["webhooks"] => Ok(state.webhook_count(tenant)?.to_string()),
+        ["webhooks"] => Ok(state.webhooks(tenant)?.len().to_string()),
         _ => Err(Spoilt::Unclear),
     }
 }

@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
-use portcullis_machine::Change;
 use portcullis_machine::command::Deliveries;
+use portcullis_machine::{Change, Effect};
 use portcullis_model::{DeadLetter, EventPlace, Revision, TenantId, Webhook, WebhookId};
 use portcullis_node::{Node, ViewError};
 use portcullis_webhook::{Next, Notes, Outbox, Settled, Waiting};
@@ -155,6 +155,13 @@ struct Teller {
     waits_since: Arc<AtomicI64>,
 }
 
+/// The tenant whose events a webhook delivers.
+struct Source {
+    tenant: TenantId,
+    /// The revision that deleted it, if any.
+    deleted: Option<Revision>,
+}
+
 impl Teller {
     async fn run(self, mut asked: watch::Receiver<Revision>) {
         loop {
@@ -180,12 +187,13 @@ impl Teller {
             tracing::error!(tenant = %self.tenant, webhook = %self.webhook.id, "the secret of a webhook was sealed by another key");
             return Ok(());
         };
+        let source = self.source().await?;
         let begun = Instant::now();
         let upto = standing.progress.upto;
         let mut outbox: Outbox<Event> = Outbox::new(upto, self.post.attempts_max());
         // Of the change that it stands in some events may be left.
         let mut records =
-            self.node.records(&self.tenant, Revision(upto.revision.0 - u64::from(upto.effect != u32::MAX)));
+            self.node.records(&source.tenant, Revision(upto.revision.0 - u64::from(upto.effect != u32::MAX)));
         asked.mark_changed();
         loop {
             let since = outbox.first().map_or(0, |event| event.at.0);
@@ -194,12 +202,14 @@ impl Teller {
                 Next::Tell(Waiting { place, event: (change, effect), .. }) => {
                     let place = *place;
                     let terms = match event(change, *effect).map(|event| event.about) {
-                        Some(About::Grant(grant)) => self.node.terms_of(&self.tenant, grant)?,
+                        Some(About::Grant(grant)) if source.deleted.is_none() => {
+                            self.node.terms_of(&self.tenant, grant)?
+                        }
                         _ => None,
                     };
                     let permit = self.under_way.acquire().await;
                     let started = Instant::now();
-                    let to = (&self.tenant, &*self.webhook);
+                    let to = (&source.tenant, &*self.webhook);
                     let sent = self.post.tell(to, &secret, cluster, (&**change, *effect), terms.as_ref()).await;
                     drop(permit);
                     let random = u64::from_be_bytes(self.node.secret());
@@ -215,26 +225,49 @@ impl Teller {
                         Ok(()) = asked.changed() => outbox.take_again(self.due().await?),
                     }
                 }
+                Next::Read if source.deleted.is_some_and(|deleted| records.reached() >= deleted) => {
+                    self.note(Notes { upto: EventPlace::end_of(self.webhook.created), letters: BTreeMap::new() });
+                    if asked.changed().await.is_err() {
+                        return Ok(());
+                    }
+                    outbox.take_again(self.due().await?);
+                }
                 Next::Read => {
                     tokio::select! {
                         changes = records.next() => {
                             let changes = changes?;
-                            outbox.take(changes.iter().flat_map(|change| self.wanted(change)), records.reached());
+                            outbox.take(changes.iter().flat_map(|change| self.wanted(&source, change)), records.reached());
                         }
                         Ok(()) = asked.changed() => outbox.take_again(self.due().await?),
                     }
                 }
             }
-            if let Some(Notes { upto, letters }) = outbox.take_notes() {
-                let key = (self.tenant.clone(), self.webhook.id.clone());
-                add(&mut lock(&self.noted), key, Deliveries { created: self.webhook.created, upto, letters }, true);
+            if let Some(notes) = outbox.take_notes() {
+                self.note(notes);
             }
         }
     }
 
+    /// Returns whose events the webhook delivers. The webhook of a deleted tenant was moved to `system` by the deletion.
+    async fn source(&self) -> Result<Source, ViewError> {
+        let created = self.node.change(self.webhook.created).await?;
+        let deleted = created.into_iter().flat_map(|change| change.effects).find_map(|effect| match effect {
+            Effect::DropTenant(tenant) => Some(Source { tenant, deleted: Some(self.webhook.created) }),
+            _ => None,
+        });
+        Ok(deleted.unwrap_or_else(|| Source { tenant: self.tenant.clone(), deleted: None }))
+    }
+
+    fn note(&self, Notes { upto, letters }: Notes) {
+        let key = (self.tenant.clone(), self.webhook.id.clone());
+        add(&mut lock(&self.noted), key, Deliveries { created: self.webhook.created, upto, letters }, true);
+    }
+
     /// The events of a change that the webhook wants.
-    fn wanted<'a>(&'a self, change: &'a Arc<Change>) -> impl Iterator<Item = Waiting<Event>> + 'a {
-        let wanted = events(change, &self.tenant).filter(|(_, event)| self.webhook.wants(event.kind));
+    fn wanted<'a>(&'a self, source: &'a Source, change: &'a Arc<Change>) -> impl Iterator<Item = Waiting<Event>> + 'a {
+        // Later events belong to another tenant of the same name.
+        let is_own = source.deleted.is_none_or(|deleted| change.revision <= deleted);
+        let wanted = events(change, &source.tenant).filter(move |(_, event)| is_own && self.webhook.wants(event.kind));
         wanted.map(move |(effect, event)| Waiting {
             place: EventPlace { revision: change.revision, effect },
             kind: event.kind,

@@ -13,6 +13,7 @@ use portcullis_schema::Schema;
 
 use super::batch::Totals;
 use super::keys::{Family, texts};
+use super::past::decode;
 use super::reads::{RawRow, Reads, StoreError};
 use super::row;
 use super::store::compiled;
@@ -228,9 +229,10 @@ impl State for Reads {
         Ok(self.get(&self.keys.webhook(tenant, webhook))?)
     }
 
-    fn webhook_count(&self, tenant: &TenantId) -> Read<usize> {
-        let mut rows = self.rows(&self.keys.of(tenant, Family::Webhook));
-        Ok(rows.try_fold(0, |count, row| row.map(|_| count + 1))?)
+    fn webhooks(&self, tenant: &TenantId) -> Read<Vec<Webhook>> {
+        let rows = self.rows(&self.keys.of(tenant, Family::Webhook));
+        let webhooks = rows.map(|row| row.and_then(|(key, value)| decode(&key, &value)));
+        Ok(webhooks.collect::<Result<_, _>>()?)
     }
 
     fn webhook_progress(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<Option<WebhookProgress>> {
