@@ -167,6 +167,27 @@ impl Client {
         .boxed()
     }
 
+    /// Like [`Client::import_relationships`], with a choice of what happens to existing relationships, and a mode that only validates.
+    pub fn load_relationships(
+        &self,
+        messages: impl Stream<Item = v1::LoadRelationshipsRequest> + Send + 'static,
+    ) -> BoxFuture<'static, Result<Messages<v1::ImportRelationshipsResponse>, Error>> {
+        let tenant = self.options.tenant.clone();
+        let messages = messages.map(move |mut message| {
+            if message.tenant.is_empty() {
+                message.tenant.clone_from(&tenant);
+            }
+            message
+        });
+        let (channel, request) = self.nearest(messages, IMPORT_TIMEOUT);
+        async move {
+            let opened = RelationshipsClient::new(channel).load_relationships(request).await;
+            let stream = opened.map_err(|status| Error::answered(&status))?.into_inner();
+            Ok(stream.map_err(|status| Error::answered(&status)).boxed())
+        }
+        .boxed()
+    }
+
     method!(
         /// Gives a tenant a schema.
         write_schema: SchemasClient, WriteSchemaRequest => WriteSchemaResponse, write, tenant, key

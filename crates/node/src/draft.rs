@@ -215,7 +215,9 @@ impl Draft {
             Action::Annotated(_, action) => (since::TUPLE_FILTERS, &**action),
             action => (1, action),
         };
+        let is_if_absent = |update: &Update| matches!(update, Update::CreateIfAbsent(_));
         let of_action = match action {
+            Action::WriteRelationships(updates) if updates.iter().any(is_if_absent) => since::CREATE_IF_ABSENT,
             Action::WriteRelationships(updates) if updates.iter().any(is_qualified) => since::SCHEMAS,
             Action::WriteSchema(_) => since::SCHEMAS,
             Action::DeleteTuples(_) | Action::Annotated(..) => since::TUPLE_FILTERS,

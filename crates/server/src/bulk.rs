@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use portcullis_consensus::Ack;
-use portcullis_machine::command::Update;
+use portcullis_machine::command::{Update, check_storable};
 use portcullis_model::{Context, IdempotencyKey, Reason, Right, TenantId, Tuple, limit};
 use portcullis_node::{Action, Draft, WriteError, Written};
+use portcullis_wire::v1::OnConflict;
 use portcullis_wire::{self as wire, FieldError, v1};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
-use tonic::{Response, Status, Streaming};
+use tonic::{Response, Status};
 
 use crate::call::{Call, freshness, position};
 use crate::lookup::Stream as Messages;
@@ -36,11 +37,31 @@ pub(crate) struct Import {
     pub(crate) metadata: Context,
     /// What the names of the writes begin with; without, each has one that nobody knows.
     pub(crate) key: Option<IdempotencyKey>,
+    pub(crate) ack: Ack,
     /// The deadline of the whole import, if it has one.
     pub(crate) deadline: Option<Instant>,
 }
 
 impl Import {
+    fn new(
+        tenant: TenantId,
+        options: Option<&v1::WriteOptions>,
+        deadline: Option<Instant>,
+    ) -> Result<Self, FieldError> {
+        if options.is_some_and(|options| !options.preconditions.is_empty()) {
+            let problem = "an import is many writes and takes none: use `WriteRelationships`";
+            return Err(FieldError::new("options.preconditions", problem));
+        }
+        Ok(Self {
+            tenant,
+            reason: wire::reason(options)?,
+            metadata: wire::metadata(options)?,
+            key: wire::idempotency_key(options)?,
+            ack: crate::call::ack(options)?,
+            deadline,
+        })
+    }
+
     /// Carries out the writes, several at a time, and tells each that was; `told` says what an error of one is.
     pub(crate) fn carry_out<S>(
         self,
@@ -81,7 +102,7 @@ impl Import {
             reason: self.reason,
             idempotency_key: Some(key.unwrap_or_else(|| call.node.new_key())),
             preconditions: Vec::new(),
-            ack: Ack::Everywhere,
+            ack: self.ack,
             action: Action::WriteRelationships(updates).annotated(self.metadata),
         };
         let progressed_at = || progressed_at.lock().expect("INVARIANT: nothing panics while holding the time");
@@ -125,47 +146,92 @@ pub(crate) fn pieces(updates: &[Update]) -> impl Stream<Item = Result<Vec<Update
     stream::iter(pieces)
 }
 
-/// Touches all relationships of a stream.
-pub(crate) async fn import(
-    call: Call<Streaming<v1::ImportRelationshipsRequest>>,
+/// Writes, or only validates, all relationships of a stream.
+pub(crate) async fn load(
+    call: Call<()>,
+    mut messages: Messages<v1::LoadRelationshipsRequest>,
     deadline: Option<Instant>,
 ) -> Result<Response<Messages<v1::ImportRelationshipsResponse>>, Status> {
-    let (call, mut messages) = call.split();
-    let Some(first) = messages.message().await? else {
+    let Some(mut first) = messages.try_next().await? else {
         return Err(error::invalid("relationships", "there is none: give at least one"));
     };
-    let options = first.options.as_ref();
     let tenant = wire::tenant(&first.tenant).map_err(error::field)?;
     let call = call.needing(needs::over(&[Right::Write], &tenant), &tenant).await?;
-    let import = Import {
-        tenant,
-        reason: wire::reason(options).map_err(error::field)?,
-        metadata: wire::metadata(options).map_err(error::field)?,
-        key: wire::idempotency_key(options).map_err(error::field)?,
-        deadline,
+    let import = Import::new(tenant, first.options.as_ref(), deadline).map_err(error::field)?;
+    let update: fn(Tuple) -> Update = match OnConflict::try_from(first.on_conflict) {
+        Ok(OnConflict::Unspecified | OnConflict::Skip) => |tuple| Update::CreateIfAbsent(Box::new(tuple)),
+        Ok(OnConflict::Touch) => Update::touch,
+        Ok(OnConflict::Fail) => Update::create,
+        Err(_) => {
+            return Err(error::invalid("on_conflict", &format!("`{}` is unknown: see `OnConflict`", first.on_conflict)));
+        }
     };
+    let validate_only = first.validate_only;
+    let opening = std::mem::take(&mut first.relationships);
+    let later = messages.map(move |message| relationships_of(&first, message?).map_err(error::field));
+    let batches = stream::iter([Ok(opening)]).chain(later).map(|texts| tuples(&texts?).map_err(error::field));
+    if validate_only {
+        return Ok(Response::new(validate(call, import.tenant, batches.boxed()).await?));
+    }
     let node = Arc::clone(&call.node);
-    let messages = stream::iter([Ok(first)]).chain(messages);
-    let writes =
-        messages.map(|message| Ok::<_, Status>(pieces(&touches(&message?).map_err(error::field)?))).try_flatten();
-    let written = import.carry_out(call, writes, error::write);
-    let told = written.scan(v1::ImportRelationshipsResponse::default(), move |sum, written| {
-        let told = written.and_then(|(count, written)| {
+    let writes = batches.map_ok(move |tuples| pieces(&tuples.into_iter().map(update).collect::<Vec<_>>()));
+    let written = import.carry_out(call, writes.try_flatten(), error::write);
+    let progress = written.scan(v1::ImportRelationshipsResponse::default(), move |sum, written| {
+        let progress = written.and_then(|(count, written)| {
             sum.written += count as u64;
             sum.created += counts(&written.outcome)?.0;
             sum.position = Some(position(&node, &written));
             Ok(sum.clone())
         });
-        std::future::ready(Some(told))
+        std::future::ready(Some(progress))
     });
-    Ok(Response::new(told.boxed()))
+    Ok(Response::new(progress.boxed()))
 }
 
-fn touches(message: &v1::ImportRelationshipsRequest) -> Result<Vec<Update>, FieldError> {
-    let touch = |(nth, text): (usize, &String)| {
-        Ok(Update::touch(wire::field::<Tuple>(&format!("relationships[{nth}]"), text)?))
-    };
-    message.relationships.iter().enumerate().map(touch).collect()
+/// Checks tuples against the current schema. The message before an error counts the valid tuples, which locates the invalid one.
+async fn validate(
+    call: Call<()>,
+    tenant: TenantId,
+    batches: Messages<Vec<Tuple>>,
+) -> Result<Messages<v1::ImportRelationshipsResponse>, Status> {
+    let source = call.source(None).await?;
+    call.require_tenant(&source, &tenant).await?;
+    let (schema, revision) = (call.node.schema_shown(&tenant), source.revision());
+    let position = Some(wire::position(call.node.group_id(), revision));
+    let mut progress = v1::ImportRelationshipsResponse { position, ..Default::default() };
+    let results = batches.map_ok(move |tuples| {
+        let checked = tuples
+            .iter()
+            .try_for_each(|tuple| check_storable(schema.as_ref(), tuple).inspect(|()| progress.written += 1));
+        let refused = checked.err().map(|refusal| error::write(&WriteError::Refused { revision, refusal }));
+        stream::iter(std::iter::once(Ok(progress.clone())).chain(refused.map(Err)))
+    });
+    Ok(call.while_admitted(results.try_flatten().boxed()))
+}
+
+/// Returns the relationships of a later message, whose other fields must be unset or equal to those of the first.
+fn relationships_of(
+    first: &v1::LoadRelationshipsRequest,
+    later: v1::LoadRelationshipsRequest,
+) -> Result<Vec<String>, FieldError> {
+    let v1::LoadRelationshipsRequest { tenant, options, relationships, on_conflict, validate_only } = later;
+    let differences = [
+        ("tenant", !tenant.is_empty() && wire::tenant(&tenant)? != wire::tenant(&first.tenant)?),
+        (
+            "options",
+            options.is_some_and(|options| options != v1::WriteOptions::default() && Some(options) != first.options),
+        ),
+        ("on_conflict", on_conflict != 0 && on_conflict != first.on_conflict),
+        ("validate_only", validate_only && !first.validate_only),
+    ];
+    match differences.into_iter().find(|(_, differs)| *differs) {
+        Some((field, _)) => Err(FieldError::new(field, "it differs from the first message: leave it out")),
+        None => Ok(relationships),
+    }
+}
+
+fn tuples(texts: &[String]) -> Result<Vec<Tuple>, FieldError> {
+    texts.iter().enumerate().map(|(nth, text)| wire::field(&format!("relationships[{nth}]"), text)).collect()
 }
 
 /// Reads all relationships that match.

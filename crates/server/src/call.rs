@@ -398,7 +398,7 @@ pub(crate) fn position(node: &Node, written: &Written) -> v1::Position {
     v1::Position { acked: acked.into(), visible_after, ..wire::position(node.group_id(), written.revision) }
 }
 
-fn ack(options: Option<&v1::WriteOptions>) -> Result<Ack, FieldError> {
+pub(crate) fn ack(options: Option<&v1::WriteOptions>) -> Result<Ack, FieldError> {
     let given = options.map_or(0, |options| options.ack);
     match v1::Ack::try_from(given) {
         Ok(v1::Ack::Unspecified | v1::Ack::Everywhere) => Ok(Ack::Everywhere),

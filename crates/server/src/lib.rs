@@ -43,6 +43,7 @@ pub mod renew;
 mod replication;
 mod risk_scores;
 mod roles;
+mod schema_check;
 mod schemas;
 mod separations;
 mod serving;

@@ -194,6 +194,7 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::WhoAmIRequest: [];
     // Its first message says over which tenant.
     Streaming<v1::ImportRelationshipsRequest>: [];
+    Streaming<v1::LoadRelationshipsRequest>: [];
 }
 
 needs! { |_, metadata| metadata.get(TENANT).map_or(Cow::Borrowed(""), |value| {

@@ -1,5 +1,6 @@
 //! `portcullis.v1.Relationships`.
 
+use futures::{StreamExt, TryStreamExt};
 use portcullis_machine::Outcome;
 use portcullis_machine::command::{DeleteTuples, Update};
 use portcullis_model::{Tuple, TupleFilter, limit};
@@ -21,6 +22,7 @@ pub(crate) struct Service {
 #[tonic::async_trait]
 impl Relationships for Service {
     type ImportRelationshipsStream = Stream<v1::ImportRelationshipsResponse>;
+    type LoadRelationshipsStream = Stream<v1::ImportRelationshipsResponse>;
     type ExportRelationshipsStream = Stream<v1::ExportRelationshipsResponse>;
 
     async fn import_relationships(
@@ -28,7 +30,21 @@ impl Relationships for Service {
         request: Request<Streaming<v1::ImportRelationshipsRequest>>,
     ) -> Result<Response<Self::ImportRelationshipsStream>, Status> {
         let deadline = crate::call::asked_deadline(&request);
-        bulk::import(Call::streamed(&self.gate, request).await?, deadline).await
+        let (call, messages) = Call::streamed(&self.gate, request).await?.split();
+        let touch = |v1::ImportRelationshipsRequest { tenant, options, relationships }| {
+            let on_conflict = v1::OnConflict::Touch.into();
+            v1::LoadRelationshipsRequest { tenant, options, relationships, on_conflict, validate_only: false }
+        };
+        bulk::load(call, messages.map_ok(touch).boxed(), deadline).await
+    }
+
+    async fn load_relationships(
+        &self,
+        request: Request<Streaming<v1::LoadRelationshipsRequest>>,
+    ) -> Result<Response<Self::LoadRelationshipsStream>, Status> {
+        let deadline = crate::call::asked_deadline(&request);
+        let (call, messages) = Call::streamed(&self.gate, request).await?.split();
+        bulk::load(call, messages.boxed(), deadline).await
     }
 
     async fn export_relationships(
@@ -55,7 +71,8 @@ impl Relationships for Service {
             return Err(error::too_many("updates", given.len(), limit::UPDATES_MAX));
         }
         let parse = |(nth, given)| update(given).map_err(|error| error.within(&format!("updates[{nth}]")));
-        let updates = given.iter().enumerate().map(parse).collect::<Result<_, _>>().map_err(error::field)?;
+        let updates = given.iter().enumerate().map(parse).collect::<Result<Vec<_>, _>>().map_err(error::field)?;
+        call.check_deletions(&tenant, &updates, error::write).await?;
         let options = call.message.options.clone();
         let written = call.write(tenant, options.as_ref(), Action::WriteRelationships(updates)).await?;
         let position = Some(position(&self.gate.node, &written));
@@ -73,6 +90,7 @@ impl Relationships for Service {
         if filter == TupleFilter::default() {
             return Err(error::invalid("filter", "it selects every relationship: give at least one part"));
         }
+        call.check_deletion_filter(&tenant, &filter, error::write).await?;
         let options = call.message.options.clone();
         let action = match (call.message.limit, call.message.allow_partial) {
             (0, false) => Action::delete(filter),

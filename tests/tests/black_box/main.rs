@@ -33,6 +33,7 @@ mod lookups;
 mod membership;
 mod methods;
 mod minority;
+mod misreads;
 mod placement;
 mod proofs;
 mod quotas;

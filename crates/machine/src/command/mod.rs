@@ -98,7 +98,7 @@ pub use set_risk::SetRisk;
 pub use settle_leases::SettleLeases;
 pub use start_grants::{DueStart, StartGrants};
 pub(crate) use subject::check_subject;
-pub use typed::check_tuple;
+pub use typed::{check_filter, check_relationship, check_storable, check_tuple};
 pub use update_role::UpdateRole;
 pub use witness_head::WitnessHead;
 pub use write_relationships::{Update, WriteRelationships};

@@ -1,6 +1,6 @@
 //! What relations mean in a tenant without a schema: `member` makes groups, `parent` makes scopes, nothing else.
 
-use portcullis_model::{Subject, Tuple};
+use portcullis_model::{Subject, Tuple, TupleFilter};
 
 use crate::Refusal;
 
@@ -33,4 +33,12 @@ pub(super) fn check_tuple(tuple: &Tuple) -> Result<(), Refusal> {
         }
         _ => Err(Refusal::RelationNeedsSchema(relationship.relation.clone())),
     }
+}
+
+/// Refuses a filter that names a relation which needs a schema.
+pub(super) fn check_filter(filter: &TupleFilter) -> Result<(), Refusal> {
+    let of_resource = filter.relation.iter().filter(|relation| relation.as_str() != PARENT);
+    let of_subject = filter.subject.iter().filter_map(|subject| subject.relation.as_ref()?.as_ref());
+    let unknown = of_resource.chain(of_subject).find(|relation| relation.as_str() != MEMBER);
+    unknown.map_or(Ok(()), |relation| Err(Refusal::RelationNeedsSchema(relation.clone())))
 }

@@ -1,8 +1,9 @@
 //! What may be stored under a schema.
 
-use portcullis_model::{Qualifier, Relationship, Subject, Tuple};
+use portcullis_model::{Qualifier, RelationName, Relationship, Subject, Tuple, TupleFilter, TypeName};
 use portcullis_schema::{AllowedSubject, Edition, Member, Relation, Schema, SubjectKind};
 
+use super::schemaless;
 use crate::Refusal;
 
 /// Refuses a tuple that the schema does not allow: its relation, its subject, or what it holds under.
@@ -10,10 +11,47 @@ pub fn check_tuple(schema: &Schema, tuple: &Tuple) -> Result<(), Refusal> {
     check_tuple_in(Edition::LATEST, schema, tuple)
 }
 
+/// Refuses a tuple that a tenant with this schema, or without one, cannot store.
+pub fn check_storable(schema: Option<&Schema>, tuple: &Tuple) -> Result<(), Refusal> {
+    schema.map_or_else(|| schemaless::check_tuple(tuple), |schema| check_tuple(schema, tuple))
+}
+
+/// Refuses a filter that names a type or relation which no stored relationship can have, or a permission.
+pub fn check_filter(schema: Option<&Schema>, filter: &TupleFilter) -> Result<(), Refusal> {
+    let Some(schema) = schema else { return schemaless::check_filter(filter) };
+    let definition = |object_type: &TypeName| {
+        schema.definition(object_type).ok_or_else(|| Refusal::TypeUnknown(object_type.clone()))
+    };
+    match (&filter.resource_type, &filter.relation) {
+        (Some(object_type), Some(name)) => relation(schema, object_type, name).map(drop)?,
+        (Some(object_type), None) => definition(object_type).map(drop)?,
+        (None, _) => {}
+    }
+    let Some(selected) = &filter.subject else { return Ok(()) };
+    let of_subject = definition(&selected.object_type)?;
+    if let Some(Some(name)) = &selected.relation
+        && of_subject.member(name.as_str()).is_none()
+    {
+        return Err(Refusal::RelationUnknown { object_type: selected.object_type.clone(), relation: name.clone() });
+    }
+    Ok(())
+}
+
+/// Refuses a relationship that cannot be stored under any caveat or expiration.
+pub fn check_relationship(schema: Option<&Schema>, relationship: &Relationship) -> Result<(), Refusal> {
+    let tuple = Tuple { relationship: relationship.clone(), qualifier: Qualifier::default() };
+    let Some(schema) = schema else { return schemaless::check_tuple(&tuple) };
+    let relation = relation(schema, &relationship.resource.object_type, &relationship.relation)?;
+    if relation.subjects.iter().any(|allowed| is_subject(allowed, &relationship.subject)) {
+        return Ok(());
+    }
+    check_tuple(schema, &tuple)
+}
+
 /// Like [`check_tuple`], with the diagnostics of an edition.
 pub(super) fn check_tuple_in(edition: Edition, schema: &Schema, tuple: &Tuple) -> Result<(), Refusal> {
     let Tuple { relationship, qualifier } = tuple;
-    let relation = relation(schema, relationship)?;
+    let relation = relation(schema, &relationship.resource.object_type, &relationship.relation)?;
     let allowed: Vec<&AllowedSubject> =
         relation.subjects.iter().filter(|allowed| is_subject(allowed, &relationship.subject)).collect();
     if !allowed.iter().any(|allowed| is_qualifier(allowed, qualifier)) {
@@ -42,8 +80,7 @@ pub(super) fn check_subject(schema: &Schema, subject: &Subject) -> Result<(), Re
     }
 }
 
-fn relation<'a>(schema: &'a Schema, relationship: &Relationship) -> Result<&'a Relation, Refusal> {
-    let (object_type, name) = (&relationship.resource.object_type, &relationship.relation);
+fn relation<'a>(schema: &'a Schema, object_type: &TypeName, name: &RelationName) -> Result<&'a Relation, Refusal> {
     let definition = schema.definition(object_type).ok_or_else(|| Refusal::TypeUnknown(object_type.clone()))?;
     match definition.member(name.as_str()) {
         Some(Member::Relation(relation)) => Ok(relation),

@@ -27,6 +27,8 @@ pub enum Update {
     CreateQualified(Box<Tuple>),
     /// It exists afterwards, under what the tuple says.
     TouchQualified(Box<Tuple>),
+    /// Creates it unless it exists. An existing relationship keeps its caveat and expiration.
+    CreateIfAbsent(Box<Tuple>),
 }
 
 impl Update {
@@ -48,7 +50,9 @@ impl Update {
     pub fn relationship(&self) -> &Relationship {
         match self {
             Self::Create(relationship) | Self::Touch(relationship) | Self::Delete(relationship) => relationship,
-            Self::CreateQualified(tuple) | Self::TouchQualified(tuple) => &tuple.relationship,
+            Self::CreateQualified(tuple) | Self::TouchQualified(tuple) | Self::CreateIfAbsent(tuple) => {
+                &tuple.relationship
+            }
         }
     }
 
@@ -56,7 +60,9 @@ impl Update {
     fn leaves(&self) -> Option<Qualifier> {
         match self {
             Self::Create(_) | Self::Touch(_) => Some(Qualifier::default()),
-            Self::CreateQualified(tuple) | Self::TouchQualified(tuple) => Some(tuple.qualifier.clone()),
+            Self::CreateQualified(tuple) | Self::TouchQualified(tuple) | Self::CreateIfAbsent(tuple) => {
+                Some(tuple.qualifier.clone())
+            }
             Self::Delete(_) => None,
         }
     }
@@ -64,7 +70,7 @@ impl Update {
     fn must_be_new(&self) -> bool {
         match self {
             Self::Create(_) | Self::CreateQualified(_) => true,
-            Self::Touch(_) | Self::TouchQualified(_) | Self::Delete(_) => false,
+            Self::Touch(_) | Self::TouchQualified(_) | Self::Delete(_) | Self::CreateIfAbsent(_) => false,
         }
     }
 }
@@ -75,7 +81,9 @@ impl WriteRelationships {
         for update in &self.updates {
             let touch = Touch::Relationship(tenant.clone(), update.relationship().clone());
             match update {
-                Update::Create(_) | Update::Touch(_) | Update::CreateQualified(_) => footprint.may_add.push(touch),
+                Update::Create(_) | Update::Touch(_) | Update::CreateQualified(_) | Update::CreateIfAbsent(_) => {
+                    footprint.may_add.push(touch)
+                }
                 // What held always, or under something else, may hold less from then on.
                 Update::TouchQualified(_) => {
                     footprint.may_add.push(touch.clone());
@@ -105,6 +113,9 @@ impl WriteRelationships {
             };
             if update.must_be_new() && before.is_some() {
                 return Err(Refusal::RelationshipExists(Box::new(relationship.clone())).into());
+            }
+            if matches!(update, Update::CreateIfAbsent(_)) && before.is_some() {
+                continue;
             }
             let after = update.leaves();
             let tenant = context.tenant.clone();

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow, bail};
-use futures::{StreamExt, stream};
+use anyhow::{Context, bail};
+use futures::{TryStreamExt, stream};
 use indicatif::ProgressBar;
-use portcullis_client::{Client, v1};
+use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_model::{Relationship, Tuple, limit};
 
 use super::{revision, write_options};
@@ -18,35 +18,104 @@ use crate::output;
 /// has been sent: 13 ms at 20 Mbit/s.
 const BATCH_BYTES_MAX: usize = 32 * 1_024;
 
-/// Reads all of a file before anything is written, so that a line that is wrong changes nothing.
-pub(crate) async fn run(client: &Client, output: Output, file: &Path, write: Write) -> anyhow::Result<()> {
-    let text = read(file).with_context(|| format!("`{}` cannot be read", file.display()))?;
-    let relationships = parse(&text).with_context(|| format!("`{}`; nothing was written", file.display()))?;
-    if relationships.is_empty() {
-        bail!("`{}` holds no relationship: give one a line, such as `group:eng#member@user:alice`", file.display());
+/// `portcullis relationship import`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Import {
+    /// The file; `-` is standard input.
+    file: PathBuf,
+    /// What to do with a relationship that already exists.
+    #[arg(long, value_enum, default_value_t = OnConflict::Skip)]
+    on_conflict: OnConflict,
+    /// Check the file against the schema, and write nothing.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    write: Write,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum OnConflict {
+    /// Keep it, with its caveat and expiration.
+    Skip,
+    /// Replace its caveat and expiration with those in the file.
+    Touch,
+    /// Stop. Batches that were already written stay.
+    Fail,
+}
+
+/// A relationship and the number of its line.
+type Line = (u64, Tuple);
+
+/// Parses and validates the whole file before anything is written, so that a wrong line changes nothing.
+pub(crate) async fn run(client: &Client, output: Output, import: Import) -> anyhow::Result<()> {
+    let file = import.file.display();
+    let text = read(&import.file).with_context(|| format!("`{file}` cannot be read"))?;
+    let lines = parse(&text).with_context(|| format!("`{file}`; nothing was written"))?;
+    if lines.is_empty() {
+        bail!("`{file}` holds no relationship: give one a line, such as `group:eng#member@user:alice`");
     }
-    let progress = ProgressBar::new(relationships.len() as u64);
-    let message = |relationships| v1::ImportRelationshipsRequest {
-        options: Some(write_options(write.clone())),
-        relationships,
-        ..v1::ImportRelationshipsRequest::default()
-    };
-    let messages: Vec<_> = batches(relationships.iter().map(ToString::to_string)).into_iter().map(message).collect();
-    let mut told = client.import_relationships(stream::iter(messages)).await?;
-    let mut last = v1::ImportRelationshipsResponse::default();
-    while let Some(message) = told.next().await {
-        last = message.map_err(|error| {
-            let done = progress.position();
-            anyhow!("{error}; at least {done} relationships are written: run it again, what exists is left as it is")
-        })?;
-        progress.set_position(last.written);
+    let (mut last, failure) = load(client, &import, &lines, true).await;
+    if let Some(error) = failure {
+        let is_of_line = last.position.is_some() && error.kind() != Kind::Unavailable;
+        let line = usize::try_from(last.written).ok().and_then(|nth| lines.get(nth)).filter(|_| is_of_line);
+        let place = line.map(|(number, tuple)| format!("line {number}, `{tuple}`: ")).unwrap_or_default();
+        bail!("`{file}`; nothing was written: {place}{error}");
     }
-    progress.finish_and_clear();
+    if import.dry_run {
+        output::one(output, &last, |last| format!("{} read, all valid; nothing was written", last.written));
+        return Ok(());
+    }
+    let failure;
+    (last, failure) = load(client, &import, &lines, false).await;
+    if let Some(error) = failure {
+        let remedy = match import.on_conflict {
+            OnConflict::Skip => {
+                "run it again, which keeps what exists; before cluster version 9, use `--on-conflict touch`"
+            }
+            OnConflict::Touch | OnConflict::Fail => "`--on-conflict skip` writes the rest and keeps what exists",
+        };
+        bail!("{error}; at least {} relationships are written: {remedy}", last.written);
+    }
     output::one(output, &last, |last| {
         let at = revision(last.position.as_ref());
         format!("{} read, {} created at revision {at}", last.written, last.created)
     });
     Ok(())
+}
+
+/// Sends all lines. Returns the last progress report, and the error that ended the stream, if any.
+async fn load(
+    client: &Client,
+    import: &Import,
+    lines: &[Line],
+    validate_only: bool,
+) -> (v1::ImportRelationshipsResponse, Option<Error>) {
+    let on_conflict = match import.on_conflict {
+        OnConflict::Skip => v1::OnConflict::Skip,
+        OnConflict::Touch => v1::OnConflict::Touch,
+        OnConflict::Fail => v1::OnConflict::Fail,
+    };
+    let message = |relationships| v1::LoadRelationshipsRequest {
+        tenant: String::new(),
+        options: Some(write_options(import.write.clone())),
+        relationships,
+        on_conflict: on_conflict.into(),
+        validate_only,
+    };
+    let messages: Vec<_> = batches(lines.iter().map(|(_, tuple)| tuple.to_string())).into_iter().map(message).collect();
+    let progress = ProgressBar::new(lines.len() as u64);
+    let mut last = v1::ImportRelationshipsResponse::default();
+    let sent = async {
+        let mut reports = client.load_relationships(stream::iter(messages)).await?;
+        while let Some(report) = reports.try_next().await? {
+            progress.set_position(report.written);
+            last = report;
+        }
+        Ok(())
+    };
+    let failure = sent.await.err();
+    progress.finish_and_clear();
+    (last, failure)
 }
 
 fn batches(relationships: impl Iterator<Item = String>) -> Vec<Vec<String>> {
@@ -75,13 +144,13 @@ fn read(file: &Path) -> std::io::Result<String> {
 
 /// One relationship a line; empty lines and those that begin with `#` or `//` say nothing. Of what is said of a relationship
 /// more than once, the last counts.
-fn parse(text: &str) -> anyhow::Result<Vec<Tuple>> {
+fn parse(text: &str) -> anyhow::Result<Vec<Line>> {
     let lines = (1..).zip(text.lines().map(str::trim));
     let says_something = |line: &str| !(line.is_empty() || line.starts_with('#') || line.starts_with("//"));
-    let mut tuples: BTreeMap<Relationship, Tuple> = BTreeMap::new();
+    let mut tuples: BTreeMap<Relationship, Line> = BTreeMap::new();
     for (number, line) in lines.filter(|(_, line)| says_something(line)) {
         let tuple: Tuple = line.parse().with_context(|| format!("line {number}, `{line}`"))?;
-        tuples.insert(tuple.relationship.clone(), tuple);
+        tuples.insert(tuple.relationship.clone(), (number, tuple));
     }
     Ok(tuples.into_values().collect())
 }
@@ -105,7 +174,7 @@ mod tests {
         let text = "# people\n\n  group:eng#member@user:alice\n// more\ndocument:plan#parent@folder:q3";
         assert_eq!(parse(text).unwrap().len(), 2);
         let twice = parse("group:eng#member@user:alice[c]\ngroup:eng#member@user:alice[d]").unwrap();
-        assert_eq!(twice, ["group:eng#member@user:alice[d]".parse().unwrap()]);
+        assert_eq!(twice, [(2, "group:eng#member@user:alice[d]".parse().unwrap())]);
         let error = format!("{:#}", parse("group:eng#member@user:alice\ngroup:eng@user:bob").unwrap_err());
         assert!(error.starts_with("line 2, `group:eng@user:bob`: "), "{error}");
     }

@@ -1,7 +1,5 @@
 //! `portcullis relationship`.
 
-use std::path::PathBuf;
-
 use clap::Subcommand;
 use futures::TryStreamExt;
 use portcullis_client::{Client, v1};
@@ -48,8 +46,8 @@ pub(crate) enum Command {
         /// Delete the first of them where more match.
         #[arg(long)]
         partial: bool,
-        /// `type[:id][#relation][@subject]`; `*` is any type, and `…` any id, any end of one, or any relation:
-        /// `document:plan…`, `*@user:…`, `*@group:…#…`.
+        /// `type[:id][#relation][@subject]`. `*` is any type or relation, `doc:plan*` an id prefix, `@user:**` any user, and
+        /// `@user:*` only the wildcard. Append `#*@*` to an id that contains both `@` and `:`.
         #[arg(value_parser = args::filter)]
         filter: TupleFilter,
         #[command(flatten)]
@@ -57,20 +55,15 @@ pub(crate) enum Command {
     },
     /// List relationships that match.
     Read {
-        /// `type[:id][#relation][@subject]`; `*` is any type, and `…` any id, any end of one, or any relation:
-        /// `document:plan…`, `*@user:…`, `*@group:…#…`.
+        /// `type[:id][#relation][@subject]`. `*` is any type or relation, `doc:plan*` an id prefix, `@user:**` any user, and
+        /// `@user:*` only the wildcard. Append `#*@*` to an id that contains both `@` and `:`.
         #[arg(value_parser = args::filter)]
         filter: TupleFilter,
         #[command(flatten)]
         as_of: AsOf,
     },
-    /// Create the relationships of a file, one a line, or leave them as they are.
-    Import {
-        /// The file; `-` is standard input.
-        file: PathBuf,
-        #[command(flatten)]
-        write: Write,
-    },
+    /// Create the relationships in a file, one per line. The whole file is checked against the schema first.
+    Import(import::Import),
     /// List all relationships, one a line, as `import` reads them.
     Export {
         #[command(flatten)]
@@ -106,7 +99,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             Ok(())
         }
         Command::Read { filter, as_of } => read(client, output, &filter, &as_of).await,
-        Command::Import { file, write } => import::run(client, output, &file, write).await,
+        Command::Import(command) => import::run(client, output, command).await,
         Command::Export { as_of } => export(client, output, &as_of).await,
     }
 }

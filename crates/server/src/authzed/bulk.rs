@@ -1,6 +1,7 @@
 //! Relationships in bulk.
 
 use futures::stream::{StreamExt, TryStreamExt};
+use portcullis_consensus::Ack;
 use portcullis_machine::command::Update;
 use portcullis_model::{Context, TenantId, limit};
 use portcullis_wire::FieldError;
@@ -26,7 +27,14 @@ pub(super) async fn import(
     let latest = tokio::time::Instant::now() + crate::call::DEADLINE_MAX;
     let deadline = deadline.map_or(latest, |deadline| deadline.min(latest));
     let (call, messages) = call.split();
-    let import = Import { tenant, reason: None, metadata: Context::default(), key: None, deadline: Some(deadline) };
+    let import = Import {
+        tenant,
+        reason: None,
+        metadata: Context::default(),
+        key: None,
+        ack: Ack::Everywhere,
+        deadline: Some(deadline),
+    };
     let writes = messages.map(|message| {
         let updates = creations(&message?.relationships).map_err(crate::error::field)?;
         Ok::<_, Status>(pieces(&updates))

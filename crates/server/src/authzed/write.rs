@@ -37,6 +37,7 @@ pub(super) async fn relationships(
         let message = format!("`{twice}` is updated more than once: give one update of each relationship");
         return Err(error::status(Code::InvalidArgument, "UPDATES_ON_SAME_RELATIONSHIP", message));
     }
+    call.check_deletions(&tenant, &updates, error::write).await?;
     let preconditions = preconditions(&message.optional_preconditions)?;
     let metadata = metadata(message.optional_transaction_metadata.as_ref())?;
     let action = Action::WriteRelationships(updates).annotated(metadata);
@@ -58,6 +59,7 @@ pub(super) async fn delete(
         ));
     }
     check_filter(&call, &tenant, &filter).await?;
+    call.check_deletion_filter(&tenant, &filter, error::write).await?;
     let (most, partly) = (message.optional_limit, message.optional_allow_partial_deletions);
     let most = if most == 0 { limit::ENDED_BY_FILTER_MAX as u64 } else { u64::from(most) };
     let preconditions = preconditions(&message.optional_preconditions)?;

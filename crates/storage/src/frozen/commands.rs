@@ -196,7 +196,8 @@ fn update_after(previous: Option<&Update>) -> Option<Update> {
         Some(Update::Touch(_)) => Some(Update::Delete(relationship())),
         Some(Update::Delete(_)) => Some(Update::CreateQualified(Box::new(tuple()))),
         Some(Update::CreateQualified(_)) => Some(Update::TouchQualified(Box::new(tuple()))),
-        Some(Update::TouchQualified(_)) => None,
+        Some(Update::TouchQualified(_)) => Some(Update::CreateIfAbsent(Box::new(tuple()))),
+        Some(Update::CreateIfAbsent(_)) => None,
     }
 }
 

@@ -10,6 +10,9 @@ use prost_types::{ListValue, Struct, Value as Said};
 use super::v1;
 use crate::from_model::wire_timestamp;
 
+/// Every integer up to this magnitude is exact as a double.
+const EXACT_INTEGER_MAX: u64 = 1 << 53;
+
 /// The token of a revision.
 pub fn zed_token(group: GroupId, revision: Revision) -> v1::ZedToken {
     v1::ZedToken { token: Token { group, revision }.to_string() }
@@ -66,9 +69,12 @@ fn said(value: &Value) -> Said {
     let kind = match value {
         Value::Null => Kind::NullValue(0),
         Value::Bool(value) => Kind::BoolValue(*value),
-        #[expect(clippy::cast_precision_loss, reason = "such messages know floating-point numbers only")]
+        // A double would round these. Caveats read a decimal string as an integer, here as in SpiceDB.
+        Value::Int(value) if value.unsigned_abs() > EXACT_INTEGER_MAX => Kind::StringValue(value.to_string()),
+        Value::Uint(value) if *value > EXACT_INTEGER_MAX => Kind::StringValue(value.to_string()),
+        #[expect(clippy::cast_precision_loss, reason = "larger integers are handled above")]
         Value::Int(value) => Kind::NumberValue(*value as f64),
-        #[expect(clippy::cast_precision_loss, reason = "such messages know floating-point numbers only")]
+        #[expect(clippy::cast_precision_loss, reason = "larger integers are handled above")]
         Value::Uint(value) => Kind::NumberValue(*value as f64),
         Value::Double(value) => Kind::NumberValue(value.get()),
         Value::Text(value) => Kind::StringValue(value.to_string()),
