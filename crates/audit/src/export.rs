@@ -1,10 +1,9 @@
-//! Leaves in a file, and whether they are what was signed.
+//! The audit log export format and its verification.
 //!
-//! An export has a line for each leaf, `{"leaf":…,"hash":"…"}`, and one for each name and reason that leaves before or behind it have
-//! commitments for, `{"stands":…,"salt":"…","for":…}`. It ends with the signed head of the tree that its last leaf was the
-//! last of. The hash of each leaf stands beside it, so that a leaf that was changed can be named; that the hashes are the true ones
-//! follows from the root, which is signed. An export that does not begin with the first leaf brings the hashes of the largest
-//! subtrees before it.
+//! An export has one line per leaf, `{"leaf":…,"hash":"…"}`, and one line per name or reason that an earlier or later
+//! leaf commits to, `{"stands":…,"salt":"…","for":…}`. It ends with the signed head of the tree that ends at its last
+//! leaf. Each leaf is stored with its hash so that a modified leaf can be identified; the signed root authenticates the
+//! hashes. An export that does not start at the first leaf includes the hashes of the largest subtrees before it.
 
 use std::io::{self, BufRead};
 
@@ -16,17 +15,17 @@ use crate::Opening;
 use crate::head::{Head, HeadError, PublicKey};
 use crate::tree::{self, Hash, Span};
 
-/// How a line of a leaf begins, what stands between leaf and hash, and how it ends.
+/// The prefix of a leaf line. `HASH` separates the leaf from its hash, and `END` closes the line.
 const LEAF: &[u8] = br#"{"leaf":"#;
 const HASH: &[u8] = br#","hash":""#;
 const END: &[u8] = br#""}"#;
-/// How a line begins that opens a commitment.
+/// The prefix of a line that opens a commitment.
 const OPENING: &[u8] = br#"{"stands":"#;
-/// How a leaf begins.
+/// The prefix of a leaf.
 const INDEX: &[u8] = br#"{"index":"#;
-/// How long a hash is in base 64.
+/// The length of a hash in base64.
 const HASH_DIGITS: usize = 44;
-/// The longest line that is read, in bytes: longer than any leaf.
+/// The maximum line length in bytes, which exceeds the size of any leaf.
 const LINE_BYTES_MAX: u64 = 4 * 1_024 * 1_024;
 
 /// The last line.
@@ -37,119 +36,124 @@ struct Last {
     before: Vec<String>,
 }
 
-/// What was found to be intact.
+/// The result of a successful verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Verified {
-    /// The first leaf.
+    /// The index of the first leaf.
     pub from: u64,
-    /// The head, whose size is the number of the last leaf and one.
+    /// The tree head. Its size is the index of the last leaf plus one.
     pub head: Head,
-    /// The id of the key that signed it.
+    /// The ID of the key that signed the head.
     pub key: u32,
 }
 
-/// What is wrong with an export.
+/// The reason an export failed verification.
 #[derive(Debug, thiserror::Error)]
 pub enum Flaw {
-    /// It cannot be read.
+    /// The export cannot be read.
     #[error("the export cannot be read")]
     Unreadable(#[from] io::Error),
-    /// A line is not one of an export.
-    #[error("line {0} is not one of an export: it was changed, or cut off")]
+    /// A line is malformed.
+    #[error("line {0} is not a valid export line: it was modified or truncated")]
     Malformed(u64),
-    /// A leaf is not the one that was exported.
-    #[error("leaf {index}, on line {line}, was changed: it does not have its hash")]
+    /// A leaf does not match its hash.
+    #[error("leaf {index}, on line {line}, was changed: it does not match its hash")]
     Changed {
-        /// The leaf.
+        /// The leaf index.
         index: u64,
-        /// Its line, from 1.
+        /// The line number, starting at 1.
         line: u64,
     },
-    /// A name or a reason is not the one that leaves stand for.
-    #[error("line {line} says that `{stands}` is `{value}`, which was changed: it is somebody or something else")]
+    /// A name or reason does not match its commitment.
+    #[error("line {line} says that `{stands}` is `{value}`, which was changed: the value does not match the \
+     commitment")]
     Forged {
-        /// What the leaves have.
+        /// The commitment as it appears in the leaves.
         stands: String,
-        /// What it is said to be.
+        /// The claimed value.
         value: String,
-        /// The line, from 1.
+        /// The line number, starting at 1.
         line: u64,
     },
-    /// Leaves are missing, repeated, or in another order.
+    /// Leaves are missing, repeated or out of order.
     #[error("leaf {expected} is missing: line {line} holds leaf {found}")]
     Missing {
-        /// What should have come.
+        /// The expected leaf index.
         expected: u64,
-        /// What came.
+        /// The leaf index that was found.
         found: u64,
-        /// Its line, from 1.
+        /// The line number, starting at 1.
         line: u64,
     },
-    /// There is no head at the end.
-    #[error("the export ends behind leaf {last}, without a signed head: it was cut off")]
+    /// The export does not end with a signed head.
+    #[error("the export ends after leaf {last} without a signed head: it was truncated")]
     CutOff {
-        /// The last leaf, 0 where there is none.
+        /// The index of the last leaf, or 0 if there is none.
         last: u64,
     },
-    /// The head does not count.
+    /// The signed head is invalid.
     #[error(transparent)]
     Head(#[from] HeadError),
-    /// The head is of a larger or a smaller tree.
-    #[error("the head is of {size} leaves, and the export ends behind {read}: leaves were left out, or added")]
+    /// The head belongs to a larger or smaller tree.
+    #[error("the head covers {size} leaves but the export ends after {read}: leaves were removed or added")]
     WrongSize {
-        /// How many leaves the head has.
+        /// The tree size in the head.
         size: u64,
-        /// How many there are up to the last line.
+        /// The tree size at the end of the export.
         read: u64,
     },
-    /// Leaves and hashes were changed together.
-    #[error("leaves {from} to {to} are not those that were signed: one of them was changed together with its hash")]
+    /// A leaf was modified together with its hash.
+    #[error("leaves {from} to {to} do not match the signed root: one of them was changed together with its hash")]
     WrongRoot {
-        /// The first leaf that it may be.
+        /// The first leaf that may have been modified.
         from: u64,
-        /// The last one.
+        /// The last leaf that may have been modified.
         to: u64,
     },
-    /// The tree is not the one of an earlier head.
+    /// The tree is inconsistent with an earlier head.
     #[error(
-        "the first {size} leaves are not those of the earlier head: the log was rolled back and written anew, or is another one"
+        "the first {size} leaves do not match the earlier head: the log was rolled back and rewritten, or is \
+         a different log"
     )]
     Forked {
-        /// How many leaves the earlier head has.
+        /// The tree size in the earlier head.
         size: u64,
     },
-    /// The earlier head is of a tree that the export says nothing of.
+    /// The earlier head lies outside the exported range.
     #[error(
-        "the earlier head is of {size} leaves, and the export holds {from} to {to}: export from leaf {size} or before"
+        "the earlier head covers {size} leaves but the export holds {from} to {to}: export from leaf {size} \
+         or before"
     )]
     Elsewhere {
-        /// How many leaves the earlier head has.
+        /// The tree size in the earlier head.
         size: u64,
-        /// The first leaf of the export.
+        /// The index of the first exported leaf.
         from: u64,
-        /// The end of it.
+        /// The end of the exported range, exclusive.
         to: u64,
     },
 }
 
-/// The line of a leaf, without its end.
+/// Returns the export line for a leaf, without the newline.
 pub fn leaf_line(leaf: &[u8]) -> Vec<u8> {
     [LEAF, leaf, HASH, STANDARD.encode(tree::leaf_hash(leaf)).as_bytes(), END].concat()
 }
 
-/// The line that opens a commitment, without its end.
+/// Returns the export line that opens a commitment, without the newline.
 pub fn opening_line(opening: &Opening<'_>) -> Vec<u8> {
     serde_json::to_vec(opening).expect("INVARIANT: texts have a form in JSON")
 }
 
-/// The last line, without its end. `before` are the hashes of the [`largest`](tree::largest) subtrees before the first leaf.
+/// Returns the last line, without the newline. `before` holds the hashes of the [`largest`](tree::largest) subtrees
+/// before the first leaf.
 pub fn last_line(signed_head: &str, before: &[Hash]) -> Vec<u8> {
     let before = before.iter().map(|hash| STANDARD.encode(hash)).collect();
     let last = Last { head: signed_head.to_owned(), before };
     serde_json::to_vec(&last).expect("INVARIANT: texts have a form in JSON")
 }
 
-/// Checks that leaves are those that one of `keys` has signed, and, where an earlier head is given, that the tree has only grown since.
+/// Verifies that the leaves match a head signed by one of `keys` and, if an earlier head is given, that the tree is an
+/// append-only extension of it.
 pub fn verify(mut export: impl BufRead, keys: &[PublicKey], earlier: Option<Head>) -> Result<Verified, Flaw> {
     let mut read = Read { span: None, from: None, earlier: earlier.map(|head| (head, None)) };
     let (mut number, mut line) = (0, Vec::new());
@@ -172,7 +176,7 @@ pub fn verify(mut export: impl BufRead, keys: &[PublicKey], earlier: Option<Head
         let last: Last = serde_json::from_slice(text).map_err(|_| Flaw::Malformed(number))?;
         let before: Option<Vec<Hash>> = last.before.iter().map(|hash| parse(hash.as_bytes())).collect();
         let verified = read.last(keys, &last.head, &before.ok_or(Flaw::Malformed(number))?)?;
-        // What stands behind the head is signed by nobody.
+        // Data after the head is not covered by the signature.
         return if export.fill_buf()?.is_empty() { Ok(verified) } else { Err(Flaw::Malformed(number + 1)) };
     }
 }
@@ -185,11 +189,11 @@ fn check_opening(line: u64, text: &[u8]) -> Result<(), Flaw> {
     Err(Flaw::Forged { stands: opening.stands.into_owned(), value: opening.value.into_owned(), line })
 }
 
-/// What was read so far.
+/// The verifier's state for the lines read so far.
 struct Read {
     span: Option<Span>,
     from: Option<u64>,
-    /// The earlier head, and the leaves that were read when there were as many as it has.
+    /// The earlier head, and a copy of the span taken when it reached that head's size.
     earlier: Option<(Head, Option<Span>)>,
 }
 
@@ -227,7 +231,7 @@ impl Read {
             note(&mut earlier, &span);
             let (Head { size, root }, then) = earlier;
             let then = then.ok_or(Flaw::Elsewhere { size, from, to })?;
-            // What lies before the export is signed with the rest of it.
+            // The signed root also covers the subtrees before the export.
             if then.root(before) != Some(root) {
                 return Err(Flaw::Forked { size });
             }
@@ -236,14 +240,14 @@ impl Read {
     }
 }
 
-/// Keeps what was read up to an earlier head, once that is as much.
+/// Saves a copy of the span when it reaches the size of the earlier head.
 fn note((head, then): &mut (Head, Option<Span>), span: &Span) {
     if span.size() == head.size {
         *then = Some(span.clone());
     }
 }
 
-/// The leaf and the hash of a line, if it has the form of one.
+/// Splits a leaf line into the leaf and its hash. Returns `None` for any other line.
 fn split(line: &[u8]) -> Option<(&[u8], &[u8])> {
     let line = line.strip_prefix(LEAF)?.strip_suffix(END)?;
     let (leaf, hash) = line.split_at_checked(line.len().checked_sub(HASH_DIGITS)?)?;
@@ -309,7 +313,7 @@ mod tests {
             log
         }
 
-        #[expect(clippy::unnecessary_wraps, reason = "it is what reads hashes")]
+        #[expect(clippy::unnecessary_wraps, reason = "matches the signature of a hash reader")]
         fn read(&self, place: u64) -> Result<Hash, Infallible> {
             Ok(self.kept[usize::try_from(place).unwrap()])
         }
@@ -356,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_is_found_and_its_leaf_is_named() {
+    fn a_flipped_bit_is_detected_and_its_line_is_reported() {
         let log = log(5);
         let export = log.export(1, 5);
         let mut line = 1;
@@ -377,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_was_changed_is_found_and_one_that_is_not_told_is_not_missed() {
+    fn a_modified_opening_is_detected_and_openings_are_optional() {
         let opening = Opening::new(&[7; 16], "user:alice".to_owned(), 5);
         let name = [opening_line(&opening), b"\n".to_vec()].concat();
         let log = log(3);
@@ -396,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn leaves_that_were_cut_off_left_out_repeated_or_moved_are_missed() {
+    fn truncated_missing_repeated_or_reordered_leaves_are_detected() {
         let log = log(6);
         let export = log.export(0, 6);
         let lines: Vec<&[u8]> = export.split_inclusive(|byte| *byte == b'\n').collect();
@@ -413,14 +417,14 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_was_written_anew_is_found_out() {
+    fn a_rewritten_log_is_detected() {
         let (true_log, size) = (log(6), 9);
         let forged = Log::new((0..size).map(|index| leaf(index, if index == 4 { "another" } else { "why" })));
-        // Its head is signed, since whoever forges may have the key, too.
+        // The forged head is validly signed, because the attacker may also have the key.
         assert!(check(&forged.export(0, size), Some(forged.head(6))).is_ok());
         assert!(matches!(check(&forged.export(0, size), Some(true_log.head(6))), Err(Flaw::Forked { size: 6 })));
         assert!(check(&forged.export(0, size), Some(true_log.head(4))).is_ok(), "the first four are the same");
-        // A leaf that is replaced together with its hash.
+        // Replace a leaf together with its hash.
         let spliced = [forged.export(0, 5), true_log.export(0, 6)]
             .map(|export| export.split_inclusive(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect::<Vec<_>>());
         let [forged, mut export] = spliced;

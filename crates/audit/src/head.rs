@@ -1,7 +1,7 @@
-//! Signed tree heads: how large the tree is, and its root.
+//! Signed tree heads: the size and root hash of the tree.
 //!
-//! A head is a checkpoint as c2sp.org/tlog-checkpoint has it, signed as c2sp.org/signed-note has it with Ed25519, so that the
-//! witnesses and tools of transparency logs can read it. The origin of the checkpoint is the name of the key.
+//! A head is a checkpoint (c2sp.org/tlog-checkpoint) signed with Ed25519 as a signed note (c2sp.org/signed-note), so
+//! that transparency log witnesses and tools can read it. The checkpoint's origin is the key name.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,85 +14,85 @@ use tlog_tiles::{Checkpoint, tlog};
 
 use crate::tree::Hash;
 
-/// What a signature line begins with.
+/// The prefix of a signature line.
 const DASH: &str = "\u{2014} ";
-/// The type of key that signs: Ed25519.
+/// The signed-note key type for Ed25519.
 const TYPE: u8 = 1;
 const ID_BYTES: usize = 4;
 const KEY_BYTES: usize = 32;
 
-/// How large a tree is, and its root.
+/// The size and root hash of a tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
-    /// How many leaves it has.
+    /// The number of leaves.
     pub size: u64,
-    /// Its root.
+    /// The root hash.
     pub root: Hash,
 }
 
-/// What heads of one cluster are signed with. It is never shown.
+/// Signs the tree heads of one cluster. The private key is never printed.
 pub struct Signer {
     pair: Ed25519KeyPair,
     public: PublicKey,
 }
 
-/// A head that was signed.
+/// A signed tree head.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Signed {
-    /// The checkpoint with its signature: what is kept, and what [`PublicKey::open`] reads.
+    /// The checkpoint with its signature, as stored and as read by [`PublicKey::open`].
     pub checkpoint: String,
-    /// The signature alone.
+    /// The raw signature.
     pub signature: Vec<u8>,
 }
 
-/// What signatures are checked with. Its text is the form that verifiers of signed notes take: name, id, and key.
+/// A key that verifies signed heads. Its text form is the signed-note verifier format: name, ID and key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicKey {
     name: String,
     key: [u8; KEY_BYTES],
 }
 
-/// Why a text is no public key.
+/// The text is not a valid public key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a public key: give the line that `audit keys` prints, `name+id+key`")]
 pub struct KeyError(String);
 
-/// Why a signed head does not count.
+/// The reason a signed head is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeadError {
-    /// It does not have the form of one.
-    #[error("the head is not a signed checkpoint: it was changed, or cut off")]
+    /// The text is not a signed checkpoint.
+    #[error("the head is not a signed checkpoint: it was modified or truncated")]
     Malformed,
-    /// It is of another log.
-    #[error("the head is of `{found}`, and the key of `{expected}`: they are of different clusters")]
+    /// The head belongs to another log.
+    #[error("the head is for `{found}` but the key is for `{expected}`: they belong to different clusters")]
     OtherLog {
-        /// Whose head it is.
+        /// The log name in the head.
         found: String,
-        /// Whose key was given.
+        /// The log name in the key.
         expected: String,
     },
-    /// Another key signed it.
-    #[error("the head is not signed by key {0:08x}: take the key that signed then, see `audit keys`")]
+    /// The head was signed by another key.
+    #[error("the head is not signed by key {0:08x}: use the key that was active at the time, see `audit keys`")]
     OtherKey(u32),
-    /// The signature is not of this head.
-    #[error("the signature is not of this head: one of them was changed")]
+    /// The signature does not match the head.
+    #[error("the signature does not match the head: one of them was changed")]
     Forged,
 }
 
 impl Signer {
-    /// The signer of a log. The seed is the private key; whoever has it can sign anything.
+    /// Creates the signer for a log. The seed is the private key and must be kept secret.
     pub fn new(name: &str, seed: &[u8; KEY_BYTES]) -> Self {
         let pair = Ed25519KeyPair::from_seed_unchecked(seed).expect("INVARIANT: a seed has the length of one");
         let key = pair.public_key().as_ref().try_into().expect("INVARIANT: a public key has the length of one");
         Self { pair, public: PublicKey::new(name, key) }
     }
 
-    /// What its signatures are checked with.
+    /// Returns the key that verifies this signer's signatures.
     pub fn public_key(&self) -> &PublicKey {
         &self.public
     }
 
-    /// Signs a head: always the same text for the same head.
+    /// Signs a head. The output is deterministic.
     pub fn sign(&self, head: Head) -> Signed {
         let PublicKey { name, .. } = &self.public;
         let Head { size, root } = head;
@@ -111,34 +111,34 @@ impl fmt::Debug for Signer {
 }
 
 impl PublicKey {
-    /// A key that a log of this name signs with.
+    /// Creates a public key for the log with this name.
     pub fn new(name: &str, key: [u8; KEY_BYTES]) -> Self {
         Self { name: name.to_owned(), key }
     }
 
-    /// The name of the log.
+    /// Returns the name of the log.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The key itself.
+    /// Returns the raw key.
     pub fn bytes(&self) -> &[u8; KEY_BYTES] {
         &self.key
     }
 
-    /// What its signatures name it by.
+    /// Returns the key ID used in signature lines.
     pub fn id(&self) -> u32 {
         let hash = Sha256::new().chain_update(&self.name).chain_update([b'\n', TYPE]).chain_update(self.key).finalize();
         u32::from_be_bytes(*hash.first_chunk().expect("INVARIANT: a hash is longer than an id"))
     }
 
-    /// Reads a head that one of these keys has signed, and says which.
+    /// Verifies a signed head against several keys, and returns the head and the key that signed it.
     pub fn open_by<'k>(keys: &'k [Self], signed: &str) -> Result<(Head, &'k Self), HeadError> {
         let mut refused = None;
         for key in keys {
             match key.open(signed) {
                 Ok(head) => return Ok((head, key)),
-                // That one of several has not signed says least.
+                // With several keys, `OtherKey` is the least informative error.
                 Err(HeadError::OtherKey(_)) if refused.is_some() => {}
                 Err(problem) => refused = Some(problem),
             }
@@ -146,7 +146,8 @@ impl PublicKey {
         Err(refused.unwrap_or(HeadError::Malformed))
     }
 
-    /// Reads a signed head, if this key has signed it. Signatures of others, such as witnesses, may stand beside.
+    /// Verifies a signed head against this key and returns it. Other signatures, such as those of witnesses, are
+    /// ignored.
     pub fn open(&self, signed: &str) -> Result<Head, HeadError> {
         let (text, signatures) = signed.split_once("\n\n").ok_or(HeadError::Malformed)?;
         let text = format!("{text}\n");
@@ -202,7 +203,7 @@ mod tests {
     const HEAD: Head = Head { size: 5, root: [9; 32] };
 
     #[test]
-    fn what_was_signed_is_read_by_its_key_alone() {
+    fn a_signed_head_verifies_only_with_its_key() {
         let signer = Signer::new("log.example", &[1; 32]);
         let checkpoint = signer.sign(HEAD).checkpoint;
         let key: PublicKey = signer.public_key().to_string().parse().unwrap();
@@ -218,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_is_found_wherever_it_is() {
+    fn a_flipped_bit_is_detected_at_any_position() {
         let signer = Signer::new("log.example", &[1; 32]);
         let checkpoint = signer.sign(HEAD).checkpoint;
         for at in 0..checkpoint.len() {
@@ -232,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_key_is_refused_by_name() {
+    fn an_invalid_key_is_rejected_and_quoted_in_the_error() {
         for text in [
             "",
             "log",

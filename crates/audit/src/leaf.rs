@@ -1,61 +1,61 @@
-//! What is kept of a change for evidence.
+//! The audit log's record of a change.
 
 use serde::{Deserialize, Serialize};
 
 use crate::opening::told;
 
-/// One change, as evidence. Its JSON is what is hashed, so its fields, their names and their order never change: another layout
-/// comes with another version of commands.
+/// The audit record of one change. Its JSON is hashed, so the fields, their names and their order must never change: a
+/// new layout requires a new command version.
 ///
-/// Since version 8 of commands whoever it names, and why, stand in it as what an [`Opening`](crate::Opening) opens.
+/// From command version 8 on, names and reasons appear as commitments, which an [`Opening`](crate::Opening) opens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Leaf {
-    /// Its number in the tree, from 0.
+    /// The leaf's index in the tree, starting at 0.
     pub index: u64,
-    /// Where the change is in the log.
+    /// The revision of the change.
     pub revision: u64,
-    /// When, by the leader's clock, as RFC 3339 has it.
+    /// The time on the leader's clock, in RFC 3339 format.
     pub time: String,
-    /// The world that it was about.
+    /// The affected tenant.
     pub tenant: String,
-    /// Who called.
+    /// The caller.
     pub caller: String,
-    /// For whom, where that was somebody else.
+    /// The subject that the caller acted for, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_behalf_of: Option<String>,
-    /// How it was established who called.
+    /// How the caller was authenticated.
     pub verified: String,
     /// The name of the command.
     pub command: String,
-    /// Why.
+    /// The reason given for the change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Whether nothing was changed because the command was refused.
+    /// Whether the command was refused and therefore changed nothing.
     pub refused: bool,
-    /// The revision of the call that this one repeats, where it does.
+    /// The revision of the original call, if this call is a retry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repeats: Option<u64>,
-    /// What was changed: the first few things of it.
+    /// The first few changed items.
     pub changes: Vec<String>,
-    /// How many things were changed.
+    /// The total number of changed items.
     pub changed: u64,
-    /// SHA-256 of the whole change record as it is stored, in hexadecimal digits.
+    /// The SHA-256 of the whole stored change record, in hexadecimal.
     pub record: String,
 }
 
 impl Leaf {
-    /// The bytes that are stored, exported and hashed: JSON on one line.
+    /// Returns the bytes that are stored, exported and hashed: JSON on one line.
     pub fn to_bytes(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("INVARIANT: texts and numbers have a form in JSON")
     }
 
-    /// Reads what [`Leaf::to_bytes`] has written.
+    /// Parses the output of [`Leaf::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, serde_json::Error> {
         serde_json::from_slice(bytes)
     }
 
-    /// The same with names and reasons in place of what stands for them, where `known` has them.
+    /// Returns a copy in which each commitment that `known` resolves is replaced by its name or reason.
     #[must_use]
     pub fn told<'a>(&self, known: impl Fn(&str) -> Option<&'a str> + Copy) -> Self {
         let tell = |text: &String| told(text, known);

@@ -1,12 +1,13 @@
-//! Evidence that nobody can edit: the change log as a Merkle tree.
+//! The tamper-evident audit log, stored as a Merkle tree.
 //!
-//! Every command that is carried out leaves a [`Leaf`], written in the same batch as what it changed. The leaves are those of a
-//! tree as in RFC 9162 ([`tree`]), so whoever keeps one signed [`Head`] can later be shown that a leaf is in the tree, and that the
-//! tree has only grown since. An [`export`] is checked with a public key and nothing else.
+//! Every applied command produces a [`Leaf`], written in the same batch as its changes. The leaves form an RFC 9162
+//! tree ([`tree`]), so an auditor who keeps one signed [`Head`] can later verify that a leaf is in the tree and that
+//! the tree is append-only. Verifying an [`export`] requires only a public key.
 //!
-//! Whom a leaf is about stands in it as a commitment. What opens it, an [`Opening`], is kept beside the tree and can be erased.
+//! A leaf identifies subjects by commitments. Each commitment's [`Opening`] is stored outside the tree and can be
+//! erased.
 //!
-//! Everything here takes values and returns values. Where hashes are kept is the caller's affair.
+//! This crate is pure. The caller stores the hashes.
 
 pub mod export;
 mod head;

@@ -1,8 +1,8 @@
-//! Values that identify people, as they stand in leaves: commitments that can be opened, until what opens them is erased.
+//! Commitments that replace personal data in leaves. A commitment can be opened until its opening is erased.
 //!
-//! In place of a name a leaf holds SHA-256 of a random salt and the name, cut to 160 bits. Salt and name are kept beside the log.
-//! As long as they are, everybody can check that the leaf means this name and no other. Once they are gone the leaf is as it was,
-//! and nobody can tell from it, by trying names either, whom it means.
+//! Instead of a name, a leaf holds the SHA-256 of a random salt and the name, truncated to 160 bits. The salt and name
+//! are stored outside the log. While they exist, anyone can verify that the leaf refers to that name and no other.
+//! After they are erased the leaf is unchanged, but the name cannot be recovered from it, even by guessing.
 
 use std::borrow::Cow;
 
@@ -12,30 +12,31 @@ use sha2::{Digest, Sha256};
 
 use crate::tree;
 
-/// How many bytes a salt has.
+/// The length of a salt in bytes.
 const SALT_BYTES: usize = 16;
-/// How many bytes a commitment has: few enough to be read, and too many for two values that have the same.
+/// The length of a commitment in bytes: short enough to read, long enough to prevent collisions.
 const COMMITMENT_BYTES: usize = 20;
-/// What a commitment begins with in a leaf. No name of a person contains it.
+/// The prefix of a commitment in a leaf. It cannot occur in a subject's name.
 const MARK: char = '~';
 
-/// What is random about a commitment.
+/// The random input of a commitment.
 pub type Salt = [u8; SALT_BYTES];
 
-/// What stands for a value that can be erased.
+/// Returns the commitment to an erasable value.
 pub fn commit(salt: &Salt, value: &str) -> [u8; COMMITMENT_BYTES] {
     let digest = Sha256::new().chain_update(salt).chain_update(value).finalize();
     *digest.first_chunk().expect("INVARIANT: SHA-256 has 32 bytes")
 }
 
-/// What something in a leaf stands for, and the proof.
+/// The value of a commitment, with the salt that proves it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Opening<'a> {
-    /// What the leaf has: what the value begins with, if that is told, `~`, and the commitment in hexadecimal digits.
+    /// The commitment as it appears in the leaf: the value's public prefix, if any, then `~` and the digest in
+    /// hexadecimal.
     #[serde(borrow)]
     pub stands: Cow<'a, str>,
-    /// The salt, in hexadecimal digits.
+    /// The salt, in hexadecimal.
     #[serde(borrow)]
     pub salt: Cow<'a, str>,
     /// The value.
@@ -44,7 +45,8 @@ pub struct Opening<'a> {
 }
 
 impl Opening<'static> {
-    /// Tells what stands for a value in a leaf. `told` is how much of its beginning the leaf says itself: the `user:` of `user:alice`.
+    /// Creates the opening for a value. `told` is the length of the prefix that the leaf shows in clear text, such as
+    /// the `user:` of `user:alice`.
     pub fn new(salt: &Salt, value: String, told: usize) -> Self {
         let stands = format!("{}{MARK}{}", &value[..told], tree::hex(&commit(salt, &value)));
         Self { stands: stands.into(), salt: tree::hex(salt).into(), value: value.into() }
@@ -52,7 +54,7 @@ impl Opening<'static> {
 }
 
 impl Opening<'_> {
-    /// Whether what is in the leaf stands for this value and no other.
+    /// Returns whether the commitment matches the value and salt.
     pub fn is_true(&self) -> bool {
         let Some((told, commitment)) = self.stands.rsplit_once(MARK) else { return false };
         let Some(salt) = salt(&self.salt) else { return false };
@@ -64,9 +66,9 @@ fn salt(digits: &str) -> Option<Salt> {
     HEXLOWER.decode(digits.as_bytes()).ok()?.try_into().ok()
 }
 
-/// What stands for something in a text, in order, each with where it is.
+/// Returns the commitments in a text, in order, with their byte offsets.
 pub fn standing(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    // The type of a name stands before it.
+    // A commitment to a name is preceded by the name's type.
     let is_of_type = |byte: &&u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"_/:".contains(byte);
     text.match_indices(MARK).filter_map(move |(at, _)| {
         let begin = at - text.as_bytes()[..at].iter().rev().take_while(is_of_type).count();
@@ -77,7 +79,7 @@ pub fn standing(text: &str) -> impl Iterator<Item = (usize, &str)> {
     })
 }
 
-/// Puts what is known in place of what stands for it; what is not known stays.
+/// Replaces each commitment that `known` resolves with its value, and leaves the others unchanged.
 pub(crate) fn told<'a>(text: &str, known: impl Fn(&str) -> Option<&'a str>) -> String {
     let (mut told, mut upto) = (String::new(), 0);
     for (at, stands) in standing(text) {
@@ -100,14 +102,14 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_for_a_value_never_changes() {
+    fn the_commitment_encoding_never_changes() {
         let json = r#"{"stands":"user:~90bffe27838dae1d004b45102178f69233bcb13c","salt":"07070707070707070707070707070707","for":"user:alice"}"#;
         assert_eq!(serde_json::to_string(&alice()).unwrap(), json);
         assert_eq!(serde_json::from_str::<Opening<'_>>(json).unwrap(), alice());
     }
 
     #[test]
-    fn an_opening_is_true_of_one_value_only() {
+    fn an_opening_is_valid_for_one_value_only() {
         assert!(alice().is_true());
         let forged = [
             Opening { value: "user:mallory".into(), ..alice() },
@@ -124,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_is_told_and_the_rest_stays() {
+    fn known_commitments_are_replaced_and_others_are_kept() {
         let (alice, bob) = (alice(), Opening::new(&[8; SALT_BYTES], "user:bob".to_owned(), "user:".len()));
         let text = format!("relationship {}#manager@{} ~x {}#member", alice.stands, bob.stands, alice.stands);
         let known = |stands: &str| (stands == alice.stands).then_some("user:alice");

@@ -1,7 +1,7 @@
-//! The tree over the leaves, as in RFC 9162: a leaf is hashed with a zero byte in front, a node with a one.
+//! The RFC 9162 Merkle tree: a leaf is hashed with the prefix byte 0, an inner node with the prefix byte 1.
 //!
-//! The hash of every whole subtree is kept, at a place that its level and number say, so that a new leaf costs two hashes on
-//! average, and a proof a few reads. The proofs are made and checked by `tlog_tiles`.
+//! The hash of every complete subtree is stored at a position derived from its level and index, so appending a leaf
+//! costs two hashes on average and a proof costs a few reads. `tlog_tiles` builds and verifies the proofs.
 
 use std::cell::Cell;
 
@@ -11,43 +11,43 @@ use tlog_tiles::tlog;
 /// A SHA-256 hash.
 pub type Hash = [u8; 32];
 
-/// A hash as people read it.
+/// Formats a hash in hexadecimal.
 pub fn hex(hash: &[u8]) -> String {
     HEXLOWER.encode(hash)
 }
 
-/// The hash of a leaf.
+/// Returns the hash of a leaf.
 pub fn leaf_hash(leaf: &[u8]) -> Hash {
     tlog::record_hash(leaf).0
 }
 
-/// The hashes to keep of a new leaf, each with its place. `size` is how many leaves there were before, and `kept` reads what was
-/// kept of them.
+/// Returns the hashes to store for a new leaf, each with its position. `size` is the previous number of leaves, and
+/// `kept` reads a stored hash.
 pub fn append<E>(size: u64, leaf: Hash, kept: impl Fn(u64) -> Result<Hash, E>) -> Result<Vec<(u64, Hash)>, E> {
     let hashes = reading(kept, |kept| tlog::stored_hashes_for_record_hash(size, tlog::Hash(leaf), kept))?;
     Ok((tlog::stored_hash_index(0, size)..).zip(hashes.into_iter().map(|hash| hash.0)).collect())
 }
 
-/// The root of the tree of the first `size` leaves.
+/// Returns the root of the tree of the first `size` leaves.
 pub fn root<E>(size: u64, kept: impl Fn(u64) -> Result<Hash, E>) -> Result<Hash, E> {
     reading(kept, |kept| tlog::tree_hash(size, kept)).map(|root| root.0)
 }
 
-/// The proof that leaf `index` is in the tree of the first `size` leaves.
+/// Returns the inclusion proof for leaf `index` in the tree of the first `size` leaves.
 ///
 /// # Panics
 ///
-/// When it is not.
+/// Panics if `index >= size`.
 pub fn prove_inclusion<E>(index: u64, size: u64, kept: impl Fn(u64) -> Result<Hash, E>) -> Result<Vec<Hash>, E> {
     assert!(index < size, "INVARIANT: leaf {index} is one of {size}");
     reading(kept, |kept| tlog::prove_record(size, index, kept)).map(plain)
 }
 
-/// The proof that the tree of the first `to` leaves has only grown since it had `from`.
+/// Returns the consistency proof between the trees of the first `from` and the first `to` leaves.
 ///
 /// # Panics
 ///
-/// When it had more.
+/// Panics if `from > to`.
 pub fn prove_consistency<E>(from: u64, to: u64, kept: impl Fn(u64) -> Result<Hash, E>) -> Result<Vec<Hash>, E> {
     assert!(from <= to, "INVARIANT: a tree of {from} leaves comes before one of {to}");
     if from == 0 || from == to {
@@ -56,12 +56,12 @@ pub fn prove_consistency<E>(from: u64, to: u64, kept: impl Fn(u64) -> Result<Has
     reading(kept, |kept| tlog::prove_tree(to, from, kept)).map(plain)
 }
 
-/// Whether a proof shows that a leaf is in the tree of `size` leaves with that root.
+/// Verifies an inclusion proof for a leaf against the tree with the given size and root.
 pub fn is_included(proof: &[Hash], (size, root): (u64, Hash), (index, leaf): (u64, Hash)) -> bool {
     index < size && tlog::check_record(&theirs(proof), size, tlog::Hash(root), index, tlog::Hash(leaf)).is_ok()
 }
 
-/// Whether a proof shows that a tree is one that was known before, with more leaves behind.
+/// Verifies a consistency proof: that a tree is an append-only extension of an earlier one.
 pub fn is_consistent(proof: &[Hash], (size, root): (u64, Hash), (before, known): (u64, Hash)) -> bool {
     match before {
         0 => proof.is_empty() && known == tlog::EMPTY_HASH.0,
@@ -71,32 +71,32 @@ pub fn is_consistent(proof: &[Hash], (size, root): (u64, Hash), (before, known):
     }
 }
 
-/// Where the hashes of the largest whole subtrees of the first `size` leaves are kept, from left to right.
+/// Returns the storage positions of the largest complete subtrees of the first `size` leaves, from left to right.
 pub fn largest(size: u64) -> impl Iterator<Item = u64> {
     whole(size).map(|(level, nth)| tlog::stored_hash_index(level, nth))
 }
 
-/// The level and the number of those subtrees.
+/// Returns the level and index of each of the largest complete subtrees.
 fn whole(size: u64) -> impl Iterator<Item = (u8, u64)> {
     let levels = (0..u64::BITS).rev().filter(move |level| size >> level & 1 == 1);
     levels.map(move |level| (u8::try_from(level).expect("INVARIANT: a number has few bits"), (size >> level) - 1))
 }
 
-/// Leaves without a gap, as the largest whole subtrees that they and what lies before them make up.
+/// A contiguous range of leaves, stored as the largest complete subtrees that it contains.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Span {
-    /// From left to right: level, number on that level, hash.
+    /// The level, index within the level, and hash of each subtree, from left to right.
     whole: Vec<(u8, u64, Hash)>,
     size: u64,
 }
 
 impl Span {
-    /// Begins behind `size` leaves of which nothing is known yet.
+    /// Creates an empty span that starts after `size` leaves whose hashes are not yet known.
     pub fn behind(size: u64) -> Self {
         Self { whole: Vec::new(), size }
     }
 
-    /// How many leaves there are up to its end.
+    /// Returns the tree size at the end of the span.
     pub fn size(&self) -> u64 {
         self.size
     }
@@ -107,8 +107,8 @@ impl Span {
         self.size += 1;
     }
 
-    /// The root, with the hashes of the [`largest`] subtrees that lie before it. `None` if they are not as many as there have to
-    /// be.
+    /// Returns the root, given the hashes of the [`largest`] subtrees before the span. Returns `None` if `before` has
+    /// the wrong length.
     pub fn root(&self, before: &[Hash]) -> Option<Hash> {
         let first = self.whole.first().map_or(self.size, |(level, nth, _)| nth << level);
         let mut whole = Self::default();
@@ -122,7 +122,7 @@ impl Span {
         Some(hashes.reduce(|right, left| node_hash(left, right)).unwrap_or(tlog::EMPTY_HASH.0))
     }
 
-    /// Adds a subtree, and makes one of it and its neighbour as long as that is whole.
+    /// Adds a subtree and merges it with its left sibling for as long as there is one.
     fn join(&mut self, subtree: (u8, u64, Hash)) {
         let (mut level, mut nth, mut hash) = subtree;
         while nth % 2 == 1
@@ -140,7 +140,7 @@ fn node_hash(left: Hash, right: Hash) -> Hash {
     tlog::node_hash(tlog::Hash(left), tlog::Hash(right)).0
 }
 
-/// Has kept hashes read by whoever makes a proof, whose errors cannot say what went wrong there.
+/// Reads stored hashes for `tlog_tiles` and saves the read error, which that crate's error type cannot carry.
 struct Reading<F, E> {
     kept: F,
     failed: Cell<Option<E>>,
@@ -185,10 +185,10 @@ mod tests {
 
     use super::*;
 
-    /// How large the trees are that are looked at one by one.
+    /// The largest tree size that is tested exhaustively.
     const SIZE_MAX: u64 = 130;
 
-    /// RFC 9162, 2.1.1, as it is written there.
+    /// A literal implementation of RFC 9162, section 2.1.1.
     fn naive_root(leaves: &[Hash]) -> Hash {
         match leaves {
             [] => Sha256::digest([]).into(),
@@ -209,7 +209,7 @@ mod tests {
         Sha256::new().chain_update([0]).chain_update(nth.to_be_bytes()).finalize().into()
     }
 
-    /// What is kept of a tree.
+    /// Returns the stored hashes of a tree.
     fn kept(size: u64) -> Vec<Hash> {
         let mut kept: Vec<Hash> = Vec::new();
         for nth in 0..size {
@@ -222,14 +222,14 @@ mod tests {
         kept
     }
 
-    #[expect(clippy::unnecessary_wraps, reason = "it is what reads hashes")]
+    #[expect(clippy::unnecessary_wraps, reason = "matches the signature of a hash reader")]
     fn read(kept: &[Hash], place: u64) -> Result<Hash, Infallible> {
         Ok(kept[usize::try_from(place).unwrap()])
     }
 
     #[test]
     fn the_published_vectors_hold() {
-        // Of the test data of RFC 6962's reference implementation.
+        // From the test data of the RFC 6962 reference implementation.
         let leaves: [&[u8]; 3] = [b"", b"\x00", b"\x10"];
         let roots = [
             "6e340b9cffb37a989ca544e6bb780a2c78901d3fb33738768511a30617afa01d",
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn every_root_is_the_one_of_the_standard() {
+    fn every_root_matches_rfc_9162() {
         let kept = kept(SIZE_MAX);
         let leaves: Vec<Hash> = (0..SIZE_MAX).map(leaf).collect();
         for size in 0..=SIZE_MAX {
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn every_proof_of_inclusion_holds_and_none_that_was_changed() {
+    fn inclusion_proofs_verify_unless_modified() {
         let kept = kept(SIZE_MAX);
         for size in 1..=SIZE_MAX {
             let head = (size, root(size, |place| read(&kept, place)).unwrap());
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn every_proof_of_growth_holds_and_none_that_was_changed() {
+    fn consistency_proofs_verify_unless_modified() {
         let kept = kept(SIZE_MAX);
         let head = |size| (size, root(size, |place| read(&kept, place)).unwrap());
         for to in 0..=SIZE_MAX {
@@ -293,7 +293,7 @@ mod tests {
         }
     }
 
-    /// A proof with one hash changed, with one too few and with one too many.
+    /// Returns variants of a proof with one hash changed, removed or added.
     fn changed(proof: &[Hash]) -> impl Iterator<Item = Vec<Hash>> {
         let flipped = (0..proof.len()).map(|nth| {
             let mut proof = proof.to_vec();

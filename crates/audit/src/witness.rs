@@ -1,11 +1,11 @@
-//! Whether the heads that nodes show are all of one log that only grows.
+//! Verifies that the heads reported by nodes all belong to one append-only log.
 //!
-//! Whoever has taken over a cluster can write its log anew, and sign it. What gives that away is a head that was kept elsewhere: the
-//! new log cannot be proved to go on from it. A [`Witness`] remembers the last head, says what a node has to prove, and judges the
-//! proof. Whoever owns it asks the nodes, and keeps what is to be kept.
+//! An attacker who controls a cluster can rewrite its log and sign it. A head stored elsewhere exposes this, because
+//! the new log has no consistency proof from that head. A [`Witness`] remembers the last head, determines which proof a
+//! node must supply, and verifies the proof. The caller queries the nodes and persists the heads.
 //!
-//! INVARIANT: a node is asked for its head only after the last one was taken, and answers with all that was shown by then. So
-//! there is no harmless reason for a smaller one.
+//! INVARIANT: a node is queried for its head only after the previous head was accepted, and its response covers
+//! everything reported up to then. A smaller head therefore has no benign explanation.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,14 +13,14 @@ use std::time::Duration;
 use crate::head::{Head, HeadError, PublicKey};
 use crate::tree::{self, Hash};
 
-/// A head that a node has shown, and that was signed.
+/// A head reported by a node, with a verified signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shown {
     /// The node.
     pub node: String,
     /// The signed checkpoint.
     pub checkpoint: String,
-    /// What it says.
+    /// The parsed head.
     pub head: Head,
 }
 
@@ -31,63 +31,64 @@ pub struct Witness {
     last: Option<Shown>,
 }
 
-/// Why keys are no witness's.
+/// The reason a set of keys cannot be used for a witness.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeysError {
-    /// There are none.
+    /// No key was given.
     #[error("there is no key: give the line that `audit keys` prints")]
     None,
-    /// They are of several logs.
-    #[error("`{one}` and `{other}` are different logs: give keys of one, and watch each with a witness of its own")]
+    /// The keys belong to different logs.
+    #[error("`{one}` and `{other}` are different logs: give the keys of one log, and run a separate witness for each")]
     OtherLog {
-        /// A log.
+        /// The name of one log.
         one: String,
-        /// Another one.
+        /// The name of the other log.
         other: String,
     },
 }
 
-/// What nobody shows who has changed nothing.
+/// Evidence that the log was tampered with.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Alarm {
-    /// A head that does not count.
-    #[error("{node} shows a head that is not signed as it should be: {why}")]
+    /// A head has no valid signature.
+    #[error("{node} reports a head without a valid signature: {why}")]
     Unsigned {
         /// The node.
         node: String,
-        /// Why it does not count.
+        /// The reason the head is invalid.
         why: HeadError,
     },
-    /// The log is shorter than it was.
-    #[error("{node} shows {size} leaves, and {before} had shown {kept}: the log was rolled back")]
+    /// The log has shrunk.
+    #[error("{node} reports {size} leaves but {before} reported {kept} earlier: the log was rolled back")]
     RolledBack {
         /// The node.
         node: String,
-        /// How many leaves it shows.
+        /// The tree size that the node reports.
         size: u64,
-        /// Who has shown the head that was kept.
+        /// The node that reported the stored head.
         before: String,
-        /// How many leaves that has.
+        /// The tree size in the stored head.
         kept: u64,
     },
-    /// The log is another.
+    /// The log is inconsistent with the stored head.
     #[error(
-        "{node} shows {size} leaves that do not go on from the {kept} that {before} had shown: the log was written anew, or forked"
+        "{node} reports {size} leaves that do not extend the {kept} that {before} reported earlier: the log \
+         was rewritten or forked"
     )]
     Forked {
         /// The node.
         node: String,
-        /// How many leaves it shows.
+        /// The tree size that the node reports.
         size: u64,
-        /// Who has shown the head that was kept.
+        /// The node that reported the stored head.
         before: String,
-        /// How many leaves that has.
+        /// The tree size in the stored head.
         kept: u64,
     },
 }
 
 impl Witness {
-    /// A witness of the log that these keys sign for. Nothing was shown to it yet.
+    /// Creates a witness, with no head yet, for the log that these keys sign.
     pub fn new(keys: Vec<PublicKey>) -> Result<Self, KeysError> {
         let first = keys.first().ok_or(KeysError::None)?.name();
         if let Some(other) = keys.iter().map(PublicKey::name).find(|name| *name != first) {
@@ -96,12 +97,12 @@ impl Witness {
         Ok(Self { keys, last: None })
     }
 
-    /// The last head.
+    /// Returns the last accepted head.
     pub fn last(&self) -> Option<&Shown> {
         self.last.as_ref()
     }
 
-    /// Reads what a node shows, if one of the keys has signed it.
+    /// Parses a node's checkpoint and verifies that one of the keys signed it.
     pub fn open(&self, node: &str, checkpoint: &str) -> Result<Shown, Alarm> {
         match PublicKey::open_by(&self.keys, checkpoint) {
             Ok((head, _)) => Ok(Shown { node: node.to_owned(), checkpoint: checkpoint.to_owned(), head }),
@@ -109,13 +110,13 @@ impl Witness {
         }
     }
 
-    /// From which size on whoever shows a head has to prove that the log has only grown; `None` where there is nothing to prove.
+    /// Returns the tree size from which the node must prove consistency, or `None` if no proof is needed.
     pub fn to_prove(&self, shown: &Shown) -> Option<u64> {
         self.last.as_ref().map(|last| last.head.size).filter(|size| (1..shown.head.size).contains(size))
     }
 
-    /// Takes a head with its proof. Returns whether it says more than the last one, and is to be kept. Heads that were asked for at
-    /// the same time are taken from the smallest on.
+    /// Accepts a head with its consistency proof. Returns whether the head is newer than the last one and should be
+    /// persisted. Heads that were requested concurrently must be passed in ascending order of size.
     pub fn take(&mut self, shown: Shown, proof: &[Hash]) -> Result<bool, Alarm> {
         let Some(last) = &self.last else {
             self.last = Some(shown);
@@ -136,31 +137,32 @@ impl Witness {
     }
 }
 
-/// Who does not answer, and since when.
+/// Tracks which targets are unresponsive, and since when.
 #[derive(Clone, Debug)]
 pub struct Silence {
     limit: Duration,
     since: BTreeMap<String, Duration>,
 }
 
-/// What is to be said of somebody who is asked again and again.
+/// A change in the availability of a polled target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// There is no answer any more.
+    /// The target stopped responding.
     Lost,
-    /// There is one again.
+    /// The target is responding again.
     Back,
-    /// There has been none for too long.
+    /// The target has been unresponsive for too long.
     TooLong,
 }
 
 impl Silence {
-    /// Nobody is silent. `limit` is how long one may be.
+    /// Creates a tracker. `limit` is how long a target may be unresponsive.
     pub fn new(limit: Duration) -> Self {
         Self { limit, since: BTreeMap::new() }
     }
 
-    /// Notes whether somebody has answered, with the time since any start, and returns what is new about that.
+    /// Records whether a target responded, and returns the resulting notice, if any. `now` is measured from an
+    /// arbitrary fixed start.
     pub fn note(&mut self, name: &str, has_answered: bool, now: Duration) -> Option<Notice> {
         if has_answered {
             return self.since.remove(name).map(|_| Notice::Back);

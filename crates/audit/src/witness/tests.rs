@@ -3,7 +3,7 @@ use std::convert::Infallible;
 use super::*;
 use crate::Signer;
 
-/// A log whose leaves are these.
+/// An in-memory log.
 struct Log {
     kept: Vec<Hash>,
     size: u64,
@@ -21,7 +21,7 @@ impl Log {
         log
     }
 
-    #[expect(clippy::unnecessary_wraps, reason = "it is what reads hashes")]
+    #[expect(clippy::unnecessary_wraps, reason = "matches the signature of a hash reader")]
     fn read(&self, place: u64) -> Result<Hash, Infallible> {
         Ok(self.kept[usize::try_from(place).unwrap()])
     }
@@ -31,7 +31,7 @@ impl Log {
         signer(1).sign(Head { size, root }).checkpoint
     }
 
-    /// Shows a head to a witness, and proves what it wants to have proved.
+    /// Presents a head to a witness, with the proof that it requires.
     fn show(&self, witness: &mut Witness, size: u64) -> Result<bool, Alarm> {
         let shown = witness.open("a:1", &self.checkpoint(size))?;
         let from = witness.to_prove(&shown);
@@ -55,13 +55,13 @@ fn a_log_that_only_grows_raises_no_alarm() {
         let mut witness = witness();
         for size in (0..=40).step_by(step) {
             assert_eq!(log.show(&mut witness, size), Ok(true), "{size} in steps of {step}");
-            assert_eq!(log.show(&mut witness, size), Ok(false), "what was kept is not kept again");
+            assert_eq!(log.show(&mut witness, size), Ok(false), "a stored head is not stored again");
         }
     }
 }
 
 #[test]
-fn a_log_that_was_rolled_back_or_written_anew_is_found_out_at_any_size() {
+fn a_rolled_back_or_rewritten_log_is_detected_at_any_size() {
     let log = Log::new(0..20);
     for kept in 1..20 {
         let mut before = witness();
@@ -77,14 +77,14 @@ fn a_log_that_was_rolled_back_or_written_anew_is_found_out_at_any_size() {
                 assert!(matches!(found, Err(Alarm::Forked { .. })), "leaf {changed}, {size} behind {kept}: {found:?}");
             }
         }
-        // No proof is as bad as a wrong one.
+        // A missing proof is treated like an invalid one.
         let shown = before.open("a:1", &log.checkpoint(20)).unwrap();
         assert!(matches!(before.take(shown, &[]), Err(Alarm::Forked { .. })));
     }
 }
 
 #[test]
-fn heads_count_that_any_of_the_keys_has_signed() {
+fn heads_signed_by_any_of_the_keys_are_accepted() {
     let head = Head { size: 5, root: [9; 32] };
     let witness = witness();
     for seed in 1..=2 {
@@ -104,7 +104,7 @@ fn heads_count_that_any_of_the_keys_has_signed() {
 }
 
 #[test]
-fn silence_is_said_once_and_is_an_alarm_in_the_end() {
+fn an_unresponsive_node_is_reported_once_and_then_raises_an_alarm() {
     let mut silence = Silence::new(Duration::from_mins(1));
     let mut at = |name: &str, has_answered, second| silence.note(name, has_answered, Duration::from_secs(second));
     assert_eq!(at("a:1", true, 0), None);
@@ -112,6 +112,6 @@ fn silence_is_said_once_and_is_an_alarm_in_the_end() {
     assert_eq!(at("a:1", false, 69), None);
     assert_eq!(at("b:2", false, 69), Some(Notice::Lost));
     assert_eq!(at("a:1", true, 70), Some(Notice::Back));
-    assert_eq!(at("a:1", false, 80), Some(Notice::Lost), "it is counted anew");
+    assert_eq!(at("a:1", false, 80), Some(Notice::Lost), "the timer restarts");
     assert_eq!(at("b:2", false, 129), Some(Notice::TooLong));
 }
