@@ -1,10 +1,11 @@
-//! How old a decision is: elapsed time by whichever clock has run further, suspension included.
+//! Measures the age of a decision with two clocks and takes the larger result, so that time spent suspended is
+//! included.
 
 use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
 
-/// A moment on this machine.
+/// A reading of this machine's clocks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Moment {
     boot: Duration,
@@ -16,7 +17,7 @@ impl Moment {
         Self { boot: get(ClockId::CLOCK_BOOTTIME), raw: get(ClockId::CLOCK_MONOTONIC_RAW) }
     }
 
-    /// How long ago this was, at the most. A clock that went backwards proves nothing.
+    /// Returns an upper bound on the time elapsed until `now`, or `Duration::MAX` if a clock went backwards.
     pub(crate) fn age(&self, now: &Self) -> Duration {
         match (now.boot.checked_sub(self.boot), now.raw.checked_sub(self.raw)) {
             (Some(boot), Some(raw)) => boot.max(raw),
@@ -34,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clock_that_ran_further_counts() {
+    fn the_larger_elapsed_time_is_used() {
         let at = |boot, raw| Moment { boot: Duration::from_secs(boot), raw: Duration::from_secs(raw) };
         assert_eq!(at(10, 10).age(&at(15, 12)), Duration::from_secs(5));
         assert_eq!(at(10, 10).age(&at(15, 9)), Duration::MAX);

@@ -1,8 +1,8 @@
-//! The methods of the interface.
+//! The API methods.
 //!
-//! Each takes the message of the call and fills in the client's tenant where the message names none; writes get an
-//! idempotency key where the caller gave none, so every method here may be tried again safely, and is. Futures are boxed
-//! so that they are compiled here, and not again in every crate that calls.
+//! Each method takes the request message and fills in the client's tenant if the message has none. Writes get an
+//! idempotency key if the caller gave none, so that they can be retried safely; the exceptions are documented on the
+//! methods. Futures are boxed so that they are compiled once here instead of in every calling crate.
 
 use std::time::Duration;
 
@@ -31,17 +31,17 @@ use portcullis_wire::v1::webhooks_client::WebhooksClient;
 use crate::client::Client;
 use crate::error::Error;
 
-/// How long a stream that comes to an end may take.
+/// The timeout for a finite response stream.
 pub const STREAM_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// The deadline of an import, which the server ends after a minute without progress. It is set because older servers allow a stream
-/// without one only a minute in all.
+/// The deadline of an import. The server ends an import after a minute without progress; the deadline is set because
+/// older servers limit a stream without one to a minute in total.
 const IMPORT_TIMEOUT: Duration = Duration::from_hours(7 * 24);
 
-/// The messages of a stream.
+/// The messages of a response stream.
 ///
-/// An error that ends it later than its beginning is not tried again: what came before it is true, and the last cursor says where to
-/// go on. The whole may take [`STREAM_TIMEOUT`].
+/// An error after the stream has opened is not retried. The messages received before it are valid, and the last cursor
+/// is the position to resume from. The whole stream must finish within [`STREAM_TIMEOUT`].
 pub type Messages<T> = BoxStream<'static, Result<T, Error>>;
 
 macro_rules! tenant {
@@ -99,15 +99,15 @@ macro_rules! method {
 
 impl Client {
     method!(
-        /// Decides one question.
+        /// Checks one permission.
         check: AuthorizationClient, CheckRequest => CheckResponse, decide, tenant
     );
     method!(
-        /// Decides many questions at one revision.
+        /// Checks many permissions at one revision.
         batch_check: AuthorizationClient, BatchCheckRequest => BatchCheckResponse, decide, tenant
     );
     method!(
-        /// Lists what a subject may do with a resource.
+        /// Lists the permissions that a subject has on a resource.
         lookup_permissions: AuthorizationClient, LookupPermissionsRequest => LookupPermissionsResponse, decide, tenant
     );
     method!(
@@ -119,11 +119,11 @@ impl Client {
         lookup_subjects: AuthorizationClient, LookupSubjectsRequest => stream LookupSubjectsResponse, tenant
     );
     method!(
-        /// Lists the subjects that had a permission on a resource between two moments, with when and why.
+        /// Lists the subjects that had a permission on a resource during a time range, with the intervals and reasons.
         lookup_past_subjects: AuthorizationClient, LookupPastSubjectsRequest => stream LookupPastSubjectsResponse, tenant
     );
     method!(
-        /// Decides one question and says why.
+        /// Checks one permission and explains the decision.
         explain: AuthorizationClient, ExplainRequest => ExplainResponse, decide, tenant
     );
     method!(
@@ -132,7 +132,7 @@ impl Client {
         WriteRelationshipsRequest => WriteRelationshipsResponse, write, tenant, key
     );
     method!(
-        /// Deletes every relationship that matches.
+        /// Deletes every relationship that matches a filter.
         delete_relationships: RelationshipsClient,
         DeleteRelationshipsRequest => DeleteRelationshipsResponse, write, tenant, key
     );
@@ -141,12 +141,14 @@ impl Client {
         read_relationships: RelationshipsClient, ReadRelationshipsRequest => ReadRelationshipsResponse, call, tenant
     );
     method!(
-        /// Reads all relationships that match as they were at one revision.
+        /// Streams all matching relationships at one revision.
         export_relationships: RelationshipsClient, ExportRelationshipsRequest => stream ExportRelationshipsResponse, tenant
     );
 
-    /// Touches all relationships of a stream, each of which may come once, and tells how far it has come. Asked of one node, and
-    /// not tried again: what was told of is written, and touching it again does no harm. It runs for as long as it makes progress.
+    /// Touches every relationship in a stream and reports progress. Each relationship may appear only once.
+    ///
+    /// The import is sent to one node and is not retried. Relationships reported as imported are written, and touching
+    /// them again is safe. The import runs for as long as it makes progress.
     pub fn import_relationships(
         &self,
         messages: impl Stream<Item = v1::ImportRelationshipsRequest> + Send + 'static,
@@ -189,7 +191,7 @@ impl Client {
     }
 
     method!(
-        /// Gives a tenant a schema.
+        /// Sets a tenant's schema.
         write_schema: SchemasClient, WriteSchemaRequest => WriteSchemaResponse, write, tenant, key
     );
     method!(
@@ -197,7 +199,7 @@ impl Client {
         read_schema: SchemasClient, ReadSchemaRequest => ReadSchemaResponse, call, tenant
     );
     method!(
-        /// Makes a role.
+        /// Creates a role.
         create_role: RolesClient, CreateRoleRequest => CreateRoleResponse, write, tenant, key
     );
     method!(
@@ -209,7 +211,7 @@ impl Client {
         list_roles: RolesClient, ListRolesRequest => ListRolesResponse, call, tenant
     );
     method!(
-        /// Replaces what a role names and inherits.
+        /// Replaces a role's permissions and inherited roles.
         update_role: RolesClient, UpdateRoleRequest => UpdateRoleResponse, write, tenant, key
     );
     method!(
@@ -229,32 +231,32 @@ impl Client {
         list_grants: GrantsClient, ListGrantsRequest => ListGrantsResponse, call, tenant
     );
     method!(
-        /// Revokes grants. Once it returns, no node answers ALLOW because of them.
+        /// Revokes grants. After the call returns, no node returns ALLOW because of them.
         revoke_grants: GrantsClient, RevokeGrantsRequest => RevokeGrantsResponse, write, tenant, key
     );
     method!(
-        /// Revokes every live grant that matches.
+        /// Revokes every live grant that matches a filter.
         revoke_grants_by_filter: GrantsClient,
         RevokeGrantsByFilterRequest => RevokeGrantsByFilterResponse, write, tenant, key
     );
     method!(
-        /// Has a grant that was asked for last longer.
+        /// Extends a grant that was obtained through an access request.
         renew_grant: GrantsClient, RenewGrantRequest => RenewGrantResponse, write, tenant, key
     );
     method!(
-        /// Says that the holder of a grant is still there.
+        /// Sends a keep-alive for a grant on behalf of its holder.
         keep_grant_alive: GrantsClient, KeepGrantAliveRequest => KeepGrantAliveResponse, write, tenant, key
     );
     method!(
-        /// Gives a grant back.
+        /// Relinquishes a grant.
         relinquish_grant: GrantsClient, RelinquishGrantRequest => RelinquishGrantResponse, write, tenant, key
     );
     method!(
-        /// Uses a grant once.
+        /// Consumes one use of a grant.
         consume_grant: GrantsClient, ConsumeGrantRequest => ConsumeGrantResponse, write, tenant, key
     );
     method!(
-        /// Says who may ask for a role.
+        /// Creates an entitlement, which defines who may request a role.
         create_entitlement: EntitlementsClient,
         CreateEntitlementRequest => CreateEntitlementResponse, write, tenant, key
     );
@@ -292,58 +294,58 @@ impl Client {
         ListExternalSubjectsRequest => ListExternalSubjectsResponse, call, tenant
     );
     method!(
-        /// Has a contract end at another time.
+        /// Changes the end of an external subject's contract.
         update_external_subject: ExternalSubjectsClient,
         UpdateExternalSubjectRequest => UpdateExternalSubjectResponse, write, tenant, key
     );
     method!(
-        /// Has a subject be external no more.
+        /// Removes a subject's registration as external.
         delete_external_subject: ExternalSubjectsClient,
         DeleteExternalSubjectRequest => DeleteExternalSubjectResponse, write, tenant, key
     );
     method!(
-        /// Separates roles.
+        /// Creates a separation-of-duties rule for roles.
         create_separation: SeparationsClient, CreateSeparationRequest => CreateSeparationResponse, write, tenant, key
     );
     method!(
-        /// Lists what is separated.
+        /// Lists separation-of-duties rules.
         list_separations: SeparationsClient, ListSeparationsRequest => ListSeparationsResponse, call, tenant
     );
     method!(
-        /// Has roles no longer separated.
+        /// Deletes a separation-of-duties rule.
         delete_separation: SeparationsClient, DeleteSeparationRequest => DeleteSeparationResponse, write, tenant, key
     );
     method!(
-        /// Asks for a role.
+        /// Requests a role.
         create_access_request: AccessRequestsClient,
         CreateAccessRequestRequest => CreateAccessRequestResponse, write, tenant, key
     );
     method!(
-        /// Returns a request for access.
+        /// Returns an access request.
         get_access_request: AccessRequestsClient, GetAccessRequestRequest => GetAccessRequestResponse, call, tenant
     );
     method!(
-        /// Lists requests for access.
+        /// Lists access requests.
         list_access_requests: AccessRequestsClient,
         ListAccessRequestsRequest => ListAccessRequestsResponse, call, tenant
     );
     method!(
-        /// Agrees to a request, or refuses it.
+        /// Approves or denies an access request.
         review_access_request: AccessRequestsClient,
         ReviewAccessRequestRequest => ReviewAccessRequestResponse, write, tenant, key
     );
     method!(
-        /// Takes back one's own request.
+        /// Withdraws the caller's own access request.
         withdraw_access_request: AccessRequestsClient,
         WithdrawAccessRequestRequest => WithdrawAccessRequestResponse, write, tenant, key
     );
     method!(
-        /// Ends somebody's request.
+        /// Cancels another subject's access request.
         cancel_access_request: AccessRequestsClient,
         CancelAccessRequestRequest => CancelAccessRequestResponse, write, tenant, key
     );
     method!(
-        /// Has people say which grants stay.
+        /// Starts an access review, in which reviewers decide which grants to keep.
         create_access_review: AccessReviewsClient,
         CreateAccessReviewRequest => CreateAccessReviewResponse, write, tenant, key
     );
@@ -358,22 +360,23 @@ impl Client {
         ListAccessReviewsRequest => ListAccessReviewsResponse, call, tenant
     );
     method!(
-        /// Certifies grants, or revokes them.
+        /// Certifies or revokes grants in an access review.
         decide_access_review: AccessReviewsClient,
         DecideAccessReviewRequest => DecideAccessReviewResponse, write, tenant, key
     );
     method!(
-        /// Ends an access review before it is due.
+        /// Completes an access review before it is due.
         complete_access_review: AccessReviewsClient,
         CompleteAccessReviewRequest => CompleteAccessReviewResponse, write, tenant, key
     );
     method!(
-        /// Gives an access review up.
+        /// Cancels an access review.
         cancel_access_review: AccessReviewsClient,
         CancelAccessReviewRequest => CancelAccessReviewResponse, write, tenant, key
     );
     method!(
-        /// Locks a subject or an object. Once it returns, no node answers ALLOW to what the lock covers.
+        /// Locks a subject or an object. After the call returns, no node returns ALLOW for a check that the lock
+        /// covers.
         create_lock: LocksClient, CreateLockRequest => CreateLockResponse, write, tenant, key
     );
     method!(
@@ -385,11 +388,11 @@ impl Client {
         list_locks: LocksClient, ListLocksRequest => ListLocksResponse, call, tenant
     );
     method!(
-        /// Deletes a lock before its end.
+        /// Deletes a lock before it expires.
         delete_lock: LocksClient, DeleteLockRequest => DeleteLockResponse, write, tenant, key
     );
     method!(
-        /// Says how risky a subject is. Once it returns, no node decides by the score before it.
+        /// Sets a subject's risk score. After the call returns, no node uses the previous score.
         set_risk_score: RiskScoresClient, SetRiskScoreRequest => SetRiskScoreResponse, write, tenant, key
     );
     method!(
@@ -405,7 +408,7 @@ impl Client {
         delete_risk_score: RiskScoresClient, DeleteRiskScoreRequest => DeleteRiskScoreResponse, write, tenant, key
     );
     method!(
-        /// Makes a tenant.
+        /// Creates a tenant.
         create_tenant: TenantsClient, CreateTenantRequest => CreateTenantResponse, write, key
     );
     method!(
@@ -413,11 +416,11 @@ impl Client {
         list_tenants: TenantsClient, ListTenantsRequest => ListTenantsResponse, call
     );
     method!(
-        /// Shows a tenant, what it may take, and what it does.
+        /// Returns a tenant with its quotas and usage.
         get_tenant: TenantsClient, GetTenantRequest => GetTenantResponse, call
     );
     method!(
-        /// Changes what a tenant may take.
+        /// Changes a tenant's quotas.
         configure_tenant: TenantsClient, ConfigureTenantRequest => ConfigureTenantResponse, write, key
     );
     method!(
@@ -425,15 +428,15 @@ impl Client {
         delete_tenant: TenantsClient, DeleteTenantRequest => DeleteTenantResponse, write, key
     );
     method!(
-        /// Makes a cluster of the node that is called.
+        /// Initializes a new cluster on the called node.
         init: ClusterClient, InitRequest => InitResponse, call
     );
     method!(
-        /// Shows the cluster as one node sees it.
+        /// Returns the cluster status as one node sees it.
         status: ClusterClient, StatusRequest => StatusResponse, call
     );
     method!(
-        /// Lets a node in.
+        /// Joins a node to the cluster.
         join: ClusterClient, JoinRequest => JoinResponse, call
     );
     method!(
@@ -441,15 +444,15 @@ impl Client {
         add_node: ClusterClient, AddNodeRequest => AddNodeResponse, call
     );
     method!(
-        /// Lets a learner vote.
+        /// Promotes a learner to a voter.
         promote_node: ClusterClient, PromoteNodeRequest => PromoteNodeResponse, call
     );
     method!(
-        /// Removes a node for good.
+        /// Removes a node permanently.
         remove_node: ClusterClient, RemoveNodeRequest => RemoveNodeResponse, call
     );
     method!(
-        /// Hands leadership to another voter.
+        /// Transfers leadership to another voter.
         transfer_leader: ClusterClient, TransferLeaderRequest => TransferLeaderResponse, call
     );
     method!(
@@ -461,79 +464,83 @@ impl Client {
         state_hash: ClusterClient, StateHashRequest => StateHashResponse, call
     );
     method!(
-        /// Shows how read leases are granted.
+        /// Returns the read lease configuration.
         get_lease_config: ClusterClient, GetLeaseConfigRequest => GetLeaseConfigResponse, call
     );
     method!(
-        /// Changes how read leases are granted.
+        /// Changes the read lease configuration.
         set_lease_config: ClusterClient, SetLeaseConfigRequest => SetLeaseConfigResponse, write, key
     );
     method!(
-        /// Returns the regions in which the leader should be.
+        /// Returns the preferred leader regions.
         get_leader_preference: ClusterClient, GetLeaderPreferenceRequest => GetLeaderPreferenceResponse, call
     );
     method!(
-        /// Sets the regions in which the leader should be.
+        /// Sets the preferred leader regions.
         set_leader_preference: ClusterClient, SetLeaderPreferenceRequest => SetLeaderPreferenceResponse, write, key
     );
     method!(
-        /// Sets the time of the log back to the confirmed time, and lists what began or ended early.
+        /// Resets the log's time to the confirmed time, and lists the items that started or expired early.
         reset_time: ClusterClient, ResetTimeRequest => ResetTimeResponse, write, key
     );
 
     method!(
-        /// Makes a token that lets one node in, and is shown once. When it is tried again, it may make another, which nobody knows.
+        /// Creates a join token for one node. The token is returned only once. A retry may create an extra token whose
+        /// secret is never returned.
         create_join_token: ClusterClient, CreateJoinTokenRequest => CreateJoinTokenResponse, write
     );
     method!(
-        /// Shows which join tokens there are.
+        /// Lists join tokens.
         list_join_tokens: ClusterClient, ListJoinTokensRequest => ListJoinTokensResponse, call
     );
     method!(
-        /// Has a join token let nobody in any more.
+        /// Revokes a join token.
         revoke_join_token: ClusterClient, RevokeJoinTokenRequest => RevokeJoinTokenResponse, write, key
     );
     method!(
-        /// Has another authority sign the certificates of nodes. When it is tried again, it may be refused because it was done.
+        /// Rotates the certificate authority that signs node certificates. A retry may be refused because the first
+        /// attempt succeeded.
         rotate_authority: ClusterClient, RotateAuthorityRequest => RotateAuthorityResponse, write
     );
     method!(
-        /// Shows whose signatures count.
+        /// Lists the trusted certificate authorities.
         list_authorities: ClusterClient, ListAuthoritiesRequest => ListAuthoritiesResponse, call
     );
     method!(
-        /// Has the signatures of an authority count no more.
+        /// Removes a certificate authority from the trust bundle.
         drop_authority: ClusterClient, DropAuthorityRequest => DropAuthorityResponse, write, key
     );
 
     method!(
-        /// Makes an API key, which is shown once. When it is tried again, it may make another, which nobody knows.
+        /// Creates an API key. The secret is returned only once. A retry may create an extra key whose secret is never
+        /// returned.
         create_api_key: CredentialsClient, CreateApiKeyRequest => CreateApiKeyResponse, write
     );
     method!(
-        /// Lists API keys that count.
+        /// Lists valid API keys.
         list_api_keys: CredentialsClient, ListApiKeysRequest => ListApiKeysResponse, call
     );
     method!(
-        /// Gives an API key a second secret. When it is tried again, it may be refused because it was done.
+        /// Adds a second secret to an API key. A retry may be refused because the first attempt succeeded.
         rotate_api_key: CredentialsClient, RotateApiKeyRequest => RotateApiKeyResponse, write
     );
     method!(
-        /// Revokes an API key. Once it returns, no node takes it.
+        /// Revokes an API key. After the call returns, no node accepts the key.
         revoke_api_key: CredentialsClient, RevokeApiKeyRequest => RevokeApiKeyResponse, write
     );
     method!(
-        /// Has certificates and tokens of a caller count no more that were issued before a time.
+        /// Invalidates a caller's certificates and tokens issued before a given time.
         set_not_before: CredentialsClient, SetNotBeforeRequest => SetNotBeforeResponse, write, key
     );
     method!(
-        /// Says who calls, and what it may do.
+        /// Returns the caller's identity and permissions.
         who_am_i: CredentialsClient, WhoAmIRequest => WhoAmIResponse, call, tenant
     );
 
     method!(
-        /// Has an endpoint told what changes. When it is tried again, it may be refused because it was done; a secret that was made
-        /// by the first attempt is known to nobody then, so delete the webhook and make it again.
+        /// Creates a webhook that delivers change events to an endpoint. A retry may be refused because the first
+        /// attempt succeeded. A secret generated by that attempt is then lost, so delete the webhook and create it
+        /// again.
         create_webhook: WebhooksClient, CreateWebhookRequest => CreateWebhookResponse, write, tenant
     );
     method!(
@@ -545,56 +552,56 @@ impl Client {
         list_webhooks: WebhooksClient, ListWebhooksRequest => ListWebhooksResponse, call, tenant
     );
     method!(
-        /// Has an endpoint told nothing more.
+        /// Deletes a webhook, which stops its deliveries.
         delete_webhook: WebhooksClient, DeleteWebhookRequest => DeleteWebhookResponse, write, tenant, key
     );
     method!(
-        /// Sends an event that tells nothing, and says what came of it.
+        /// Sends a test event and returns the result of the delivery.
         test_webhook: WebhooksClient, TestWebhookRequest => TestWebhookResponse, call, tenant
     );
     method!(
-        /// Lists the events that a webhook has given up.
+        /// Lists a webhook's dead letters: the events whose delivery was abandoned.
         list_dead_letters: WebhooksClient, ListDeadLettersRequest => ListDeadLettersResponse, call, tenant
     );
     method!(
-        /// Has events told again that were given up.
+        /// Redelivers dead letters.
         redeliver_events: WebhooksClient, RedeliverEventsRequest => RedeliverEventsResponse, write, tenant, key
     );
 
     method!(
-        /// Signs how many leaves the change log has, and the root of their tree.
+        /// Returns the audit log's signed tree head: its size and root hash.
         get_tree_head: AuditClient, GetTreeHeadRequest => GetTreeHeadResponse, call
     );
     method!(
-        /// Reads leaves of the change log in order, and the signed head behind them.
+        /// Streams audit log leaves in order, followed by the signed tree head.
         read_leaves: AuditClient, ReadLeavesRequest => stream ReadLeavesResponse
     );
     method!(
-        /// Proves that a leaf is in the change log.
+        /// Returns a proof that a leaf is in the audit log.
         prove_inclusion: AuditClient, ProveInclusionRequest => ProveInclusionResponse, call
     );
     method!(
-        /// Proves that the change log has only grown.
+        /// Returns a proof that the audit log was only appended to between two sizes.
         prove_consistency: AuditClient, ProveConsistencyRequest => ProveConsistencyResponse, call
     );
     method!(
-        /// Lists the keys that heads of the change log were signed with.
+        /// Lists the keys that have signed audit log heads.
         list_signing_keys: AuditClient, ListSigningKeysRequest => ListSigningKeysResponse, call
     );
     method!(
-        /// Has another key sign heads of the change log. When it is tried again, it may do so twice, which does no harm.
+        /// Rotates the key that signs audit log heads. A retry may rotate it twice, which is harmless.
         rotate_signing_key: AuditClient, RotateSigningKeyRequest => RotateSigningKeyResponse, write
     );
     method!(
-        /// Erases some more of who has nothing any more.
+        /// Erases the next batch of personal data of a subject that has no remaining access.
         erase_subject: AuditClient, EraseSubjectRequest => EraseSubjectResponse, write
     );
     method!(
-        /// Has the head of another change log kept. To send it again changes nothing.
+        /// Stores the head of another audit log. The call is idempotent.
         witness_head: AuditClient, WitnessHeadRequest => WitnessHeadResponse, write
     );
     method!(
-        /// Lists the last heads of other change logs that were witnessed.
+        /// Lists the latest witnessed heads of other audit logs.
         list_witnessed_heads: AuditClient, ListWitnessedHeadsRequest => ListWitnessedHeadsResponse, call
     );
 }

@@ -18,39 +18,40 @@ use crate::error::{Error, in_words, is_of_connection};
 use crate::identity::{Identities, is_mismatch};
 use crate::tls::{TlsError, Trust};
 
-/// The first pause between two attempts; it doubles up to [`PAUSE_MAX`], and half of it is random.
+/// The initial backoff between attempts. It doubles up to [`PAUSE_MAX`], and half of it is random jitter.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// The longest pause between two attempts.
+/// The maximum backoff between attempts.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// How much of a call's time one attempt may take, so that a node that does not answer leaves time for another.
+/// One attempt may use the remaining time divided by this number, so that an unresponsive node leaves time to try
+/// another.
 const ATTEMPT_SHARE: u32 = 2;
-/// Which share of a call's time an attempt needs at least. A shorter one would end without an answer, and hide what the
-/// node said before.
+/// An attempt needs at least the call's timeout divided by this number. A shorter attempt would time out and hide the
+/// previous error.
 const LAST_ATTEMPT_SHARE: u32 = 10;
 
-/// How a client behaves.
+/// Client configuration.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The nodes, `host:port` each. At least one.
+    /// The node addresses, each as `host:port`. At least one is required.
     pub endpoints: Vec<String>,
-    /// The tenant of calls; empty is `default`.
+    /// The tenant for calls that name none. Empty means `default`.
     pub tenant: String,
-    /// Whom calls run as, on a listener without authentication; elsewhere for whom they act.
+    /// The subject that calls act on behalf of. On a listener without authentication, calls run as this subject.
     pub run_as: Option<Subject>,
-    /// Whom to take for a node; `None` connects without TLS, and to whoever answers.
+    /// The trust bundle for verifying nodes. `None` connects without TLS and does not authenticate the server.
     pub trust: Option<Trust>,
-    /// What is sent with each call to say who calls. Only over TLS.
+    /// The credential sent with each call. Requires TLS.
     pub credential: Option<Credential>,
-    /// What is shown to each node to say who calls. Only over TLS.
+    /// The client certificate presented to each node. Requires TLS.
     pub certificate: Option<Certificate>,
-    /// How long a call may take, all attempts together.
+    /// The timeout for a call, including all retries.
     pub timeout: Duration,
-    /// How old a decision may be when it is acted on.
+    /// The maximum age of a decision when it is acted on.
     pub max_decision_age: Duration,
 }
 
 impl Options {
-    /// Options for some nodes, with a timeout and a greatest decision age of 5 seconds.
+    /// Returns options for the given nodes, with a timeout and a maximum decision age of 5 seconds each.
     pub fn new(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
@@ -65,30 +66,30 @@ impl Options {
     }
 }
 
-/// Why options make no client.
+/// The reason the options are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OptionsError {
-    /// An endpoint is none.
+    /// An endpoint is malformed.
     #[error("`{0}` is not an endpoint: give `host:port`")]
     Endpoint(String),
-    /// There are none.
+    /// No endpoint was given.
     #[error("there is no endpoint: give at least one `host:port`")]
     NoEndpoints,
-    /// No connections can be made so.
+    /// The TLS configuration is invalid.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// Whoever reads along could call as well.
-    #[error("a credential is sent over TLS only: say which authorities sign for the nodes, by `--ca-file`")]
+    /// A credential or certificate was given without TLS, where an eavesdropper could steal a credential.
+    #[error("a credential is sent over TLS only: give the nodes' certificate authorities with `--ca-file`")]
     CredentialWithoutTls,
-    /// The credential has characters that none has.
-    #[error("the credential has characters that neither an API key nor a token has: copy it again")]
+    /// The credential contains invalid characters.
+    #[error("the credential contains characters that are not valid in an API key or token: copy it again")]
     Credential,
-    /// The caller's name cannot be sent.
+    /// The caller's name cannot be sent in a header.
     #[error("`{0}` cannot be sent as the caller's name")]
     RunAs(String),
 }
 
-/// A client of a cluster. Cheap to clone; usable by many tasks at once.
+/// A client for a cluster. It is cheap to clone and can be shared between tasks.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) nodes: Arc<Vec<Node>>,
@@ -99,11 +100,11 @@ pub struct Client {
 }
 
 impl Client {
-    /// Makes a client. Connections are made when they are first needed.
+    /// Creates a client. Connections are opened on first use.
     ///
     /// # Panics
     ///
-    /// Outside a tokio runtime.
+    /// Panics if called outside a tokio runtime.
     pub fn new(options: Options) -> Result<Self, OptionsError> {
         if options.endpoints.is_empty() {
             return Err(OptionsError::NoEndpoints);
@@ -126,21 +127,21 @@ impl Client {
         })
     }
 
-    /// A client with the same connections for another tenant.
+    /// Returns a client for another tenant that shares this client's connections.
     #[must_use]
     pub fn for_tenant(&self, tenant: &str) -> Self {
         let options = Options { tenant: tenant.to_owned(), ..(*self.options).clone() };
         Self { options: Arc::new(options), ..self.clone() }
     }
 
-    /// A client with the same connections that acts for somebody else, with the rights of that one. On a listener without
-    /// authentication it is that one.
+    /// Returns a client that shares this client's connections and acts on behalf of `subject`, with that subject's
+    /// permissions. On a listener without authentication, calls run as `subject`.
     pub fn on_behalf_of(&self, subject: &Subject) -> Result<Self, OptionsError> {
         let options = Options { run_as: Some(subject.clone()), ..(*self.options).clone() };
         Ok(Self { run_as: Some(name_of(subject)?), options: Arc::new(options), ..self.clone() })
     }
 
-    /// A client with the same connections that proves by another credential who it is. Only over TLS.
+    /// Returns a client that shares this client's connections and authenticates with another credential. Requires TLS.
     pub fn with_credential(&self, credential: Credential) -> Result<Self, OptionsError> {
         if self.options.trust.is_none() {
             return Err(OptionsError::CredentialWithoutTls);
@@ -150,12 +151,13 @@ impl Client {
         Ok(Self { authorization, options: Arc::new(options), ..self.clone() })
     }
 
-    /// The connection to the nearest node, for interfaces that this library has no methods of. No credential is sent along.
+    /// Returns the channel to the nearest node, for APIs that this library does not wrap. The channel does not add the
+    /// credential to requests.
     pub fn channel(&self) -> Channel {
         endpoints::choose(&self.nodes, 0, None).channel.clone()
     }
 
-    /// Calls a method, at whichever node answers, until the timeout.
+    /// Calls a method, retrying on any node until the timeout.
     pub(crate) async fn call<M, R, F, Fut>(&self, message: M, method: F) -> Result<R, Error>
     where
         M: Clone,
@@ -165,7 +167,7 @@ impl Client {
         self.call_lasting(message, method, None).await
     }
 
-    /// The same where the answer is a stream, which may last until `lasting` after it was opened.
+    /// Like `call`, for a response stream that may stay open for `lasting`.
     pub(crate) async fn call_lasting<M, R, F, Fut>(
         &self,
         message: M,
@@ -180,7 +182,7 @@ impl Client {
         self.call_somewhere(message, method, is_worth_another, lasting).await.map(|(_, answer)| answer)
     }
 
-    /// The same, saying which node answered, and with another idea of which errors another attempt may do better than.
+    /// Like `call_lasting`, but takes the retry predicate and also returns the address of the node that responded.
     pub(crate) async fn call_somewhere<M, R, F, Fut>(
         &self,
         message: M,
@@ -200,7 +202,7 @@ impl Client {
         for attempt in 0.. {
             let node = endpoints::choose(&self.nodes, attempt, leader.take().as_deref());
             let left = deadline.saturating_duration_since(Instant::now());
-            // With one node there is nobody else to leave time for.
+            // With a single node, there is no other node to leave time for.
             let share = if self.nodes.len() == 1 { left } else { left / ATTEMPT_SHARE };
             let status = match self.attempt(node, message.clone(), &method, (share, lasting.unwrap_or(share))).await {
                 Ok(answer) => return Ok((node.address.clone(), answer)),
@@ -221,7 +223,7 @@ impl Client {
         unreachable!("INVARIANT: the loop ends at the deadline")
     }
 
-    /// Like [`Client::call`], for decisions: one that is too old when it arrives is dropped.
+    /// Like [`Client::call`], but discards a decision that exceeds the maximum age when it arrives.
     pub(crate) async fn decide<M, R, F, Fut>(&self, message: M, method: F) -> Result<R, Error>
     where
         M: Clone,
@@ -239,7 +241,7 @@ impl Client {
         if age > most { Err(Error::TooOld { age, most }) } else { Ok(answer) }
     }
 
-    /// The node to ask first, and a request to it that may take so long.
+    /// Returns the channel to the nearest node and a request with the timeout `lasting`.
     pub(crate) fn nearest<M>(&self, message: M, lasting: Duration) -> (Channel, Request<M>) {
         let node = endpoints::choose(&self.nodes, 0, None);
         (node.channel.clone(), self.request(message, lasting))
@@ -287,25 +289,26 @@ impl Client {
         }
     }
 
-    /// A client of the same nodes, as if it had been made just now: with connections of its own, and without any memory of earlier
-    /// ones, such as sessions of TLS that could be resumed.
+    /// Returns a client for the same nodes with new connections. It reuses no state from earlier connections, such as
+    /// resumable TLS sessions.
     ///
     /// # Panics
     ///
-    /// Outside a tokio runtime.
+    /// Panics if called outside a tokio runtime.
     #[must_use]
     pub fn anew(&self) -> Self {
         Self { nodes: Arc::new(self.nodes.iter().map(Node::apart).collect()), ..self.clone() }
     }
 
-    /// Has others tried before a node that answered and then failed, for a while.
+    /// Temporarily deprioritizes a node that failed after it had responded.
     pub(crate) fn failed(&self, address: &str) {
         self.nodes.iter().filter(|node| node.address == address).for_each(Node::failed);
     }
 
     fn gave_up(&self, last: &Status) -> Error {
         let error = Error::answered(last);
-        // The cause is that the client's own cluster does not answer, so the error is no refusal.
+        // A mismatch means that the client's own cluster is not responding, so it is reported as unreachable, not as a
+        // refusal.
         if !error.reason().is_empty() && !is_mismatch(last) {
             return error;
         }
@@ -317,26 +320,27 @@ impl Client {
     }
 }
 
-/// A subject as the value of metadata.
+/// Encodes a subject as a metadata value.
 fn name_of(subject: &Subject) -> Result<MetadataValue<Ascii>, OptionsError> {
     let text = subject.to_string();
     MetadataValue::try_from(text.as_str()).map_err(|_| OptionsError::RunAs(text))
 }
 
-/// What is sent with each call to say who calls.
+/// Encodes a credential as the `authorization` metadata value.
 fn authorization_by(credential: &Credential) -> Result<MetadataValue<Ascii>, OptionsError> {
     let mut value = MetadataValue::try_from(credential.bearer()).map_err(|_| OptionsError::Credential)?;
     value.set_sensitive(true);
     Ok(value)
 }
 
-/// Where the leader is, if a node that could not do better says so and is not the leader itself.
+/// Returns the leader address from a node's error, unless it is that node's own address.
 fn leader_beside(node: &Node, status: &Status) -> Option<String> {
     let leader = status.metadata().get(LEADER_HEADER)?.to_str().ok()?;
     (leader != node.address).then(|| leader.to_owned())
 }
 
-/// Whether another attempt, perhaps elsewhere, may do better. Safe for writes too, since they carry a key.
+/// Returns whether a retry, possibly on another node, may succeed. Writes are safe to retry because they carry an
+/// idempotency key.
 pub(crate) fn is_worth_another(status: &Status) -> bool {
     let may_pass =
         matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown);

@@ -1,27 +1,27 @@
-//! What a client proves to nodes who it is with.
+//! Client credentials.
 
 use std::fmt;
 
-/// An API key or a token: a text that is sent with each call. It is neither printed nor logged.
+/// An API key or token, sent with each call. It is never printed or logged.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credential(String);
 
-/// A certificate with its private key, which a client shows when it connects.
+/// A client certificate and its private key, presented during the TLS handshake.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Certificate {
-    /// The certificate and those between it and its authority, in PEM.
+    /// The certificate followed by any intermediate certificates, in PEM.
     pub chain: String,
-    /// Its private key, in PEM.
+    /// The private key, in PEM.
     pub private_key: String,
 }
 
 impl Credential {
-    /// An API key, or a token that an issuer has signed.
+    /// Creates a credential from an API key or a token signed by an issuer.
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
 
-    /// The value of the metadata that it is sent in.
+    /// Returns the value of the `authorization` header.
     pub(crate) fn bearer(&self) -> String {
         format!("Bearer {}", self.0)
     }

@@ -1,4 +1,4 @@
-//! The nodes that a client knows, nearest first.
+//! The client's nodes and their selection by latency.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,13 +12,13 @@ use crate::client::OptionsError;
 use crate::trouble::{Trouble, Troubles};
 use crate::{plain, tls};
 
-/// How long a connection may take to be made.
+/// The timeout for opening a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often an idle connection is probed.
+/// The interval between keep-alive pings.
 const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(5);
-/// How long a probe may go unanswered.
+/// The timeout for a keep-alive ping.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// What a failed call adds to a node's distance, so that others are tried first for a while.
+/// The latency added to a node after a failed call, so that other nodes are preferred for a while.
 const FAILURE_PENALTY: Duration = Duration::from_secs(1);
 
 /// One node.
@@ -27,7 +27,7 @@ pub(crate) struct Node {
     pub(crate) channel: Channel,
     connector: Option<TlsConnector>,
     troubles: Arc<Troubles>,
-    /// A running mean of how long answers take, in microseconds.
+    /// The moving average of the response latency, in microseconds.
     distance_us: AtomicU64,
 }
 
@@ -52,12 +52,12 @@ impl Node {
         Ok(Self { address: address.to_owned(), channel, connector, troubles, distance_us: AtomicU64::new(0) })
     }
 
-    /// What is wrong with connections to it, if that is known.
+    /// Returns the diagnosed problem with the latest connection, if any.
     pub(crate) fn trouble(&self) -> Option<Trouble> {
         self.troubles.newest()
     }
 
-    /// The same node over a connection of its own, with a whole handshake.
+    /// Returns the same node with a separate connection that performs a full TLS handshake.
     pub(crate) fn apart(&self) -> Self {
         let connector = self.connector.as_ref().map(tls::without_sessions);
         let node = Self::new(&self.address, connector).expect("INVARIANT: the address was one before");
@@ -79,8 +79,7 @@ impl Node {
     }
 }
 
-/// The node to ask at the nth attempt: the leader, where the node before has named it and it is known; else the nearest
-/// first, then the next.
+/// Chooses the node for an attempt: `leader` if it is a known endpoint, otherwise the nodes in order of latency.
 pub(crate) fn choose<'a>(nodes: &'a [Node], attempt: usize, leader: Option<&str>) -> &'a Node {
     if let Some(leader) = nodes.iter().find(|node| Some(node.address.as_str()) == leader) {
         return leader;
@@ -95,7 +94,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_nearest_is_asked_first_unless_a_leader_is_named() {
+    async fn the_nearest_node_is_tried_first_unless_a_leader_is_named() {
         let nodes: Vec<Node> =
             ["a:1", "b:2", "c:3"].iter().filter_map(|address| Node::new(address, None).ok()).collect();
         nodes[0].answered_in(Duration::from_millis(30));
@@ -106,6 +105,6 @@ mod tests {
         assert_eq!(chosen(1, Some("a:1")), "a:1");
         assert_eq!(chosen(1, Some("elsewhere:9")), "c:3", "a leader that the client does not know");
         nodes[1].failed();
-        assert_eq!(chosen(0, None), "c:3", "one that failed is farther for a while");
+        assert_eq!(chosen(0, None), "c:3", "a failed node is deprioritized for a while");
     }
 }

@@ -1,66 +1,66 @@
-//! What can go wrong with a call.
+//! Call errors.
 
 use std::time::Duration;
 
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
-/// What a caller can do about an error.
+/// The category of an error, which determines how a caller should handle it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The request makes no sense: correct it.
+    /// The request is invalid and must be corrected.
     Invalid,
-    /// Something named is not there.
+    /// A referenced item does not exist.
     NotFound,
-    /// Something is there already.
+    /// The item already exists.
     AlreadyExists,
-    /// The state does not allow it now.
+    /// The current state does not allow the request, or the caller is not authenticated or authorized.
     Refused,
-    /// A limit is exceeded: ask for less.
+    /// A limit was exceeded (gRPC `RESOURCE_EXHAUSTED`). Reduce the size or rate of requests.
     TooMuch,
-    /// No node could answer in time. Nothing is decided; a write may or may not have been carried out.
+    /// No node responded in time. A check has no decision; a write may or may not have been applied.
     Unavailable,
-    /// The node failed in a way that it should not.
+    /// The node failed unexpectedly.
     Internal,
 }
 
-/// Why a call has no answer.
+/// The reason a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The cluster refused, or could not answer.
+    /// The cluster refused the call or could not serve it.
     #[error("{message}")]
     Answered {
-        /// What to do about it.
+        /// The error category.
         kind: Kind,
-        /// The reason, as documented.
+        /// The documented, machine-readable reason.
         reason: String,
-        /// The reason in words.
+        /// The human-readable message.
         message: String,
-        /// After how long the same call may succeed, where the node says so.
+        /// The delay after which a retry may succeed, if the node gave one.
         retry_after: Option<Duration>,
     },
     /// No node could be reached before the deadline.
     #[error("no node could be reached at {endpoints} within {waited:?}: {last}")]
     Unreachable {
-        /// Whom it was tried to reach.
+        /// The endpoints, separated by commas.
         endpoints: String,
-        /// For how long.
+        /// How long the client tried.
         waited: Duration,
-        /// What the last attempt came to.
+        /// The error of the last attempt.
         last: String,
     },
     /// The decision arrived too late to be acted on.
-    #[error("the decision is {age:?} old, and the most is {most:?}: ask again")]
+    #[error("the decision is {age:?} old and the maximum age is {most:?}: retry the request")]
     TooOld {
-        /// How long ago its question was sent, at the most.
+        /// An upper bound on the time since the request was sent.
         age: Duration,
-        /// The limit.
+        /// The maximum decision age.
         most: Duration,
     },
 }
 
 impl Error {
-    /// What to do about it.
+    /// Returns the error category.
     pub fn kind(&self) -> Kind {
         match self {
             Self::Answered { kind, .. } => *kind,
@@ -68,7 +68,7 @@ impl Error {
         }
     }
 
-    /// The documented reason; empty where no node answered.
+    /// Returns the documented reason, or an empty string if no node gave one.
     pub fn reason(&self) -> &str {
         match self {
             Self::Answered { reason, .. } => reason,
@@ -76,7 +76,8 @@ impl Error {
         }
     }
 
-    /// After how long the same call may succeed, where a node says so. What is worth trying again at once was tried again.
+    /// Returns the delay after which a retry may succeed, if a node gave one. The client has already retried transient
+    /// errors.
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Answered { retry_after, .. } => *retry_after,
@@ -108,14 +109,14 @@ impl Error {
     }
 }
 
-/// Whether this is what was made here of a connection that broke, and not what a node answered. Its code tells how the connection
-/// broke: one that a node closes because too many calls on it were given up is said to have exhausted a resource, whatever became
-/// of the call.
+/// Returns whether the status was generated locally from a broken connection rather than sent by a node. Its code then
+/// describes the connection, not the call: a connection that a node closes because of too many cancelled calls reports
+/// `ResourceExhausted`, whatever the call's outcome.
 pub(crate) fn is_of_connection(status: &Status) -> bool {
     std::error::Error::source(status).is_some()
 }
 
-/// What a status says, and what the last of its causes does.
+/// Formats a status message together with its root cause.
 pub(crate) fn in_words(status: &Status) -> String {
     let causes = std::iter::successors(std::error::Error::source(status), |cause| cause.source());
     match causes.last().map(ToString::to_string) {
@@ -131,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_connection_came_to_is_no_answer_of_a_node() {
+    fn a_connection_error_is_not_treated_as_a_node_response() {
         let mut status = Status::resource_exhausted("too much");
         assert_eq!(Error::answered(&status).kind(), Kind::TooMuch);
         status.set_source(Arc::new(std::io::Error::other("the connection was closed")));

@@ -1,7 +1,8 @@
 //! Keeps a client with several endpoints on one cluster.
 //!
-//! The client adopts the identity of the first cluster that answers, and names it in every later call, so that a node of another
-//! cluster refuses the call. It adopts a new identity only when all endpoints report it, as after a cluster was created again.
+//! The client adopts the identity of the first cluster that responds and sends it with every later call, so that a node
+//! of another cluster refuses the call. It adopts a new identity only when all endpoints report it, for example after
+//! the cluster was recreated.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -35,7 +36,7 @@ struct Known {
 }
 
 impl Identities {
-    /// The value of [`CLUSTER_HEADER`] for the next call.
+    /// Returns the value of [`CLUSTER_HEADER`] for the next call.
     pub(crate) fn expected(&self) -> Id {
         self.lock().adopted.clone().unwrap_or_else(|| Id::from_static(ANY_CLUSTER))
     }
@@ -70,22 +71,23 @@ impl Identities {
     }
 }
 
-/// Whether a node refused a call, without executing it, because it belongs to another cluster.
+/// Returns whether a node refused a call, without executing it, because the node belongs to another cluster.
 pub(crate) fn is_mismatch(status: &Status) -> bool {
     status.get_details_error_info().is_some_and(|info| info.reason == CLUSTER_MISMATCH)
 }
 
 impl Client {
-    /// Asks all endpoints for their cluster identity, and fails with the reason `CLUSTER_MISMATCH` if two differ.
+    /// Queries all endpoints for their cluster identity, and fails with the reason `CLUSTER_MISMATCH` if two differ.
     ///
-    /// Endpoints that do not answer within 500 ms, or run release 0.1.0, are left out. With one endpoint, nothing is sent.
+    /// Endpoints that do not respond within 500 ms, or run release 0.1.0, are skipped. With one endpoint, nothing is
+    /// sent.
     pub async fn verify_endpoints(&self) -> Result<(), Error> {
         if self.nodes.len() == 1 {
             return Ok(());
         }
         let probes = self.nodes.iter().map(|node| {
             let mut request = self.request(StatusRequest {}, VERIFY_TIMEOUT);
-            // No cluster has this identity, so the node refuses at once, and names its own.
+            // No cluster has this identity, so the node refuses immediately and returns its own.
             request.metadata_mut().insert(CLUSTER_HEADER, Id::from_static("none"));
             async move {
                 let mut cluster = ClusterClient::new(node.channel.clone());

@@ -1,9 +1,9 @@
-//! The client library: many endpoints, safe retries, decisions that are never too old.
+//! The Portcullis client library, with failover, safe retries and a bound on decision age.
 //!
-//! A [`Client`] knows several nodes and asks the nearest that answers. It tries again, at another node and after a
-//! jittered pause, whenever a node is unavailable, until the deadline of the call; writes carry an idempotency key, so
-//! that trying again never does anything twice. A decision that took longer than `max_decision_age` to arrive,
-//! measured from the moment its question was sent, is dropped.
+//! A [`Client`] knows several nodes and calls the one with the lowest latency. When a node is unavailable, the client
+//! retries on another node with jittered backoff until the call's deadline. Writes carry an idempotency key so that a
+//! retry is not applied twice; methods without one document how they behave on retry. A decision that arrives more than
+//! `max_decision_age` after its request was sent is discarded.
 
 mod age;
 mod calls;

@@ -1,4 +1,4 @@
-//! Connections without TLS, which notice when the node wants it.
+//! Plaintext connections that detect when the node requires TLS.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -14,11 +14,11 @@ use tower::service_fn;
 
 use crate::trouble::{Trouble, Troubles};
 
-/// How an alert of TLS begins: its kind, and the version that all records of TLS 1.3 name. No frame of HTTP/2 begins so, as it
-/// would be longer than frames may be at first.
+/// The first bytes of a TLS alert: the record type and the major version used by all TLS 1.3 records. No HTTP/2 frame
+/// starts this way, because it would exceed the initial maximum frame size.
 const ALERT: [u8; 2] = [21, 3];
 
-/// A channel whose connections are not encrypted.
+/// Returns a channel with unencrypted connections.
 pub(crate) fn channel(endpoint: &Endpoint, troubles: &Arc<Troubles>) -> Channel {
     let troubles = Arc::clone(troubles);
     endpoint.connect_with_connector_lazy(service_fn(move |uri: Uri| {
@@ -38,7 +38,7 @@ pub(crate) async fn connect(uri: &Uri) -> io::Result<TcpStream> {
 struct Plain {
     stream: TcpStream,
     troubles: Arc<Troubles>,
-    /// Whether nothing was read yet.
+    /// Whether nothing has been read yet.
     is_new: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Connections that are encrypted, to nodes that prove that they belong to the cluster. TLS 1.3 only.
+//! TLS connections that verify that a node belongs to the cluster. Only TLS 1.3 is supported.
 
 use std::io;
 use std::sync::Arc;
@@ -27,29 +27,31 @@ use crate::credential::Certificate;
 use crate::plain;
 use crate::trouble::{Trouble, Troubles};
 
-/// How long a connection may take to be made, its handshake included.
+/// The timeout for opening a connection, including the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Whom a client takes for a node of the cluster.
+/// How a client verifies a node's certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trust {
-    /// Who shows a certificate for the host that is connected to, signed by one of these authorities: certificates in PEM.
+    /// Trusts a certificate that is valid for the host and signed by one of these certificate authorities, given in
+    /// PEM.
     Authorities(String),
-    /// Who shows a certificate that an authority with this fingerprint has signed, whatever host it is for.
+    /// Trusts a certificate signed by the certificate authority with this fingerprint. The host name is not verified.
     Fingerprint(Fingerprint),
 }
 
-/// Why no connections can be made so.
+/// The reason a TLS configuration is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TlsError {
-    /// There is no certificate in the text.
-    #[error("the authorities: there is no certificate in PEM, which begins with `-----BEGIN CERTIFICATE-----`")]
+    /// The trust bundle contains no certificate.
+    #[error("invalid trust bundle: there is no certificate in PEM format, which begins with `-----BEGIN \
+     CERTIFICATE-----`")]
     NoCertificate,
-    /// One of them is of no use.
-    #[error("the authorities: {0}")]
+    /// A certificate in the trust bundle is invalid.
+    #[error("invalid trust bundle: {0}")]
     Unusable(String),
-    /// The client's own certificate is of no use.
-    #[error("the client's certificate and private key: {0}")]
+    /// The client certificate or its private key is invalid.
+    #[error("invalid client certificate or private key: {0}")]
     Own(String),
 }
 
@@ -59,7 +61,7 @@ impl Certificate {
         let chain = CertificateDer::pem_slice_iter(self.chain.as_bytes()).collect::<Result<Vec<_>, _>>();
         let private_key = PrivateKeyDer::from_pem_slice(self.private_key.as_bytes()).map_err(unusable)?;
         match chain.map_err(unusable)? {
-            chain if chain.is_empty() => Err(TlsError::Own("there is no certificate in PEM".to_owned())),
+            chain if chain.is_empty() => Err(TlsError::Own("there is no certificate in PEM format".to_owned())),
             chain => Ok((chain, private_key)),
         }
     }
@@ -100,14 +102,14 @@ impl Trust {
     }
 }
 
-/// A connector that trusts and shows the same, and resumes no session.
+/// Returns a copy of a connector with session resumption disabled.
 pub(crate) fn without_sessions(connector: &TlsConnector) -> TlsConnector {
     let mut config = ClientConfig::clone(connector.config());
     config.resumption = Resumption::disabled();
     Arc::new(config).into()
 }
 
-/// A channel whose connections are made by a connector.
+/// Returns a channel that connects through `connector`.
 pub(crate) fn channel(endpoint: &Endpoint, connector: TlsConnector, troubles: &Arc<Troubles>) -> Channel {
     let troubles = Arc::clone(troubles);
     endpoint.connect_with_connector_lazy(service_fn(move |uri: Uri| {
@@ -128,7 +130,7 @@ async fn connect(connector: &TlsConnector, uri: &Uri) -> io::Result<TlsStream<Tc
     connector.connect(name, stream).await
 }
 
-/// An authority that is known by its fingerprint, and comes along with the certificate that it has signed.
+/// A certificate authority pinned by fingerprint. The node sends the authority's certificate in its chain.
 #[derive(Debug)]
 struct Pinned(Fingerprint);
 
@@ -175,10 +177,10 @@ impl ServerCertVerifier for Pinned {
     }
 }
 
-/// The one implementation of cryptography.
+/// Returns the cryptography provider used for all connections.
 fn provider() -> Arc<CryptoProvider> {
     let mut provider = ring::default_provider();
-    // As strong as the curves of the handshake, and processors have instructions for its hash, which they lack for SHA-384.
+    // This suite is as strong as the handshake's curves, and CPUs accelerate SHA-256 but not SHA-384.
     provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     Arc::new(provider)
 }
@@ -188,13 +190,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_certificate_is_refused_by_name() {
+    fn an_invalid_trust_bundle_is_rejected_with_a_reason() {
         let refused =
             |pem: &str| Trust::Authorities(pem.to_owned()).connector(None).err().map(|error| error.to_string());
         assert!(refused("").unwrap().contains("there is no certificate"));
         assert!(refused("hunter2").unwrap().contains("there is no certificate"));
         let broken = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-        assert!(refused(broken).unwrap().starts_with("the authorities: "));
+        assert!(refused(broken).unwrap().starts_with("invalid trust bundle: "));
         assert!(Trust::Fingerprint(Fingerprint([0; 32])).connector(None).is_ok());
     }
 }

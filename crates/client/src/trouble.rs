@@ -1,37 +1,38 @@
-//! What is wrong between a client and a node whose connections come to nothing: what their user has to do about it is lost in the
-//! errors of the layers in between.
+//! Diagnoses failed connections to a node. The errors of the intermediate layers lose the detail that the user needs to
+//! fix the problem.
 
 use std::io;
 use std::sync::{Mutex, PoisonError};
 
 use rustls::{CertificateError, Error};
 
-/// What is wrong.
+/// The cause of a failed connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Trouble {
-    /// The client does not encrypt, and the node does.
+    /// The node requires TLS, but the client does not use it.
     #[error(
         "the node speaks TLS only: a client needs `--ca-file FILE` or `Options::trust`, and a joining node `--tls` and \
          `--join-token-file FILE`"
     )]
     WantsTls,
-    /// The client encrypts, and the node does not.
-    #[error("the node does not speak TLS: leave `--ca-file` or `Options::trust` out, or start the node with `--tls`")]
+    /// The client uses TLS, but the node does not.
+    #[error("the node does not speak TLS: omit `--ca-file` or `Options::trust`, or start the node with `--tls`")]
     HasNoTls,
-    /// Somebody else has signed the node's certificate.
+    /// The node's certificate is signed by an untrusted authority.
     #[error(
-        "the node's certificate is signed by an authority that is not trusted: take the `tls/ca.crt` of a node of this cluster"
+        "the node's certificate is signed by an authority that is not trusted: use the `tls/ca.crt` of a node \
+         of this cluster"
     )]
     UnknownAuthority,
     /// The certificate is for another host.
     #[error("the node's certificate is not for the host of this address: {0}")]
     OtherHost(String),
-    /// The certificate is of no use for some other reason.
+    /// The certificate is invalid for another reason.
     #[error("the node's certificate is not accepted: {0}")]
     Certificate(String),
 }
 
-/// What was wrong with the newest connection to a node, if anything.
+/// The problem with the latest connection to a node, if any.
 #[derive(Debug, Default)]
 pub(crate) struct Troubles(Mutex<Option<Trouble>>);
 
@@ -46,7 +47,7 @@ impl Troubles {
 }
 
 impl Trouble {
-    /// What a handshake that failed says.
+    /// Classifies a handshake error.
     pub(crate) fn of_handshake(error: &io::Error) -> Option<Self> {
         match error.get_ref()?.downcast_ref::<Error>()? {
             Error::InvalidMessage(_) => Some(Self::HasNoTls),

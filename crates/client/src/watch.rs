@@ -1,4 +1,4 @@
-//! Following what changes, from node to node.
+//! Watches that resume on another node after a failure.
 
 use std::time::Duration;
 
@@ -13,30 +13,30 @@ use tonic::{Code, Response, Status, Streaming};
 use crate::client::{Client, is_worth_another};
 use crate::error::Error;
 
-/// How long a node may say nothing, beyond the time between two checkpoints, before another is asked.
+/// How long a stream may be silent, beyond the checkpoint interval, before the client switches to another node.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// What ends a watch at one node, and not at another or later.
+/// Error reasons after which a watch can be resumed later or on another node.
 const ELSEWHERE: [&str; 2] = ["TOO_MANY_WATCHERS", "WATCHER_TOO_SLOW"];
 
-/// Changes as they are committed, each once, whichever nodes fail.
+/// A stream of committed changes. Each change is delivered once, even if nodes fail.
 pub struct Watch {
     client: Client,
     request: v1::WatchRequest,
     stream: Option<Stream>,
 }
 
-/// What one node tells.
+/// The stream from one node.
 struct Stream {
     node: String,
     messages: Streaming<v1::WatchResponse>,
-    /// The message that it began with, until it was handed on.
+    /// The first message, until it is returned to the caller.
     first: Option<v1::WatchResponse>,
 }
 
 impl Client {
-    /// Watches what the request says, over a connection of its own: messages that nobody takes hold up no other call. Nothing is
-    /// asked before [`Watch::message`] is called.
+    /// Creates a watch on its own connection, so that unread messages do not block other calls. No request is sent
+    /// until [`Watch::message`] is called.
     pub fn watch(&self, mut message: v1::WatchRequest) -> Watch {
         if message.tenant.is_empty() {
             message.tenant.clone_from(&self.options.tenant);
@@ -46,14 +46,16 @@ impl Client {
 }
 
 impl Watch {
-    /// Where a later watch goes on without missing or repeating anything; empty before the first message.
+    /// Returns the token from which a later watch resumes without gaps or duplicates. It is empty before the first
+    /// message.
     pub fn token(&self) -> &str {
         &self.request.since
     }
 
-    /// Waits for the next message; the first is a checkpoint. When a node fails, another is asked from where this one stopped,
-    /// until the timeout of the client; after an error that says so, calling again goes on trying. Giving a call up loses
-    /// nothing.
+    /// Waits for the next message. The first message is a checkpoint.
+    ///
+    /// When a node fails, the watch resumes on another node, retrying until the client's timeout. After a timeout
+    /// error, calling this method again continues to retry. The method is cancel-safe.
     pub fn message(&mut self) -> BoxFuture<'_, Result<v1::WatchResponse, Error>> {
         async move {
             loop {
@@ -81,7 +83,8 @@ impl Watch {
     }
 }
 
-/// A stream has begun once its first message is there: one that ends before counts as a call that failed, with a pause behind it.
+/// Opens a stream and waits for its first message. A stream that ends earlier is treated as a failed attempt, so that
+/// backoff applies.
 async fn open(client: &Client, request: &v1::WatchRequest) -> Result<Stream, Error> {
     let method = |channel, request| async move {
         let mut client = WatchClient::new(channel).max_decoding_message_size(limit::EVENT_BYTES_MAX);
@@ -94,7 +97,7 @@ async fn open(client: &Client, request: &v1::WatchRequest) -> Result<Stream, Err
 }
 
 fn ended() -> Status {
-    Status::unavailable("the node ended the watch and did not say why")
+    Status::unavailable("the node ended the watch without an error status")
 }
 
 impl Stream {
@@ -104,15 +107,15 @@ impl Stream {
         }
         match timeout(silence_max, self.messages.message()).await {
             Ok(message) => message?.ok_or_else(ended),
-            Err(_) => Err(Status::unavailable(format!("`{}` said nothing for {silence_max:?}", self.node))),
+            Err(_) => Err(Status::unavailable(format!("`{}` sent nothing for {silence_max:?}", self.node))),
         }
     }
 }
 
-/// Whether watching on, perhaps elsewhere, may do better.
+/// Returns whether resuming the watch, possibly on another node, may succeed.
 fn is_resumable(status: &Status) -> bool {
     let reason = Error::answered(status).reason().to_owned();
-    // A connection that breaks within a stream is an internal error of nobody.
+    // A connection that breaks mid-stream is reported as `Internal` without a reason.
     let is_broken = status.code() == Code::Internal && reason.is_empty();
     is_worth_another(status) || is_broken || ELSEWHERE.contains(&reason.as_str())
 }

@@ -11,14 +11,14 @@ use crate::error::{Error, Kind};
 const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
 
 impl Client {
-    /// Like [`Client::call`], for a method that changes something.
+    /// Like [`Client::call`], for a write.
     pub(crate) async fn write<M, R, F, Fut>(&self, message: M, method: F) -> Result<R, Error>
     where
         M: Clone,
         F: Fn(Channel, Request<M>) -> Fut,
         Fut: Future<Output = Result<Response<R>, Status>>,
     {
-        // An attempt counts from its start, so that one which is abandoned at its deadline stays counted.
+        // An attempt is counted when it starts, so that one abandoned at its deadline stays counted.
         let (uncertain, method) = (&AtomicUsize::new(0), &method);
         let counted = |channel, request| async move {
             uncertain.fetch_add(1, Ordering::Relaxed);
@@ -34,7 +34,7 @@ impl Client {
     }
 }
 
-/// Whether the attempt never left this machine, or a node rejected it.
+/// Returns whether the attempt was never sent or was rejected by a node.
 fn changed_nothing(status: &Status) -> bool {
     let mut causes = std::iter::successors(std::error::Error::source(status), |cause| cause.source());
     let error = Error::answered(status);
@@ -43,9 +43,10 @@ fn changed_nothing(status: &Status) -> bool {
         || !matches!(error.reason(), "" | OUTCOME_UNKNOWN | "DEADLINE_EXCEEDED" | "UNEXPECTED_OUTCOME")
 }
 
-/// The error of a write of which some attempt may have been applied.
+/// Returns the error for a write of which some attempt may have been applied.
 fn after_uncertain_attempt(last: Error) -> Error {
-    // A refusal by the state machine is the outcome stored under the write's key. Quotas, load and rights are checked before that.
+    // A refusal by the state machine is the outcome stored under the idempotency key. Quotas, load and permissions are
+    // checked before that.
     let stands = match last.kind() {
         Kind::Invalid | Kind::NotFound | Kind::AlreadyExists | Kind::Internal => true,
         Kind::Refused => !matches!(last.reason(), "PERMISSION_DENIED" | "UNAUTHENTICATED"),
