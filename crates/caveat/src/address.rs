@@ -1,8 +1,8 @@
-//! Addresses of IPv4 and IPv6, and ranges of them.
+//! IPv4 and IPv6 addresses and CIDR ranges.
 
 use core::net::IpAddr;
 
-/// A range of addresses: those that begin with the same bits.
+/// A CIDR range: the addresses that share a prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Range {
     address: IpAddr,
@@ -10,7 +10,7 @@ pub(crate) struct Range {
 }
 
 impl Range {
-    /// Reads `ADDRESS/BITS`. Bits of the address beyond those that count do not matter.
+    /// Parses `ADDRESS/BITS`. Address bits beyond the prefix length are ignored.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (address, bits) = text.split_once('/')?;
         let address: IpAddr = address.parse().ok()?;
@@ -19,8 +19,8 @@ impl Range {
         (bits <= if address.is_ipv4() { 32 } else { 128 }).then_some(Self { address, bits })
     }
 
-    /// Whether an address is in it. None is in a range of the other version, not even one of IPv4 that is written as one
-    /// of IPv6.
+    /// Returns whether the range contains `address`. An address never matches a range of the other IP version, even if
+    /// it is an IPv4-mapped IPv6 address.
     pub(crate) fn contains(self, address: IpAddr) -> bool {
         match (self.address, address) {
             (IpAddr::V4(start), IpAddr::V4(address)) => {
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_hold_what_begins_with_the_same_bits() {
+    fn ranges_contain_addresses_with_the_same_prefix() {
         for (range, address, held) in [
             ("10.0.0.0/8", "10.255.1.2", true),
             ("10.0.0.0/8", "11.0.0.0", false),

@@ -1,6 +1,7 @@
-//! What operators and functions do with values.
+//! Implementations of the operators and functions.
 //!
-//! Types that are known beforehand were checked; the others are checked here. Work that grows with its input is charged.
+//! Static types were checked at compile time; dynamic types are checked here. Work that grows with its input is charged
+//! to the meter.
 
 mod arithmetic;
 mod conversion;
@@ -19,7 +20,7 @@ use crate::value::{Map, Order, Value};
 
 pub(crate) type Applied = Result<Value, Box<Error>>;
 
-/// Applies a function to what it takes: one value or two.
+/// Applies a function to its one or two arguments.
 pub(crate) fn apply(function: Function, first: &Value, second: Option<&Value>, meter: &mut Meter) -> Applied {
     match second {
         None => apply_to_one(function, first, meter),
@@ -89,13 +90,13 @@ fn apply_to_two(function: Function, one: &Value, two: &Value, meter: &mut Meter)
     }
 }
 
-/// The error of values that a function does not take.
+/// Returns the error for arguments of types that the function does not accept.
 pub(crate) fn wrong_operands<T>(function: Function, given: &[&Value]) -> Result<T, Box<Error>> {
     let kinds: Vec<&str> = given.iter().map(|value| value.kind()).collect();
     Err(Box::new(Error::WrongOperands { operation: function.name(), given: kinds.join(" and ") }))
 }
 
-/// Reads a range of addresses.
+/// Parses a CIDR range.
 pub(crate) fn range_of(text: &str) -> Result<Range, Box<Error>> {
     Range::parse(text).ok_or_else(|| Box::new(Error::NotRange { given: shortened(text) }))
 }
@@ -109,7 +110,7 @@ fn order(function: Function, one: &Value, two: &Value, meter: &mut Meter, wanted
     }
     match one.compare(two) {
         Some(Order::Is(order)) => Ok(Value::Bool(wanted(order))),
-        // It is neither less nor greater.
+        // NaN is neither less nor greater than any number.
         Some(Order::NotNumber) => Ok(Value::Bool(false)),
         None => wrong_operands(function, &[one, two]),
     }
@@ -178,7 +179,7 @@ fn size(value: &Value, meter: &mut Meter) -> Applied {
         Value::Map(map) => map.entries().len(),
         _ => return wrong_operands(Function::Size, &[value]),
     };
-    // INVARIANT: nothing in memory has more parts than an i64 counts.
+    // INVARIANT: the size of an in-memory value fits in an i64.
     Ok(Value::Int(i64::try_from(size).expect("sizes fit")))
 }
 
@@ -197,13 +198,14 @@ fn texts(function: Function, text: &str, part: &str, meter: &mut Meter) -> Resul
     })
 }
 
-/// Tries a pattern on a text.
+/// Returns whether `pattern` matches `text`.
 pub(crate) fn is_match(text: &str, pattern: &Pattern, meter: &mut Meter) -> Result<bool, Box<Error>> {
     meter.charge(match_steps(pattern.states(), text.len() as u64))?;
     Ok(pattern.is_in(text))
 }
 
-/// Whether all that is in a map is in another as well: other values are equal, and maps are subtrees again.
+/// Returns whether every entry of `one` is also in `two`. Nested maps are compared recursively and other values by
+/// equality.
 fn is_subtree(one: &Arc<Map>, two: &Arc<Map>, meter: &mut Meter) -> Result<bool, Box<Error>> {
     for (key, value) in one.entries() {
         meter.charge(1)?;

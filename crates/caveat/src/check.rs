@@ -1,7 +1,7 @@
-//! From an expression as written to one that is known to fit together.
+//! The type checker, which turns a syntax tree into a well-typed expression tree.
 //!
-//! Whatever has a problem counts as [`Kind::Any`] afterwards, so that one mistake is reported once. The parser has limited
-//! the depth, so this recurses.
+//! A subexpression with an error gets the type [`Kind::Any`], so that each mistake is reported once. Recursion is safe
+//! because the parser limits the depth.
 
 mod call;
 mod loops;
@@ -21,14 +21,14 @@ use crate::syntax::{Expression, ExpressionKind, Name, UnaryOperator};
 use crate::tree::Node;
 use crate::value::Value;
 
-/// What became of an expression.
+/// A type-checked expression.
 pub(crate) struct Checked {
     pub(crate) node: Node,
-    /// The parameters that it mentions.
+    /// The parameters that the expression references.
     pub(crate) referenced: Missing,
 }
 
-/// Checks a whole expression over the parameters, which are numbered in their order.
+/// Type-checks an expression. Parameters are numbered by their position in `parameters`.
 pub(crate) fn check(
     edition: Edition,
     parameters: &[(Arc<str>, Kind)],
@@ -45,7 +45,7 @@ pub(crate) fn check(
         problems,
     };
     let (node, kind) = checker.part(expression);
-    // It must be known to be bool beforehand, so that a caveat cannot turn out to be none.
+    // The result must be statically typed as bool, so that a caveat cannot evaluate to another type.
     if kind != Kind::Bool && (kind != Kind::Any || checker.problems.is_empty()) {
         let problem = ProblemKind::NotBool { place: "the result", found: kind.to_string() };
         checker.report(expression.span.clone(), problem);
@@ -62,17 +62,17 @@ pub(crate) fn check(
 struct Checker<'c> {
     edition: Edition,
     parameters: &'c [(Arc<str>, Kind)],
-    /// Of the macros around what is being checked, outermost first.
+    /// The variables of the enclosing macros, outermost first.
     variables: Vec<(String, Kind)>,
     referenced: Missing,
-    /// How many patterns were compiled.
+    /// The number of patterns compiled so far.
     patterns: usize,
-    /// How large their automatons are.
+    /// The total size of the compiled patterns' automata.
     pattern_bytes: usize,
     problems: Vec<Problem>,
 }
 
-/// A part that fits together, and its type.
+/// A checked subexpression and its type.
 type Part = (Node, Kind);
 
 impl Checker<'_> {
@@ -104,7 +104,7 @@ impl Checker<'_> {
         }
     }
 
-    /// A part that must be true or false.
+    /// Checks a subexpression that must be a bool.
     fn condition(&mut self, expression: &Expression, place: &'static str) -> Node {
         let (node, kind) = self.part(expression);
         if !matches!(kind, Kind::Bool | Kind::Any) {
@@ -194,19 +194,19 @@ impl Checker<'_> {
         }
     }
 
-    /// Whether there are as many problems as are reported, so that no more are looked into.
+    /// Returns whether the limit on reported problems has been reached, after which diagnosis is skipped.
     fn is_full(&self) -> bool {
         self.problems.len() >= limit::PROBLEMS_MAX
     }
 
-    /// Reports a problem; what stands in place of the part fits everywhere.
+    /// Reports a problem and returns a placeholder that is compatible with every type.
     fn refused(&mut self, span: &Range<usize>, kind: ProblemKind) -> Part {
         self.report(span.clone(), kind);
         (Node::Constant(Value::Null), Kind::Any)
     }
 }
 
-/// The type of a field, if a value of a type has fields.
+/// Returns the type of the fields of `kind`, or `None` if it has no fields.
 fn field_kind(kind: &Kind) -> Option<Kind> {
     match kind {
         Kind::Any => Some(Kind::Any),
@@ -215,7 +215,7 @@ fn field_kind(kind: &Kind) -> Option<Kind> {
     }
 }
 
-/// The value of a part that is the same every time.
+/// Returns the value of a constant node.
 fn constant(node: &Node) -> Option<&Value> {
     match node {
         Node::Constant(value) => Some(value),

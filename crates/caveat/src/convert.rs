@@ -1,4 +1,4 @@
-//! From what a context says to what a parameter takes.
+//! Converts context values to the declared types of parameters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,10 +14,10 @@ use crate::types::Type;
 use crate::value::number::whole;
 use crate::value::{Key, Value};
 
-/// The first whole number that a floating-point number cannot tell from its neighbour.
+/// The first integer that a double cannot distinguish from the next one (2^53).
 const EXACT_END: i64 = 9_007_199_254_740_992;
 
-/// Reads a value of a context as one of a parameter.
+/// Converts a context value to the type of a parameter.
 pub(crate) fn convert(parameter: &Arc<str>, expected: &Type, given: &model::Value) -> Result<Value, Box<Error>> {
     match read(expected, given) {
         Ok(value) => Ok(value),
@@ -29,11 +29,11 @@ pub(crate) fn convert(parameter: &Arc<str>, expected: &Type, given: &model::Valu
     }
 }
 
-/// Why a value is not one of a type.
+/// The reason that a value does not convert to a type.
 enum Misfit {
-    /// It, or a part of it, is another.
+    /// The value, or a part of it, has the wrong type.
     Type { given: String, form: &'static str },
-    /// It is too deep.
+    /// The value is nested too deeply.
     Nesting(Box<Error>),
 }
 
@@ -71,7 +71,7 @@ fn read(expected: &Type, given: &model::Value) -> Result<Value, Misfit> {
     value.ok_or_else(|| Misfit::Type { given: shown(given), form: expected.form() })
 }
 
-/// A value as it is. Numbers are floating-point numbers where those are exact, as with everyone who sends JSON.
+/// Converts a value for a parameter of type `any`. Numbers become doubles where that is exact, as is usual for JSON.
 fn any(given: &model::Value) -> Result<Value, Misfit> {
     Ok(match given {
         model::Value::Null => Value::Null,
@@ -99,7 +99,7 @@ fn map(
     Value::map(entries?).map_err(Misfit::Nesting)
 }
 
-/// A whole number, or the text of one.
+/// Reads an integer from a number or a string.
 fn integer(given: &model::Value) -> Option<i128> {
     match given {
         model::Value::Int(value) => Some(i128::from(*value)),
@@ -107,7 +107,7 @@ fn integer(given: &model::Value) -> Option<i128> {
         model::Value::Double(value) => whole(value.get()),
         model::Value::Text(text) => match text.parse() {
             Ok(whole) => Some(whole),
-            // Such as `42.0`; only as far as nothing is rounded.
+            // Accepts forms such as `42.0`, but only in the range where a double is exact.
             Err(_) => number(text).filter(|number| number.abs() < 9_007_199_254_740_992.0).and_then(whole),
         },
         model::Value::Null | model::Value::Bool(_) | model::Value::List(_) | model::Value::Map(_) => None,
@@ -125,13 +125,13 @@ fn double(given: &model::Value) -> Option<f64> {
     }
 }
 
-/// The number of a text. Infinity and what is no number have no text here.
+/// Parses a finite number. Infinity and NaN are rejected.
 fn number(text: &str) -> Option<f64> {
     let is_plain = text.bytes().all(|letter| letter.is_ascii_digit() || b"+-.eE".contains(&letter));
     text.parse().ok().filter(|number: &f64| is_plain && number.is_finite())
 }
 
-/// A value as messages show it. Only its beginning is printed, because it may be large.
+/// Formats a value for an error message. Lists and maps are only named, because they may be large.
 fn shown(given: &model::Value) -> String {
     match given {
         model::Value::List(_) => "a list".to_owned(),

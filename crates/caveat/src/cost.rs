@@ -1,9 +1,9 @@
-//! What an expression may cost, before it is evaluated.
+//! Static cost estimation for expressions.
 //!
-//! Nothing repeats but by macros, so a bound follows from how large their lists can be. Lists that the expression itself
-//! makes are as large as it says; for what comes from the context an assumption stands in.
+//! Only macros loop, so an upper bound follows from the maximum sizes of their lists. The size of a list that the
+//! expression builds is known; values from the context are given an assumed size.
 //!
-//! INVARIANT: an evaluation takes no more steps than the bound, as long as its context is within the assumption.
+//! INVARIANT: an evaluation takes no more steps than the bound, as long as its context is within the assumed sizes.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,18 +15,18 @@ use crate::tree::{Loop, LoopKind, Node};
 use crate::types::Type;
 use crate::value::Value;
 
-/// How many steps an evaluation takes at most. A step is a node of the expression, an element that is looked at, or 64
-/// bytes of text; it takes some tens of nanoseconds.
+/// Upper bounds on the number of steps in an evaluation. A step is one expression node, one visited element, or 64
+/// bytes of text, and takes some tens of nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cost {
-    /// While every list and map of the context has at most [`limit::ELEMENTS_ASSUMED`] elements and every text at most
-    /// [`limit::TEXT_BYTES_ASSUMED`] bytes. At most [`limit::STEPS_MAX`].
+    /// The bound if every list and map in the context has at most [`limit::ELEMENTS_ASSUMED`] elements and every string
+    /// at most [`limit::TEXT_BYTES_ASSUMED`] bytes. At most [`limit::STEPS_MAX`].
     pub assumed_steps: u64,
-    /// With any context. At most [`limit::STEPS_MAX`], where evaluation ends with an error.
+    /// The bound for any context. At most [`limit::STEPS_MAX`], at which evaluation stops with an error.
     pub most_steps: u64,
 }
 
-/// How large what comes from a context is, at most.
+/// The assumed maximum sizes of context values.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Assumption {
     elements: u64,
@@ -34,45 +34,45 @@ pub(crate) struct Assumption {
 }
 
 impl Assumption {
-    /// What expressions are judged by.
+    /// The sizes used to accept or reject an expression.
     pub(crate) const USUAL: Self = Self { elements: limit::ELEMENTS_ASSUMED, text_bytes: limit::TEXT_BYTES_ASSUMED };
-    /// An element takes two bytes at least.
+    /// The largest possible context. Each element takes at least two bytes.
     pub(crate) const WORST: Self = Self {
         elements: portcullis_model::limit::CONTEXT_BYTES_MAX as u64 / 2,
         text_bytes: portcullis_model::limit::CONTEXT_BYTES_MAX as u64,
     };
 }
 
-/// The most steps of a node within an assumption; it stops counting at the largest number.
+/// Returns an upper bound on the steps of a node under an assumption, saturating at `u64::MAX`.
 pub(crate) fn bound(node: &Node, parameters: &[(Arc<str>, Type)], assumption: Assumption) -> u64 {
     let parameters = parameters.iter().map(|(_, kind)| assumption.shape(kind)).collect();
     Estimate { assumption, parameters, variables: Vec::new() }.node(node).steps
 }
 
-/// How large a value may be.
+/// Upper bounds on the size of a value.
 #[derive(Clone, Debug)]
 struct Shape {
-    /// Its elements, if it is a list or map.
+    /// The number of elements, for a list or map.
     elements: u64,
-    /// Its bytes, if it is a text or bytes.
+    /// The length, for a string or bytes.
     bytes: u64,
-    /// The steps to look at all of it.
+    /// The steps needed to traverse the whole value.
     total: u64,
     inner: Inner,
-    /// How many levels of elements are known.
+    /// The number of nesting levels with a known shape.
     depth: u32,
 }
 
-/// What is known of the elements of a value; for a map its keys and values.
+/// The shape of a list's elements, or of a map's keys and values.
 #[derive(Clone, Debug)]
 enum Inner {
     Unknown,
-    /// They are no larger than the value itself, nor is what is in them.
+    /// The elements, at every depth, are bounded by the shape of the value itself.
     Same,
     Of(Rc<Shape>),
 }
 
-/// The steps of a node, and the shape of its value.
+/// The step bound of a node and the shape of its value.
 struct Estimated {
     steps: u64,
     shape: Shape,
@@ -84,7 +84,7 @@ struct Estimate {
     variables: Vec<Shape>,
 }
 
-/// A value of bounded size: a number, a time, or a text made of one.
+/// A value of bounded size: a number, a time, or the string form of one.
 const SMALL: Shape = Shape { elements: 0, bytes: STEP_BYTES, total: 1, inner: Inner::Unknown, depth: 0 };
 
 impl Assumption {
@@ -100,7 +100,7 @@ impl Assumption {
         }
     }
 
-    /// Whatever a context may hold. What is within it is no larger than all of it.
+    /// Returns the shape of an arbitrary context value. Its nested values are no larger than the whole.
     fn unknown(self) -> Shape {
         let total = self.elements.saturating_mul(2).saturating_add(self.text_bytes / STEP_BYTES);
         Shape { elements: self.elements, bytes: self.text_bytes, total, inner: Inner::Unknown, depth: 0 }
@@ -121,8 +121,8 @@ impl Shape {
         Self { elements, bytes: 0, total, inner: Inner::Of(Rc::new(inner)), depth }
     }
 
-    /// One level that stands for all that are known, and for one more above them. A chain of any length could not be
-    /// dropped by recursion.
+    /// Collapses all known levels, plus one enclosing level, into a single level. Dropping an unbounded chain of shapes
+    /// recursively could overflow the stack.
     fn levelled(self, elements: u64) -> Self {
         let (mut elements, mut bytes) = (elements.max(self.elements), self.bytes);
         let mut next = self.inner;
@@ -158,7 +158,7 @@ impl Shape {
         }
     }
 
-    /// What is either of two.
+    /// Returns a shape that bounds both `self` and `other`.
     fn or(self, other: Self) -> Self {
         Self {
             elements: self.elements.max(other.elements),
@@ -195,7 +195,7 @@ impl Estimate {
         Estimated { steps: steps.saturating_add(1), shape }
     }
 
-    /// Without the step that the node itself takes.
+    /// Estimates a node, excluding the one step for the node itself.
     fn parts(&mut self, node: &Node) -> Estimated {
         match node {
             Node::Constant(value) => Estimated { steps: 0, shape: Shape::of(value) },
@@ -226,7 +226,7 @@ impl Estimate {
                 for (key, value) in entries {
                     let (key, value) = (self.node(key), self.node(value));
                     steps = steps.saturating_add(key.steps).saturating_add(value.steps);
-                    // Keys are elements when a macro goes through them.
+                    // Macros iterate over the keys, so keys are treated as elements.
                     let shape = key.shape.or(value.shape);
                     inner = Some(inner.map_or_else(|| shape.clone(), |known: Shape| known.or(shape.clone())));
                 }
@@ -255,7 +255,7 @@ impl Estimate {
             Function::Add => {
                 let elements = one.elements.saturating_add(two.elements);
                 let bytes = one.bytes.saturating_add(two.bytes);
-                // A list takes a step for each element, and a text for each 64 bytes of the result.
+                // Concatenation takes one step per list element, or per 64 bytes of the resulting string.
                 let total = both.saturating_add(1);
                 (elements.max(total), Shape { elements, bytes, total, ..one.or(two) })
             }
@@ -296,7 +296,7 @@ impl Estimate {
         let body = self.node(&node.body);
         self.variables.pop();
         let each = filter.saturating_add(body.steps).saturating_add(1);
-        // An unknown range is gone through once, even if it is empty.
+        // The body is evaluated once for an unknown range, even if the range is empty.
         let own = range.shape.elements.max(1).saturating_mul(each);
         let shape = match node.kind {
             LoopKind::All | LoopKind::Exists | LoopKind::ExistsOne => SMALL,

@@ -1,4 +1,4 @@
-//! Why a caveat cannot be evaluated. None of these is an allow.
+//! Caveat evaluation errors. An error never results in an allow.
 
 use std::sync::Arc;
 
@@ -6,37 +6,37 @@ use crate::edition::Edition;
 use crate::types::Type;
 use crate::wording_v8;
 
-/// Why a context does not fit a caveat, or why an evaluation has no verdict. The same context gives the same error
-/// everywhere; calling again without changing it does not help.
+/// An invalid context or a failed evaluation. The same context produces the same error on every node, so retrying with
+/// it does not help.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// A context names what is no parameter of the caveat.
+    /// The context contains a name that is not a parameter of the caveat.
     #[error("there is no parameter `{name}`: {}", remedy(.similar.as_deref()))]
     UnknownParameter {
-        /// The name.
+        /// The unknown name.
         name: Arc<str>,
-        /// A parameter whose name is similar.
+        /// A parameter with a similar name.
         similar: Option<Arc<str>>,
     },
-    /// A context gives a parameter what its type does not take.
+    /// A context value does not match the type of its parameter.
     #[error("parameter `{parameter}` takes {expected}, and `{given}` does not fit: give {form}")]
     WrongType {
         /// The parameter.
         parameter: Arc<str>,
         /// The type of the parameter.
         expected: Type,
-        /// The value, or the part of it that does not fit, shortened.
+        /// The value, or the mismatched part of it, truncated.
         given: String,
-        /// What the type of that part looks like.
+        /// A description of the format expected for that part.
         form: &'static str,
     },
-    /// A map does not have a key.
+    /// A key is not in the map.
     #[error("there is no key `{key}`: give it, or ask `has` or `in` first")]
     NoSuchKey {
-        /// The key, shortened.
+        /// The key, truncated.
         key: String,
     },
-    /// A list does not have an element.
+    /// A list index is out of range.
     #[error("there is no element {index} in a list of {length}: compare with `size` first")]
     NoSuchElement {
         /// The index.
@@ -44,7 +44,7 @@ pub enum Error {
         /// The length of the list.
         length: usize,
     },
-    /// A result does not fit its type.
+    /// A result overflows its type.
     #[error("the result of `{operation}` is too large or too small for {result}: give other values")]
     Overflow {
         /// The operator or function.
@@ -58,7 +58,7 @@ pub enum Error {
         /// The operator.
         operation: &'static str,
     },
-    /// Values whose type was not known beforehand do not go together.
+    /// Dynamically typed operands have types that the operation does not accept.
     #[error("`{operation}` does not take {given}: convert them, or declare the parameters with their types")]
     WrongOperands {
         /// The operator or function.
@@ -69,40 +69,40 @@ pub enum Error {
     /// A value cannot be converted.
     #[error("`{given}` does not convert to {expected}: give {form}")]
     Unconvertible {
-        /// What it should have become.
+        /// The target type.
         expected: Type,
-        /// The value, shortened.
+        /// The value, truncated.
         given: String,
-        /// What would convert.
+        /// A description of the expected format.
         form: &'static str,
     },
-    /// A text is no range of addresses.
+    /// A string is not a CIDR range.
     #[error("`{given}` is no range of addresses: give one such as `10.0.0.0/8` or `2001:db8::/32`")]
     NotRange {
-        /// The text, shortened.
+        /// The string, truncated.
         given: String,
     },
-    /// A text is no time zone that is the same everywhere.
+    /// A string is not `UTC` or a fixed offset, the only time zones that resolve identically on every node.
     #[error("`{given}` is no time zone that is the same everywhere: give an offset such as `+02:00`, or `UTC`")]
     NotZone {
-        /// The text, shortened.
+        /// The string, truncated.
         given: String,
     },
-    /// A text is no pattern, or one that is too large.
+    /// A string is not a valid pattern, or the pattern is too large.
     #[error("`{given}` is no pattern: {problem}")]
     NotPattern {
-        /// The text, shortened.
+        /// The string, truncated.
         given: String,
-        /// What is wrong with it, and what to do.
+        /// The problem and its remedy.
         problem: PatternProblem,
     },
-    /// The same key twice in a map that the expression makes.
+    /// A map literal has a duplicate key.
     #[error("the key `{key}` comes twice: keep one of them")]
     DuplicateKey {
-        /// The key, shortened.
+        /// The key, truncated.
         key: String,
     },
-    /// A text would be longer than `limit::TEXT_BYTES_MAX`.
+    /// A string would be longer than `limit::TEXT_BYTES_MAX`.
     #[error("a text would be {length} bytes long, and the most is {most}: give shorter ones")]
     TextTooLong {
         /// Its length in bytes.
@@ -110,13 +110,13 @@ pub enum Error {
         /// The limit in bytes.
         most: usize,
     },
-    /// A value is deeper than `limit::VALUE_NESTING_MAX`.
+    /// A value is nested more deeply than `limit::VALUE_NESTING_MAX`.
     #[error("a value is nested more than {most} levels deep: give a flatter one")]
     TooDeep {
         /// The limit in levels.
         most: u32,
     },
-    /// The evaluation took more than `limit::STEPS_MAX`.
+    /// The evaluation exceeded `limit::STEPS_MAX`.
     #[error("the caveat takes more than {most} steps with this context: give less, or simplify the expression")]
     CostExceeded {
         /// The limit in steps.
@@ -124,10 +124,10 @@ pub enum Error {
     },
 }
 
-/// What is wrong with a pattern of `matches`.
+/// A problem with a `matches` pattern.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PatternProblem {
-    /// It is longer than `limit::PATTERN_BYTES_MAX`.
+    /// The pattern is longer than `limit::PATTERN_BYTES_MAX`.
     #[error("it is {length} bytes long, and the most is {most}: shorten it")]
     TooLong {
         /// Its length in bytes.
@@ -135,16 +135,16 @@ pub enum PatternProblem {
         /// The limit in bytes.
         most: usize,
     },
-    /// It is not of the syntax of RE2.
+    /// The pattern is not valid RE2 syntax.
     #[error("correct its syntax, which is that of RE2: escape signs that stand for themselves by `\\`, close groups")]
     Syntax,
-    /// There are more than `limit::PATTERNS_MAX`.
+    /// The expression has more than `limit::PATTERNS_MAX` patterns.
     #[error("there are more than {most} in one expression: join some by `|`")]
     TooMany {
         /// The limit.
         most: usize,
     },
-    /// Its automaton is larger than `limit::PATTERN_MEMORY_BYTES_MAX`, or `limit::GIVEN_PATTERN_MEMORY_BYTES_MAX`.
+    /// The compiled automaton exceeds `limit::PATTERN_MEMORY_BYTES_MAX` or `limit::GIVEN_PATTERN_MEMORY_BYTES_MAX`.
     #[error("it takes more than the {most} bytes of memory that are left: repeat less, or use smaller classes")]
     TooLarge {
         /// The limit in bytes.
@@ -153,13 +153,13 @@ pub enum PatternProblem {
 }
 
 impl Error {
-    /// Returns the message as an edition words it.
+    /// Returns the message in the wording of `edition`.
     pub fn message(&self, edition: Edition) -> String {
         if edition == Edition::V8 { wording_v8::error(self) } else { self.to_string() }
     }
 
-    /// Whether an operand that decides alone, as `true` in `||`, makes this irrelevant. What is wrong with the context as
-    /// a whole, and the end of the budget, are never irrelevant.
+    /// Returns whether a short-circuiting operand, such as `true` in `||`, suppresses this error. An invalid context
+    /// and an exhausted step budget are never suppressed.
     pub(crate) fn yields(&self) -> bool {
         match self {
             Self::UnknownParameter { .. } | Self::WrongType { .. } | Self::CostExceeded { .. } => false,
@@ -179,10 +179,10 @@ impl Error {
     }
 }
 
-/// Most characters of a value that a message repeats.
+/// The maximum number of characters of a value that a message quotes.
 const SHOWN_CHARS: usize = 40;
 
-/// A value as messages show it.
+/// Truncates a value for use in a message.
 pub(crate) fn shortened(text: &str) -> String {
     match text.char_indices().nth(SHOWN_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]),

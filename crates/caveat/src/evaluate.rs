@@ -1,9 +1,9 @@
-//! Evaluation over what is known.
+//! Partial evaluation of expressions.
 //!
-//! A part of an expression has a value, or is unknown because of parameters that are missing, or fails. An operand that
-//! decides alone decides: `true` in `||` and `false` in `&&`, whatever the others are. Otherwise what is unknown wins over
-//! what failed, because the missing parameter may yet decide. So every parameter that can still matter is found in one go,
-//! and filling one in never takes back an answer.
+//! A subexpression has a value, is unknown because parameters are missing, or fails. A short-circuiting operand (`true`
+//! in `||`, `false` in `&&`) determines the result regardless of the other operands. Otherwise unknown takes precedence
+//! over an error, because the missing parameter could still short-circuit. As a result, one pass finds every parameter
+//! that can still matter, and supplying one never reverses a result.
 
 mod loops;
 
@@ -18,21 +18,21 @@ use crate::missing::Missing;
 use crate::tree::Node;
 use crate::value::{Key, Map, Value};
 
-/// What a part of an expression turned out to be.
+/// The result of evaluating a subexpression.
 #[derive(Clone, Debug)]
 pub(crate) enum Outcome {
     Known(Value),
-    /// It depends on these parameters.
+    /// The result depends on these missing parameters.
     Unknown(Missing),
 }
 
 pub(crate) type Evaluated = Result<Outcome, Box<Error>>;
 
-/// One evaluation.
+/// The state of one evaluation.
 pub(crate) struct Evaluation<'p> {
-    /// The parameters by number; `None` is missing.
+    /// The parameter values by index. `None` means missing.
     parameters: &'p [Option<Value>],
-    /// What the variables of the macros under way are.
+    /// The variables of the macros being evaluated.
     variables: Vec<Outcome>,
     pub(crate) meter: Meter,
 }
@@ -77,7 +77,7 @@ impl<'p> Evaluation<'p> {
         }
     }
 
-    /// A row of operands, where one that is `decisive` decides.
+    /// Evaluates a chain of `&&` or `||` operands, which short-circuits on the value `decisive`.
     fn row(&mut self, operands: &[Node], decisive: bool) -> Evaluated {
         let mut row = Row::new(decisive);
         for operand in operands {
@@ -102,7 +102,8 @@ impl<'p> Evaluation<'p> {
         }
     }
 
-    /// What is missing in a part that may turn out not to matter, so that what fails in it does not either.
+    /// Returns the missing parameters of a subexpression that may turn out to be irrelevant. Suppressible errors are
+    /// ignored.
     fn missing_in(&mut self, node: &Node) -> Result<Missing, Box<Error>> {
         match self.node(node) {
             Ok(Outcome::Known(_)) => Ok(Missing::default()),
@@ -116,7 +117,7 @@ impl<'p> Evaluation<'p> {
         let (first, second) = match arguments {
             [only] => (self.node(only)?, None),
             [first, second] => (self.node(first)?, Some(self.node(second)?)),
-            // INVARIANT: the check gives every call one or two.
+            // INVARIANT: the type checker only builds calls with one or two arguments.
             _ => unreachable!("`{}` takes one value or two", function.name()),
         };
         match (first, second) {
@@ -132,7 +133,7 @@ impl<'p> Evaluation<'p> {
         }
     }
 
-    /// Goes on with the value of a part, if it is known.
+    /// Applies `go_on` to the value of a subexpression, if the value is known.
     fn with(&mut self, node: &Node, go_on: impl FnOnce(Value, &mut Meter) -> Result<Value, Box<Error>>) -> Evaluated {
         match self.node(node)? {
             Outcome::Known(value) => go_on(value, &mut self.meter).map(Outcome::Known),
@@ -195,13 +196,13 @@ fn has(map: &Arc<Map>, key: &Arc<str>, meter: &mut Meter) -> Result<Value, Box<E
     Ok(Value::Bool(map.entries().contains_key(&Key::Text(Arc::clone(key)))))
 }
 
-/// Whether a condition holds.
+/// The result of evaluating a condition.
 enum Truth {
     Known(bool),
     Unknown(Missing),
 }
 
-/// The state of a row of conditions, where one that is `decisive` decides.
+/// Accumulates a chain of conditions, which short-circuits on the value `decisive`.
 struct Row {
     decisive: bool,
     decided: bool,
@@ -214,12 +215,12 @@ impl Row {
         Self { decisive, decided: false, missing: None, error: None }
     }
 
-    /// Takes the next condition; returns whether it is decided.
+    /// Adds the next condition and returns whether the chain has short-circuited.
     fn add(&mut self, truth: Result<Truth, Box<Error>>) -> Result<bool, Box<Error>> {
         match truth {
             Ok(Truth::Known(value)) => self.decided = value == self.decisive,
             Ok(Truth::Unknown(more)) => self.missing.get_or_insert_with(Missing::default).add(&more),
-            // The first error stands for all, so that it does not depend on how many follow.
+            // Keep the first error, so that the result does not depend on later ones.
             Err(error) if error.yields() => drop(self.error.get_or_insert(error)),
             Err(error) => return Err(error),
         }

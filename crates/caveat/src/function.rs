@@ -1,4 +1,4 @@
-//! The operators and functions, and what they take.
+//! Operators, functions and their signatures.
 
 use crate::edition::Edition;
 use crate::kind::Kind;
@@ -19,7 +19,7 @@ pub(crate) enum Function {
     Divide,
     Remainder,
     Negate,
-    /// An element of a list, or the value of a key of a map.
+    /// Indexes a list by position or a map by key.
     Index,
     Size,
     Contains,
@@ -32,7 +32,7 @@ pub(crate) enum Function {
     Convert(Target),
 }
 
-/// A part of a time.
+/// A component of a timestamp, or a unit of a duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     FullYear,
@@ -47,7 +47,7 @@ pub(crate) enum Part {
     Milliseconds,
 }
 
-/// What a conversion results in.
+/// The target type of a conversion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Target {
     Bool,
@@ -58,23 +58,23 @@ pub(crate) enum Target {
     Bytes,
     Duration,
     Timestamp,
-    /// The same value; its type is no longer known.
+    /// Leaves the value unchanged but makes its type dynamic.
     Any,
 }
 
-/// A way to call a function.
+/// One overload of a function.
 pub(crate) struct Signature {
     pub(crate) name: &'static str,
     pub(crate) function: Function,
-    /// Whether the first of what it takes stands before the dot.
+    /// Whether the first argument is the receiver.
     pub(crate) method: bool,
     pub(crate) takes: &'static [Takes],
     pub(crate) gives: Kind,
-    /// The first edition that has it.
+    /// The first edition that has this overload.
     since: Edition,
 }
 
-/// What types an argument may have.
+/// The type that an argument must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Takes {
     Any,
@@ -110,7 +110,7 @@ const TIME_IN_ZONE: &[Takes] = &[Takes::Timestamp, Takes::Text];
 const SPAN: &[Takes] = &[Takes::Duration];
 const TWO_TEXTS: &[Takes] = &[Takes::Text, Takes::Text];
 
-/// Every way to call every function. A new one sets `since` to the cluster version that adds it.
+/// All overloads of all functions. A new overload sets `since` to the cluster version that adds it.
 static SIGNATURES: &[Signature] = &[
     method("contains", Contains, TWO_TEXTS, Kind::Bool),
     method("startsWith", StartsWith, TWO_TEXTS, Kind::Bool),
@@ -196,13 +196,13 @@ static SIGNATURES: &[Signature] = &[
     },
 ];
 
-/// Returns the signatures that an edition has.
+/// Returns the signatures available in `edition`.
 pub(crate) fn signatures(edition: Edition) -> impl Iterator<Item = &'static Signature> {
     SIGNATURES.iter().filter(move |signature| signature.since <= edition)
 }
 
 impl Takes {
-    /// Whether a value of a type may be given. One whose type is not known may.
+    /// Returns whether an argument of type `kind` is accepted. A dynamically typed argument always is.
     pub(crate) fn accepts(self, kind: &Kind) -> bool {
         matches!(
             (self, kind),
@@ -241,7 +241,7 @@ impl Takes {
 }
 
 impl Signature {
-    /// As messages show it.
+    /// Formats the signature for messages.
     pub(crate) fn form(&self) -> String {
         let mut names = self.takes.iter().map(|takes| takes.name());
         let receiver = if self.method { names.next().map(|name| format!("{name}.")) } else { None };
@@ -250,7 +250,7 @@ impl Signature {
 }
 
 impl Function {
-    /// As messages name it.
+    /// Returns the name used in messages.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Equal => "==",

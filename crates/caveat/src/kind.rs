@@ -1,4 +1,4 @@
-//! Types of the parts of an expression, as far as they are known before it is evaluated.
+//! Static types of subexpressions.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,10 +6,11 @@ use std::sync::Arc;
 use crate::limit;
 use crate::types::Type;
 
-/// A type. More than parameters have: the result of an expression may also be `null`, or a map with other keys than text.
+/// A static type. This is a superset of the parameter types: an expression may also be `null` or a map with non-string
+/// keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Not known beforehand.
+    /// Dynamic: known only at evaluation time.
     Any,
     Null,
     Bool,
@@ -22,7 +23,7 @@ pub(crate) enum Kind {
     Timestamp,
     Address,
     List(Arc<Kind>),
-    /// Keys and values.
+    /// The key and value types.
     Map(Arc<(Kind, Kind)>),
 }
 
@@ -52,7 +53,8 @@ impl Kind {
         Self::Map(Arc::new((key.within(), value.within())))
     }
 
-    /// Itself as a part of another. No value is deeper than the limit, so no type has to be, and its drop may recurse.
+    /// Returns the type to nest inside another, which is `Any` at the nesting limit. No value is deeper than the limit,
+    /// and bounding types too makes their recursive drop safe.
     fn within(self) -> Self {
         let (mut levels, mut kind) = (1, &self);
         loop {
@@ -70,7 +72,8 @@ impl Kind {
         matches!(self, Self::Int | Self::Uint | Self::Double)
     }
 
-    /// Whether a value of this type can be one of the other, where numbers are compared as numbers.
+    /// Returns whether a value of this type can equal a value of `other`. All numeric types are comparable with each
+    /// other.
     pub(crate) fn meets(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Any, _) | (_, Self::Any) => true,
@@ -80,7 +83,7 @@ impl Kind {
         }
     }
 
-    /// Whether values of this type have an order.
+    /// Returns whether values of this type are ordered.
     pub(crate) fn is_ordered(&self) -> bool {
         match self {
             Self::Any
@@ -96,7 +99,7 @@ impl Kind {
         }
     }
 
-    /// The type of what is either of two. [`Kind::Any`] where they differ.
+    /// Returns the common type of `self` and `other`, with [`Kind::Any`] where they differ.
     pub(crate) fn joined(&self, other: &Self) -> Self {
         match (self, other) {
             (Self::List(one), Self::List(two)) => Self::list(one.joined(two)),
@@ -106,7 +109,7 @@ impl Kind {
         }
     }
 
-    /// Whether one type will do for both, so that a choice between them is no mistake.
+    /// Returns whether the two types are compatible as the branches of a conditional.
     pub(crate) fn agrees(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Any, _) | (_, Self::Any) => true,

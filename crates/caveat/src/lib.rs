@@ -1,13 +1,13 @@
-//! Caveats: conditions in CEL over typed parameters.
+//! Caveats: CEL conditions over typed parameters.
 //!
-//! A caveat is compiled once, where the schema is written: parsed, checked for types, and judged by what it may cost.
-//! Evaluating it then takes about a microsecond and depends on nothing but its arguments, so that every node comes to the
-//! same verdict: there is no clock, and maps are gone through in the order of their keys.
+//! A caveat is compiled once, when the schema is written: it is parsed, type-checked, and rejected if its estimated
+//! cost is too high. Evaluation then takes about a microsecond and depends only on its arguments, so every node reaches
+//! the same verdict: there is no clock, and maps are iterated in key order.
 //!
-//! Verdicts are three-valued. A parameter that is missing makes the verdict [`Verdict::Missing`] only if it can still
-//! matter, and then all such parameters are named in one go. What fails is an [`Error`], and never an allow.
+//! Verdicts are three-valued. A missing parameter yields [`Verdict::Missing`] only if it can still affect the result,
+//! and all such parameters are reported together. A failed evaluation is an [`Error`], never an allow.
 //!
-//! The language, the conversions and the differences to others are in `docs/caveats.md`.
+//! `docs/caveats.md` describes the language, the conversions and the differences from other implementations.
 
 pub mod limit;
 

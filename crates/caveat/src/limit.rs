@@ -1,31 +1,31 @@
-//! Limits of caveats, by name and unit. The table in `docs/limits.md` repeats these values.
+//! Limits on caveats. The table in `docs/limits.md` repeats these values.
 
-/// Longest expression, in bytes.
+/// Maximum length of an expression, in bytes.
 pub const EXPRESSION_BYTES_MAX: usize = 100_000;
-/// Deepest nesting of an expression, in levels: parentheses, operators within operators, calls and fields of what they
-/// return. A row of `&&` or of `||` is one level, however long.
+/// Maximum nesting depth of an expression: parentheses, nested operators, calls and field selections. A chain of `&&`
+/// or of `||` is one level, regardless of its length.
 pub const NESTING_MAX: usize = 256;
-/// Most parameters of one caveat.
+/// Maximum number of parameters of a caveat.
 pub const PARAMETERS_MAX: usize = 128;
-/// Most problems that are reported at once.
+/// Maximum number of problems reported at once.
 pub const PROBLEMS_MAX: usize = 20;
-/// Most steps of one evaluation. A step is a node of the expression, an element that is looked at, or 64 bytes of text.
+/// Maximum number of steps in an evaluation. A step is one expression node, one visited element, or 64 bytes of text.
 pub const STEPS_MAX: u64 = 1_000_000;
-/// How many elements a list or map of the context is assumed to have when an expression is judged before it is used.
+/// Number of elements that cost estimation assumes for a list or map in the context.
 pub const ELEMENTS_ASSUMED: u64 = 10;
-/// How long a text of the context is assumed to be then, in bytes.
+/// Length that cost estimation assumes for a string in the context, in bytes.
 pub const TEXT_BYTES_ASSUMED: u64 = 64;
-/// Most patterns of one expression.
+/// Maximum number of patterns in an expression.
 pub const PATTERNS_MAX: usize = 64;
-/// Longest pattern of `matches`, in bytes.
+/// Maximum length of a `matches` pattern, in bytes.
 pub const PATTERN_BYTES_MAX: usize = 1_024;
-/// Largest automatons that the patterns of an expression may become together, in bytes of memory.
+/// Maximum total memory for the compiled patterns of an expression, in bytes.
 pub const PATTERN_MEMORY_BYTES_MAX: usize = 1_024 * 1_024;
-/// Largest automaton that a pattern which comes from a context may become, in bytes of memory: it is compiled each time.
+/// Maximum memory for a pattern supplied by a context, in bytes. Such a pattern is compiled on every use.
 pub const GIVEN_PATTERN_MEMORY_BYTES_MAX: usize = 64 * 1_024;
-/// Deepest nesting of groups in a pattern, in levels.
+/// Maximum nesting depth of groups in a pattern.
 pub const PATTERN_NESTING_MAX: u32 = 50;
-/// Longest text that an expression may put together, in bytes.
+/// Maximum length of a string built by an expression, in bytes.
 pub const TEXT_BYTES_MAX: usize = 1_024 * 1_024;
-/// Deepest nesting of lists and maps in a value, in levels.
+/// Maximum nesting depth of lists and maps in a value.
 pub const VALUE_NESTING_MAX: u32 = 512;

@@ -1,9 +1,9 @@
-//! The budget of an evaluation.
+//! The step budget of an evaluation.
 
 use crate::error::Error;
 use crate::limit;
 
-/// How many steps an evaluation has left.
+/// Tracks the remaining steps of an evaluation.
 #[derive(Debug)]
 pub(crate) struct Meter {
     left: u64,
@@ -14,7 +14,7 @@ impl Meter {
         Self { left: limit::STEPS_MAX }
     }
 
-    /// Takes steps; fails when there are none left.
+    /// Deducts `steps`, or fails if that would exceed the budget.
     pub(crate) fn charge(&mut self, steps: u64) -> Result<(), Box<Error>> {
         match self.left.checked_sub(steps) {
             Some(left) => {
@@ -25,24 +25,24 @@ impl Meter {
         }
     }
 
-    /// How many were taken.
+    /// Returns the number of steps used.
     pub(crate) fn taken(&self) -> u64 {
         limit::STEPS_MAX - self.left
     }
 }
 
-/// Bytes that are looked at in one step.
+/// The number of bytes processed per step.
 pub(crate) const STEP_BYTES: u64 = 64;
 
-/// What it takes to look at so many bytes.
+/// Returns the cost in steps of processing `bytes` bytes.
 pub(crate) fn bytes_steps(bytes: usize) -> u64 {
     bytes as u64 / STEP_BYTES
 }
 
-/// What it takes to try a pattern on a text: an automaton may have to look at each of its states for each byte.
+/// Returns the cost in steps of a pattern match. In the worst case the automaton visits every state for every byte.
 pub(crate) fn match_steps(states: u64, bytes: u64) -> u64 {
     states.saturating_mul(bytes) / 16
 }
 
-/// What it takes to compile a pattern that is not known beforehand.
+/// The cost in steps of compiling a pattern at evaluation time.
 pub(crate) const PATTERN_STEPS: u64 = 10_000;

@@ -1,8 +1,8 @@
-//! Sets of parameters that are missing.
+//! Sets of missing parameters.
 
 use crate::limit;
 
-/// A set of parameters by their numbers.
+/// A bit set of parameter indexes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Missing {
     words: [u64; limit::PARAMETERS_MAX / 64],

@@ -1,28 +1,28 @@
-//! Points in time: the calendar of RFC 3339, from year 1 to year 9999, in nanoseconds.
+//! Timestamps in the RFC 3339 calendar, from year 1 to year 9999, with nanosecond precision.
 //!
-//! The years of the calendar are made to begin in March, so that the day that some have more is their last.
+//! The date arithmetic starts each year in March, so that the leap day is the last day of the year.
 
 use crate::span::Span;
 
-/// A point in time.
+/// A timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Moment {
-    /// Since 1970-01-01 UTC.
+    /// Seconds since 1970-01-01 UTC.
     seconds: i64,
     nanos: u32,
 }
 
-/// What a clock on the wall shows at a point in time.
+/// The local date and time of a timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Reading {
     pub(crate) year: i64,
-    /// From 1.
+    /// Starts at 1.
     pub(crate) month: i64,
-    /// From 1.
+    /// Starts at 1.
     pub(crate) day: i64,
-    /// From 0.
+    /// Starts at 0.
     pub(crate) day_of_year: i64,
-    /// From 0, which is Sunday.
+    /// Starts at 0 for Sunday.
     pub(crate) day_of_week: i64,
     pub(crate) hour: i64,
     pub(crate) minute: i64,
@@ -32,7 +32,7 @@ pub(crate) struct Reading {
 
 const DAY_SECONDS: i64 = 24 * 60 * 60;
 const SECOND_NANOS: i64 = 1_000_000_000;
-/// Days of 400 years, after which the calendar repeats.
+/// Days in 400 years, after which the calendar repeats.
 const ERA_DAYS: i64 = 146_097;
 /// Days from 0000-03-01 to 1970-01-01.
 const EPOCH_DAYS: i64 = 719_468;
@@ -42,7 +42,7 @@ const SECONDS_MIN: i64 = -62_135_596_800;
 const SECONDS_MAX: i64 = 253_402_300_799;
 
 impl Moment {
-    /// `None` if it is before year 1 or after year 9999.
+    /// Returns `None` if the time is before year 1 or after year 9999.
     pub(crate) fn from_seconds(seconds: i64) -> Option<Self> {
         Self::new(seconds, 0)
     }
@@ -55,7 +55,7 @@ impl Moment {
         self.seconds
     }
 
-    /// Reads RFC 3339, with a zone.
+    /// Parses an RFC 3339 timestamp. The zone is required.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (date, rest) = (text.get(..10)?, text.get(10..)?.strip_prefix('T')?);
         let (year, month, day) = (digits(date.get(..4)?)?, digits(date.get(5..7)?)?, digits(date.get(8..10)?)?);
@@ -74,20 +74,20 @@ impl Moment {
         Self::new(local - offset, nanos)
     }
 
-    /// This time and a span. `None` if it is out of range.
+    /// Adds a duration. Returns `None` if the result is out of range.
     pub(crate) fn plus(self, span: Span) -> Option<Self> {
         let nanos = i64::from(self.nanos) + span.nanos() % SECOND_NANOS;
         let seconds = self.seconds + span.nanos() / SECOND_NANOS + nanos.div_euclid(SECOND_NANOS);
         Self::new(seconds, u32::try_from(nanos.rem_euclid(SECOND_NANOS)).ok()?)
     }
 
-    /// From another time to this one. `None` if it is too long.
+    /// Returns the duration from `other` to `self`, or `None` on overflow.
     pub(crate) fn since(self, other: Self) -> Option<Span> {
         let seconds = (self.seconds - other.seconds).checked_mul(SECOND_NANOS)?;
         Some(Span::new(seconds.checked_add(i64::from(self.nanos) - i64::from(other.nanos))?))
     }
 
-    /// What a clock shows that is `offset` seconds ahead of UTC.
+    /// Returns the local date and time at `offset` seconds ahead of UTC.
     pub(crate) fn read(self, offset: i64) -> Reading {
         let local = self.seconds + offset;
         let (day, second) = (local.div_euclid(DAY_SECONDS), local.rem_euclid(DAY_SECONDS));
@@ -124,11 +124,11 @@ impl std::fmt::Display for Moment {
     }
 }
 
-/// Reads a zone that is the same everywhere and always: how many seconds it is ahead of UTC.
+/// Parses `UTC` or a fixed offset into seconds ahead of UTC.
 pub(crate) fn zone_seconds(zone: &str) -> Option<i64> {
     match zone {
         "" | "UTC" | "Z" => Some(0),
-        // CEL leaves out the `+`.
+        // CEL allows the `+` to be omitted.
         _ if zone.starts_with(|first: char| first.is_ascii_digit()) => offset_seconds(&format!("+{zone}")),
         _ => offset_seconds(zone),
     }
@@ -148,11 +148,11 @@ fn offset_seconds(zone: &str) -> Option<i64> {
     (hours < 24 && minutes < 60).then_some(sign * (hours * 60 + minutes) * 60)
 }
 
-/// The nanoseconds that a text begins with, and the rest of it.
+/// Parses leading fractional seconds into nanoseconds, and returns them with the remaining text.
 fn fraction(text: &str) -> Option<(u32, &str)> {
     let Some(rest) = text.strip_prefix('.') else { return Some((0, text)) };
     let length = rest.find(|digit: char| !digit.is_ascii_digit())?;
-    // Beyond nanoseconds is cut off, as other readers do.
+    // Digits beyond nanoseconds are truncated, as in other parsers.
     let kept = &rest[..length.min(9)];
     let nanos = kept.parse::<u32>().ok()? * 10_u32.pow(9 - u32::try_from(kept.len()).ok()?);
     Some((nanos, &rest[length..]))
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_read_as_they_print() {
+    fn timestamps_round_trip() {
         for text in ["0001-01-01T00:00:00Z", "1969-12-31T23:59:59.5Z", "2024-02-29T12:00:00Z", "9999-12-31T23:59:59Z"] {
             assert_eq!(Moment::parse(text).unwrap().to_string(), text);
         }
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn every_day_is_the_one_after_the_one_before() {
+    fn consecutive_days_have_consecutive_dates() {
         let mut before = Moment::from_seconds(SECONDS_MIN).unwrap().read(0);
         assert_eq!((before.day_of_year, before.day_of_week), (0, 1));
         for seconds in (SECONDS_MIN + DAY_SECONDS..=SECONDS_MAX).step_by(usize::try_from(DAY_SECONDS).unwrap()) {
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_lead_from_one_time_to_another() {
+    fn timestamp_and_duration_arithmetic() {
         let (early, late) =
             (Moment::parse("1969-12-31T23:59:59.75Z").unwrap(), Moment::parse("1970-01-01T00:00:01.5Z").unwrap());
         let span = late.since(early).unwrap();

@@ -1,7 +1,7 @@
-//! From tokens to an expression. The grammar is that of CEL.
+//! The parser, which follows the CEL grammar.
 //!
-//! INVARIANT: no expression is deeper than `limit::NESTING_MAX`, so that everything that walks one, and its drop, may
-//! recurse. The parser counts levels as it goes down, and those that it puts on top of an operand it has already read.
+//! INVARIANT: no expression is deeper than `limit::NESTING_MAX`, so every traversal, including drop, may recurse. The
+//! parser counts both the levels that it descends into and those that it wraps around an already parsed operand.
 
 mod operand;
 
@@ -12,7 +12,7 @@ use crate::problem::{Problem, ProblemKind};
 use crate::syntax::{BinaryOperator, Expression, ExpressionKind};
 use crate::token::{Token, TokenKind, Tokens};
 
-/// Parses a whole text. The first problem ends it: what follows one is guesswork.
+/// Parses a complete expression. Stops at the first problem, because later ones would be unreliable.
 pub(crate) fn parse(text: &str) -> Result<Expression, Box<Problem>> {
     let mut tokens = Tokens::new(text);
     let current = tokens.next()?;
@@ -24,19 +24,19 @@ pub(crate) fn parse(text: &str) -> Result<Expression, Box<Problem>> {
     Ok(expression)
 }
 
-/// Problems are boxed, because every level of an expression has room for one on the stack.
+/// Problems are boxed because every level of recursion reserves stack space for one.
 type Parsed<T> = Result<T, Box<Problem>>;
 
 struct Parser<'t> {
     tokens: Tokens<'t>,
     current: Token,
-    /// Where the token before the current one ended.
+    /// The end offset of the previous token.
     end: usize,
-    /// How many expressions are being parsed within one another.
+    /// The current recursion depth.
     level: usize,
 }
 
-/// How tightly a binary operator binds, from 1, and what it is.
+/// Returns the precedence (1 is lowest) and the operator for a binary operator token.
 fn binary(token: &TokenKind) -> Option<(u8, Operator)> {
     use BinaryOperator::{
         Add, Divide, Equal, Greater, GreaterEqual, In, Less, LessEqual, Multiply, NotEqual, Remainder, Subtract,
@@ -90,7 +90,7 @@ impl Parser<'_> {
         Self::built(ExpressionKind::Choice(Box::new([condition, first, second])), span, depth)
     }
 
-    /// Operands joined by operators that bind at least as tightly as `tightness`.
+    /// Parses operands joined by operators with a precedence of at least `tightness`.
     fn operators(&mut self, tightness: u8) -> Parsed<Expression> {
         let mut left = self.unary()?;
         while let Some((binds, operator)) = binary(&self.current.kind).filter(|(binds, _)| *binds >= tightness) {
@@ -108,7 +108,7 @@ impl Parser<'_> {
         Ok(left)
     }
 
-    /// A row of the same operator is one level, so that it may be long.
+    /// Parses a chain of the same operator as a single level, so that the nesting limit does not restrict its length.
     fn row(
         &mut self,
         first: Expression,
@@ -126,7 +126,7 @@ impl Parser<'_> {
         Self::built(kind(operands), start..self.end, depth)
     }
 
-    /// Puts a level on top of operands that have at most `depth`.
+    /// Builds a node over operands of depth at most `depth`, enforcing the nesting limit.
     fn built(kind: ExpressionKind, span: Range<usize>, depth: usize) -> Parsed<Expression> {
         let depth = depth + 1;
         if depth > limit::NESTING_MAX { too_deep(span) } else { Ok(Expression { kind, span, depth }) }
@@ -134,7 +134,7 @@ impl Parser<'_> {
 
     fn enter(&mut self) -> Parsed<()> {
         self.level += 1;
-        // The whole expression is no level.
+        // The top-level expression is not counted as a level.
         if self.level > limit::NESTING_MAX + 1 { too_deep(self.current.span.clone()) } else { Ok(()) }
     }
 

@@ -1,7 +1,7 @@
-//! Patterns of `matches`: the syntax of RE2, and time that is linear in the text.
+//! Patterns for `matches`: RE2 syntax, matched in time linear in the input.
 //!
-//! The engine is of the same family and reads nearly the same syntax. What differs is translated: `\d`, `\w`, `\s` and `\b`
-//! know ASCII only there, and classes have no sets within them.
+//! The regex engine is of the same family and accepts nearly the same syntax. The differences are translated: in RE2,
+//! `\d`, `\w`, `\s` and `\b` are ASCII-only, and character classes have no nested sets.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ use regex_automata::util::syntax;
 use crate::error::PatternProblem;
 use crate::limit;
 
-/// A pattern, ready to be tried on texts.
+/// A compiled pattern.
 #[derive(Clone)]
 pub(crate) struct Pattern {
     source: Box<str>,
@@ -22,7 +22,7 @@ pub(crate) struct Pattern {
 }
 
 impl Pattern {
-    /// Compiles a pattern, if its automaton takes at most `most` bytes.
+    /// Compiles a pattern. Fails if its automaton needs more than `most` bytes.
     pub(crate) fn new(source: &str, most: usize) -> Result<Self, PatternProblem> {
         let (length, longest) = (source.len(), limit::PATTERN_BYTES_MAX);
         if length > longest {
@@ -47,17 +47,17 @@ impl Pattern {
         Ok(Self { source: source.into(), regex, states, memory_bytes })
     }
 
-    /// Whether some part of a text matches.
+    /// Returns whether the pattern matches anywhere in `text`.
     pub(crate) fn is_in(&self, text: &str) -> bool {
         self.regex.is_match(text)
     }
 
-    /// How large its automaton is.
+    /// Returns the size of the automaton.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }
 
-    /// How many states its automaton has.
+    /// Returns the number of states in the automaton.
     pub(crate) fn states(&self) -> u64 {
         self.states
     }
@@ -69,11 +69,11 @@ impl fmt::Debug for Pattern {
     }
 }
 
-/// A pattern as the engine reads it.
+/// Translates an RE2 pattern to the engine's syntax.
 fn translated(source: &str) -> String {
     let mut pattern = String::with_capacity(source.len() + 16);
     let mut letters = source.chars().peekable();
-    // How many letters of a class there were, from its `[`.
+    // Inside a character class, the number of items since its `[`.
     let mut class: Option<usize> = None;
     while let Some(letter) = letters.next() {
         match (letter, class) {
@@ -98,7 +98,7 @@ fn translated(source: &str) -> String {
                     pattern.push('^');
                 }
             }
-            // The first letter of a class stands for itself.
+            // A `]` at the start of a class is a literal.
             (']', Some(length)) if length > 0 => {
                 pattern.push(']');
                 class = None;
@@ -114,7 +114,7 @@ fn translated(source: &str) -> String {
                 class = Some(length + 1);
             }
             (letter, Some(length)) => {
-                // Doubled, `-` is an operator of sets.
+                // The engine treats `--` as set difference.
                 if matches!(letter, '[' | ']' | '&' | '~') || (letter == '-' && pattern.ends_with('-')) {
                     pattern.push('\\');
                 }
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_mean_what_re2_makes_of_them() {
+    fn patterns_follow_re2_semantics() {
         for (source, text, found) in [
             ("b", "abc", true),
             ("^b", "abc", false),
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_pattern_is_refused_by_its_kind() {
+    fn invalid_patterns_report_the_right_problem() {
         for bad in ["(", "[a", "\\", "(?=a)", r"(a)\1", r"\Qa\E"] {
             assert_eq!(pattern(bad).unwrap_err(), PatternProblem::Syntax, "{bad}");
         }

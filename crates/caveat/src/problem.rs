@@ -1,4 +1,4 @@
-//! What is wrong with an expression, where, and what to do about it.
+//! Compile errors in expressions, with their location and remedy.
 
 use std::fmt;
 use std::ops::Range;
@@ -7,19 +7,19 @@ use crate::edition::Edition;
 use crate::error::{Error, PatternProblem};
 use crate::wording_v8;
 
-/// One thing that is wrong with an expression. Correct it and compile again.
+/// A compile error in an expression. Correct the expression and compile it again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// What is wrong.
+    /// The kind of problem.
     pub kind: ProblemKind,
-    /// The bytes of the expression that it is about. May be empty.
+    /// The byte range in the expression. May be empty.
     pub span: Range<usize>,
 }
 
-/// What is wrong, by kind. `Display` says it with the remedy.
+/// The kinds of compile error. `Display` prints the problem and its remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProblemKind {
-    /// The expression is longer than `limit::EXPRESSION_BYTES_MAX`. Nothing of it was read.
+    /// The expression is longer than `limit::EXPRESSION_BYTES_MAX` and was not parsed.
     #[error("the expression is {length} bytes long: the most is {most}")]
     TooLong {
         /// Its length in bytes.
@@ -30,7 +30,7 @@ pub enum ProblemKind {
     /// There are more parameters than `limit::PARAMETERS_MAX`.
     #[error("the caveat has {count} parameters: the most is {most}; put some of them into a map")]
     TooManyParameters {
-        /// How many there are.
+        /// The number of parameters.
         count: usize,
         /// The limit.
         most: usize,
@@ -41,36 +41,36 @@ pub enum ProblemKind {
         /// The limit in levels.
         most: usize,
     },
-    /// A character that the language does not have.
+    /// A character that is not valid in the language.
     #[error("`{}` means nothing here: remove it", .found.escape_debug())]
     UnexpectedCharacter {
         /// The character.
         found: char,
     },
-    /// A text without its closing quote.
+    /// A string literal has no closing quote.
     #[error("this text does not end: close it by the quote that it began with")]
     UnterminatedText,
-    /// An escape that means nothing.
+    /// An invalid escape sequence.
     #[error("`{escape}` is no escape: write `\\\\` for a backslash, or a raw text `r\"…\"`")]
     BadEscape {
-        /// The escape.
+        /// The escape sequence.
         escape: String,
     },
-    /// A number that is none, or does not fit.
+    /// A number is malformed or out of range.
     #[error("`{text}` is no number that fits: give one of 64 bits")]
     BadNumber {
         /// The number as written.
         text: String,
     },
-    /// Something else belongs here.
+    /// An unexpected token.
     #[error("found {found}, expected {expected}")]
     Unexpected {
-        /// What stands here.
+        /// The token that was found.
         found: String,
-        /// What belongs here.
+        /// A description of the expected tokens.
         expected: &'static str,
     },
-    /// A word that CEL keeps for itself in place of a name.
+    /// A CEL reserved word is used as a name.
     #[error("`{word}` is a word of the language: choose another name")]
     ReservedWord {
         /// The word.
@@ -79,7 +79,7 @@ pub enum ProblemKind {
     /// Optional values, which are not supported.
     #[error("optional fields and elements are not supported: write `has(m.f) ? m.f : other`")]
     Optional,
-    /// A message, which caveats do not have.
+    /// Message construction, which caveats do not support.
     #[error("there are no messages: write a map, `{{\"name\": value}}`")]
     Message,
 
@@ -88,7 +88,7 @@ pub enum ProblemKind {
     UnknownName {
         /// The name.
         name: String,
-        /// A name that is similar.
+        /// A similar name.
         similar: Option<String>,
     },
     /// A function that does not exist.
@@ -96,65 +96,65 @@ pub enum ProblemKind {
     UnknownFunction {
         /// Its name.
         name: String,
-        /// A function whose name is similar.
+        /// A function with a similar name.
         similar: Option<String>,
     },
-    /// A clock, which would let nodes disagree.
+    /// A call to `now`, which could give different results on different nodes.
     #[error("there is no clock: declare a parameter of type timestamp, and let the request give the time")]
     Clock,
-    /// A function is called with what it does not take.
+    /// No overload of the function accepts the arguments.
     #[error("`{name}` does not take {given}: {}", forms(.accepted))]
     WrongArguments {
         /// The function.
         name: String,
-        /// What it was given.
+        /// The call, with the types of its arguments.
         given: String,
-        /// How it may be called.
+        /// The signatures of the function.
         accepted: Vec<String>,
     },
-    /// A macro is written in another form than it has.
+    /// A macro is used with the wrong syntax.
     #[error("`{name}` is written as `{form}`")]
     MacroForm {
         /// The macro.
         name: &'static str,
-        /// Its form.
+        /// The correct syntax.
         form: &'static str,
     },
-    /// A macro goes through what has no elements.
+    /// A macro iterates over a value that is not a list or map.
     #[error("`{name}` goes through lists and the keys of maps, not {found}: name one of them before the dot")]
     NotIterable {
         /// The macro.
         name: &'static str,
-        /// The type of what it was to go through.
+        /// The type of the value.
         found: String,
     },
-    /// Operands that do not go together.
+    /// The operator does not accept the types of its operands.
     #[error("`{operator}` does not take {given}: {remedy}")]
     WrongOperands {
         /// The operator.
         operator: &'static str,
         /// The types of the operands.
         given: String,
-        /// What to do.
+        /// The suggested fix.
         remedy: &'static str,
     },
-    /// A condition that is not true or false.
+    /// A condition is not a bool.
     #[error("{place} must be bool, not {found}: compare it with a value, as in `x == true` or `x > 0`")]
     NotBool {
-        /// Where it stands.
+        /// The position of the condition in the expression.
         place: &'static str,
         /// Its type.
         found: String,
     },
-    /// Two results of one choice.
+    /// The branches of a conditional have different types.
     #[error("both results of `? :` must have one type, not {first} and {second}: convert one of them")]
     Branches {
-        /// The type of the first.
+        /// The type of the first branch.
         first: String,
-        /// The type of the second.
+        /// The type of the second branch.
         second: String,
     },
-    /// A field of what has none.
+    /// A field is selected from a type that has no fields.
     #[error("{found} has no fields, so there is no `{field}`: only maps have, and functions are called with `()`")]
     NoFields {
         /// The type.
@@ -162,28 +162,28 @@ pub enum ProblemKind {
         /// The field.
         field: String,
     },
-    /// A key of a map that no map has.
+    /// A map key has an unsupported type.
     #[error("{found} is no key of a map: use bool, int, uint or string")]
     BadKey {
         /// Its type.
         found: String,
     },
-    /// A part that is the same every time, and fails every time.
+    /// A constant subexpression always fails.
     #[error("this fails every time: {error}")]
     Constant {
-        /// How it fails.
+        /// The evaluation error.
         error: Error,
     },
-    /// A pattern of `matches` that is none.
+    /// A `matches` pattern is invalid.
     #[error("this is no pattern: {problem}")]
     Pattern {
-        /// What is wrong with it.
+        /// The problem with the pattern.
         problem: PatternProblem,
     },
     /// The expression may take more than `limit::STEPS_MAX`, even with a small context.
     #[error("the expression may take {steps} steps, and the most is {most}: nest fewer macros, or shorten its lists")]
     TooCostly {
-        /// Most steps with a small context.
+        /// The step bound for a small context.
         steps: u64,
         /// The limit in steps.
         most: u64,
@@ -191,7 +191,7 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    /// Returns the message as an edition words it.
+    /// Returns the message in the wording of `edition`.
     pub fn message(&self, edition: Edition) -> String {
         if edition == Edition::V8 { wording_v8::problem(self) } else { self.to_string() }
     }

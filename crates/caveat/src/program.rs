@@ -35,26 +35,26 @@ struct Compiled {
     cost: Cost,
 }
 
-/// What a caveat says of the contexts that it was given.
+/// The result of evaluating a caveat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The condition is true, whatever the parameters are that are missing.
+    /// The condition is true, regardless of any missing parameters.
     Holds,
-    /// The condition is false, whatever the parameters are that are missing.
+    /// The condition is false, regardless of any missing parameters.
     Fails,
-    /// It depends on these parameters: all that are missing and can still matter. Never empty.
+    /// The result depends on these parameters: all that are missing and can still affect it. Never empty.
     Missing(BTreeSet<Arc<str>>),
 }
 
-/// Compiles the expression of a caveat. The problems are never empty, and in the order of the text; those of the grammar
-/// come alone, the others as many as can be found at once, at most [`limit::PROBLEMS_MAX`].
+/// Compiles the expression of a caveat. On failure, returns at least one problem, in source order. A syntax error is
+/// reported alone; other problems are reported together, up to [`limit::PROBLEMS_MAX`].
 ///
-/// The names of the parameters are taken to be distinct.
+/// The parameter names must be distinct.
 pub fn compile(parameters: &[(String, Type)], expression: &str) -> Result<Program, Vec<Problem>> {
     compile_in(Edition::LATEST, parameters, expression)
 }
 
-/// Like [`compile`], but refuses what was added to the language after `edition`.
+/// Like [`compile`], but rejects language features added after `edition`.
 pub fn compile_in(edition: Edition, parameters: &[(String, Type)], expression: &str) -> Result<Program, Vec<Problem>> {
     let refuse = |kind| Err(vec![Problem { kind, span: 0..expression.len() }]);
     let (length, most) = (expression.len(), limit::EXPRESSION_BYTES_MAX);
@@ -81,27 +81,27 @@ pub fn compile_in(edition: Edition, parameters: &[(String, Type)], expression: &
 }
 
 impl Program {
-    /// The parameters, in the order in which they were declared.
+    /// Returns the parameters in declaration order.
     pub fn parameters(&self) -> &[(Arc<str>, Type)] {
         &self.0.parameters
     }
 
-    /// The expression as it was written.
+    /// Returns the source text of the expression.
     pub fn expression(&self) -> &str {
         &self.0.expression
     }
 
-    /// The parameters that the expression mentions, in the order in which they were declared.
+    /// Returns the parameters that the expression references, in declaration order.
     pub fn referenced(&self) -> impl Iterator<Item = &Arc<str>> {
         self.names(self.0.referenced)
     }
 
-    /// What an evaluation takes at most.
+    /// Returns upper bounds on the cost of an evaluation.
     pub fn cost_bound(&self) -> Cost {
         self.0.cost
     }
 
-    /// Whether a context can stand with a relationship: it names parameters only, and gives each what its type takes.
+    /// Validates a context to be stored with a relationship: every field must be a parameter and match its type.
     pub fn check_context(&self, context: &Context) -> Result<(), Error> {
         for (name, value) in context.fields() {
             let Some((parameter, expected)) = self.0.parameters.iter().find(|(parameter, _)| parameter == name) else {
@@ -114,21 +114,21 @@ impl Program {
         Ok(())
     }
 
-    /// Evaluates the caveat. What the relationship says of a parameter counts, and what the request says only where the
-    /// relationship is silent; names that are no parameters are passed over, because several caveats share a request.
+    /// Evaluates the caveat. The relationship's context takes precedence over the request's. Fields that are not
+    /// parameters are ignored, because several caveats share one request context.
     ///
-    /// The same everywhere, and for ever: it depends on the arguments alone.
+    /// The result depends only on the arguments, so it is the same on every node and at any time.
     pub fn evaluate(&self, relationship: &Context, request: &Context) -> Result<Verdict, Error> {
         self.run(relationship, request).0
     }
 
-    /// Evaluates the caveat, and tells how many steps that took; [`Program::cost_bound`] says how many it takes at most.
+    /// Evaluates the caveat and also returns the number of steps used. [`Program::cost_bound`] gives the upper bound.
     pub fn measure(&self, relationship: &Context, request: &Context) -> (Result<Verdict, Error>, u64) {
         let (verdict, meter) = self.run(relationship, request);
         (verdict, meter.taken())
     }
 
-    /// The verdict, and the budget as it is afterwards.
+    /// Returns the verdict and the remaining budget.
     fn run(&self, relationship: &Context, request: &Context) -> (Result<Verdict, Error>, Meter) {
         let mut parameters = Vec::with_capacity(self.0.parameters.len());
         for (name, expected) in &self.0.parameters {
@@ -147,7 +147,7 @@ impl Program {
         match outcome.map_err(|error| *error)? {
             Outcome::Known(Value::Bool(true)) => Ok(Verdict::Holds),
             Outcome::Known(Value::Bool(false)) => Ok(Verdict::Fails),
-            // INVARIANT: the check found the result to be bool.
+            // INVARIANT: the type checker verified that the result is a bool.
             Outcome::Known(other) => unreachable!("a caveat resulted in {}", other.kind()),
             Outcome::Unknown(missing) => Ok(Verdict::Missing(self.names(missing).cloned().collect())),
         }

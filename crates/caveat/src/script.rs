@@ -1,10 +1,10 @@
-//! Scripts: caveats and contexts as text, with the answers written in.
+//! Golden test scripts: caveats and contexts as text, with the expected output inline.
 //!
-//! Playing a script writes its answers anew, so a test compares the result with the script itself, and a script grows by
-//! adding questions and copying what was answered.
+//! Running a script regenerates its output, so a test compares the result with the script itself. To extend a script,
+//! add commands and copy in the output.
 //!
 //! ```text
-//! # A comment. What follows a caveat is asked of it.
+//! # A comment. Commands apply to the preceding caveat.
 //! caveat (ip ipaddress, allowed list<string>) allowed.exists(range, ip.in_cidr(range)) -> ok
 //! evaluate {"allowed": ["10.0.0.0/8"]} with {"ip": "10.1.2.3"} -> holds
 //! evaluate {"ip": "10.1.2.3"} -> missing allowed
@@ -15,7 +15,7 @@
 //!   0..7 `+` does not take int and string: …
 //! ```
 //!
-//! Before `with` stands what the relationship says; without it everything comes from the request.
+//! The context before `with` is the relationship's. Without `with`, the only context is the request's.
 
 use std::fmt::Write;
 
@@ -23,14 +23,14 @@ use portcullis_model::Context;
 
 use crate::{Error, Problem, Program, Type, Verdict, compile};
 
-/// What separates a question from its answer.
+/// Separates a command from its output.
 const ARROW: &str = " ->";
 
-/// Plays a script, and returns it with the answers that were given.
+/// Runs a script and returns it with the actual output filled in.
 pub(crate) fn play(script: &str) -> String {
     let mut played = String::new();
     let mut program = None;
-    // Indented lines are problems, which are written anew.
+    // Indented lines are compile errors, which are regenerated.
     for line in script.lines().filter(|line| !line.starts_with("  ")) {
         let said = line.rsplit_once(ARROW).map_or(line, |(said, _)| said);
         played.push_str(said);
@@ -86,7 +86,7 @@ fn answer(program: &Program, word: &str, rest: &str) -> String {
     }
 }
 
-/// As scripts show it.
+/// Formats a verdict for a script.
 pub(crate) fn verdict(verdict: &Result<Verdict, Error>) -> String {
     match verdict {
         Ok(Verdict::Holds) => "holds".to_owned(),
@@ -98,7 +98,7 @@ pub(crate) fn verdict(verdict: &Result<Verdict, Error>) -> String {
     }
 }
 
-/// Reads `(name type, …) EXPRESSION`.
+/// Parses `(name type, …) EXPRESSION`.
 fn parameters(text: &str) -> (Vec<(String, Type)>, &str) {
     let (list, expression) = text.strip_prefix('(').and_then(|text| text.split_once(')')).expect("parameters");
     let declared = list.split(", ").filter(|parameter| !parameter.is_empty());
@@ -109,7 +109,7 @@ fn parameters(text: &str) -> (Vec<(String, Type)>, &str) {
     (read.collect(), expression.trim_start())
 }
 
-/// Reads a type.
+/// Parses a parameter type.
 pub(crate) fn parameter_type(text: &str) -> Type {
     let inner = |name: &str| text.strip_prefix(name)?.strip_prefix('<')?.strip_suffix('>').map(parameter_type);
     match text {

@@ -1,15 +1,15 @@
-//! What somebody may have meant.
+//! Spelling suggestions.
 
-/// The name that is nearest to another, if one is near.
+/// Returns the known name closest to `name`, if any is close enough.
 pub(crate) fn similar<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> Option<&'n str> {
-    // Names that differ in more than a third are other names. Long ones are not compared.
+    // Names that differ by more than a third are unrelated. Long names are not compared.
     let most = (name.len() / 3).clamp(1, 3);
     let near = known.filter(|other| other.len().abs_diff(name.len()) <= most && name.len() <= 64);
     let counted = near.map(|other| (changes(name, other), other));
     counted.filter(|(count, _)| *count <= most && *count < name.len()).min().map(|(_, other)| other)
 }
 
-/// How many letters have to be changed, added or taken away, regardless of case.
+/// Returns the case-insensitive edit distance.
 fn changes(one: &str, two: &str) -> usize {
     let two: Vec<u8> = two.bytes().map(|letter| letter.to_ascii_lowercase()).collect();
     let mut row: Vec<usize> = (0..=two.len()).collect();
@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn near_names_are_found_and_others_are_not() {
+    fn only_close_names_are_suggested() {
         let known = ["ip", "user_ip", "startsWith", "region"];
         for (name, found) in [
             ("userip", Some("user_ip")),

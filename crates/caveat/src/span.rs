@@ -1,12 +1,12 @@
-//! Spans of time, in nanoseconds, and their text.
+//! Durations in nanoseconds, with parsing and formatting.
 
 use std::fmt;
 
-/// A span of time. Negative ones lead back.
+/// A signed duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Span(i64);
 
-/// Units of the text, longest first, in nanoseconds. Two signs are in use for "micro".
+/// Unit suffixes and their lengths in nanoseconds. Two Unicode characters are in use for "micro".
 const UNITS: [(&str, i64); 8] = [
     ("ns", 1),
     ("us", 1_000),
@@ -39,7 +39,7 @@ impl Span {
         self.0.checked_neg().map(Self)
     }
 
-    /// Reads numbers with units, such as `1h30m`, `-1.5s` or `0`.
+    /// Parses numbers with units, such as `1h30m`, `-1.5s` or `0`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (negative, mut rest) = match text.strip_prefix('-') {
             Some(rest) => (true, rest),
@@ -52,7 +52,7 @@ impl Span {
         loop {
             let (nanos, after) = part(rest)?;
             total += nanos;
-            // Of the size of the result, so that the sum cannot overflow.
+            // Stop once the total is outside the range of the result, so that the sum cannot overflow.
             if total > i128::from(i64::MAX) + 1 {
                 return None;
             }
@@ -65,7 +65,7 @@ impl Span {
     }
 }
 
-/// The nanoseconds of the number and unit that a text begins with, and the rest of it.
+/// Parses a leading number and unit into nanoseconds, and returns them with the remaining text.
 fn part(text: &str) -> Option<(i128, &str)> {
     let is_digit = |letter: char| letter.is_ascii_digit();
     let whole_end = text.find(|letter| !is_digit(letter))?;
@@ -82,14 +82,14 @@ fn part(text: &str) -> Option<(i128, &str)> {
     let (_, unit) = UNITS.iter().find(|(name, _)| *name == &rest[..unit_end])?;
     let unit = i128::from(*unit);
     let whole: i128 = if whole.is_empty() { 0 } else { i128::from(whole.parse::<i64>().ok()?) };
-    // More digits than these are less than a nanosecond of any unit.
+    // Further digits amount to less than a nanosecond in every unit.
     let fraction = &fraction[..fraction.len().min(15)];
     let scale = 10_i128.pow(u32::try_from(fraction.len()).ok()?);
     let numerator: i128 = if fraction.is_empty() { 0 } else { fraction.parse().ok()? };
     Some((whole * unit + numerator * unit / scale, &rest[unit_end..]))
 }
 
-/// In seconds, as CEL prints them.
+/// Formats the duration in seconds, as CEL does.
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (seconds, nanos) = (self.0.unsigned_abs() / 1_000_000_000, self.0.unsigned_abs() % 1_000_000_000);
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_are_numbers_with_units() {
+    fn durations_parse_and_round_trip() {
         for (text, printed) in [
             ("0", "0s"),
             ("1h30m", "5400s"),

@@ -1,13 +1,13 @@
-//! An expression as it is written, before its names and types are known.
+//! The syntax tree of an expression, before name resolution and type checking.
 
 use std::ops::Range;
 
-/// A part of an expression.
+/// A node of the syntax tree.
 #[derive(Debug)]
 pub(crate) struct Expression {
     pub(crate) kind: ExpressionKind,
     pub(crate) span: Range<usize>,
-    /// How many levels it has, itself included.
+    /// The depth of the subtree, including this node.
     pub(crate) depth: usize,
 }
 
@@ -31,9 +31,9 @@ pub(crate) enum ExpressionKind {
     },
     Unary(UnaryOperator, Box<Expression>),
     Binary(BinaryOperator, Box<Expression>, Box<Expression>),
-    /// A row of `&&`, at least two operands.
+    /// A chain of `&&` with at least two operands.
     And(Vec<Expression>),
-    /// A row of `||`, at least two operands.
+    /// A chain of `||` with at least two operands.
     Or(Vec<Expression>),
     /// `{0} ? {1} : {2}`
     Choice(Box<[Expression; 3]>),
@@ -42,7 +42,7 @@ pub(crate) enum ExpressionKind {
     Map(Vec<(Expression, Expression)>),
 }
 
-/// A name and where it stands.
+/// A name and its source location.
 #[derive(Clone, Debug)]
 pub(crate) struct Name {
     pub(crate) text: String,

@@ -1,4 +1,4 @@
-//! Tests of the whole: scripts, properties, and input that wishes no good.
+//! Crate-level tests: scripts, properties and hostile input.
 
 mod expressions;
 mod hostile;

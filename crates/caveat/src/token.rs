@@ -1,4 +1,4 @@
-//! From text to tokens.
+//! The lexer.
 
 mod number;
 mod quoted;
@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use crate::problem::{Problem, ProblemKind};
 
-/// A piece of an expression.
+/// A token and its source location.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Token {
     pub(crate) kind: TokenKind,
@@ -16,9 +16,9 @@ pub(crate) struct Token {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum TokenKind {
-    /// A name, also one that CEL keeps for itself.
+    /// An identifier or a reserved word.
     Name(String),
-    /// A whole number without its sign.
+    /// An integer literal without its sign.
     Int(u64),
     Uint(u64),
     Double(f64),
@@ -29,13 +29,13 @@ pub(crate) enum TokenKind {
     End,
 }
 
-/// Longest first, so that none hides behind its beginning.
+/// Longest first, so that no operator is shadowed by its prefix.
 const SIGNS: [&str; 25] = [
     "&&", "||", "==", "!=", "<=", ">=", "<", ">", "+", "-", "*", "/", "%", "!", "?", ":", ".", ",", "(", ")", "[", "]",
     "{", "}", "=",
 ];
 
-/// Words that are no names of parameters or variables.
+/// Reserved words, which cannot name parameters or variables.
 pub(crate) const RESERVED: [&str; 21] = [
     "as",
     "break",
@@ -61,7 +61,7 @@ pub(crate) const RESERVED: [&str; 21] = [
 ];
 
 impl TokenKind {
-    /// As messages show it.
+    /// Describes the token for messages.
     pub(crate) fn shown(&self) -> String {
         match self {
             Self::Name(name) => format!("`{name}`"),
@@ -74,7 +74,7 @@ impl TokenKind {
     }
 }
 
-/// Gives the tokens of a text, one after the other.
+/// A stream of tokens over a source text.
 pub(crate) struct Tokens<'t> {
     text: &'t str,
     at: usize,
@@ -85,7 +85,7 @@ impl<'t> Tokens<'t> {
         Self { text, at: 0 }
     }
 
-    /// The next token; at the end of the text, and after it, [`TokenKind::End`].
+    /// Returns the next token. At the end of the text, keeps returning [`TokenKind::End`].
     pub(crate) fn next(&mut self) -> Result<Token, Box<Problem>> {
         self.skip();
         let start = self.at;
@@ -112,7 +112,7 @@ impl<'t> Tokens<'t> {
         Ok(Token { kind, span: start..self.at })
     }
 
-    /// Leaves out spaces and comments.
+    /// Skips whitespace and comments.
     fn skip(&mut self) {
         loop {
             let rest = self.text[self.at..].trim_start_matches([' ', '\t', '\r', '\n', '\u{c}']);
@@ -125,7 +125,7 @@ impl<'t> Tokens<'t> {
     }
 }
 
-/// What was found in a part of the text that begins at `start`.
+/// The result of lexing a slice of the source. Error spans are relative to the slice.
 type Found<T> = Result<T, (Range<usize>, ProblemKind)>;
 
 fn shifted<T>(found: Found<T>, start: usize) -> Result<T, Box<Problem>> {
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_whole_unsigned_or_not_whole() {
+    fn lexes_int_uint_and_double_literals() {
         use TokenKind::{Double, Int, Uint};
         assert_eq!(kinds("1 0x1F 2u 0xAu"), [Int(1), Int(31), Uint(2), Uint(10)]);
         assert_eq!(kinds("1.5 .5 1e3 2.5E-1"), [Double(1.5), Double(0.5), Double(1000.0), Double(0.25)]);
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_have_escapes_unless_raw() {
+    fn strings_have_escapes_unless_raw() {
         let text = |text: &str| vec![TokenKind::Text(text.to_owned())];
         assert_eq!(kinds(r#""a\n\"\x41\u00e9\U0001F600\101""#), text("a\n\"Aé😀A"));
         assert_eq!(kinds(r#"r"a\n""#), text("a\\n"));
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn spaces_and_comments_are_left_out() {
+    fn whitespace_and_comments_are_skipped() {
         assert_eq!(kinds("a // b\n&& // c"), [TokenKind::Name("a".to_owned()), TokenKind::Sign("&&")]);
         assert_eq!(problem("a ; b"), (ProblemKind::UnexpectedCharacter { found: ';' }, 2..3));
         assert_eq!(problem("aé").1, 1..3);

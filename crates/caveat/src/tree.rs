@@ -1,4 +1,4 @@
-//! A checked expression: names are positions, and every operation is known.
+//! The type-checked expression tree, in which names are resolved to indexes and calls to functions.
 
 use std::sync::Arc;
 
@@ -7,13 +7,13 @@ use crate::function::Function;
 use crate::pattern::Pattern;
 use crate::value::Value;
 
-/// A part of a checked expression. As deep as the expression it was made from, and no deeper.
+/// A node of a checked expression. The tree is no deeper than the syntax tree it was built from.
 #[derive(Debug)]
 pub(crate) enum Node {
     Constant(Value),
-    /// The parameter of this number.
+    /// A parameter, by index.
     Parameter(usize),
-    /// The variable of the macro of this number, counted from the outermost that is under way.
+    /// A macro variable, indexed from the outermost enclosing macro.
     Variable(usize),
     And(Box<[Node]>),
     Or(Box<[Node]>),
@@ -21,9 +21,9 @@ pub(crate) enum Node {
     /// `{0} ? {1} : {2}`
     Choice(Box<[Node; 3]>),
     Call(Function, Box<[Node]>),
-    /// A pattern that is known beforehand.
+    /// `matches` with a constant pattern.
     Matches(Box<Node>, Box<Pattern>),
-    /// A range of addresses that is known beforehand.
+    /// `in_cidr` with a constant range.
     InRange(Box<Node>, Range),
     List(Box<[Node]>),
     Map(Box<[(Node, Node)]>),
@@ -32,12 +32,12 @@ pub(crate) enum Node {
     Loop(Box<Loop>),
 }
 
-/// A macro that goes through the elements of a list or the keys of a map.
+/// A macro that iterates over the elements of a list or the keys of a map.
 #[derive(Debug)]
 pub(crate) struct Loop {
     pub(crate) kind: LoopKind,
     pub(crate) range: Node,
-    /// Of `map` with three arguments: which elements count.
+    /// The filter of a three-argument `map`.
     pub(crate) filter: Option<Node>,
     pub(crate) body: Node,
 }

@@ -2,37 +2,37 @@
 
 use std::fmt;
 
-/// What values a parameter of a caveat takes.
+/// The type of a caveat parameter.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Type {
-    /// Anything. What it is turns out when the caveat is evaluated.
+    /// Any value. Its type is checked when the caveat is evaluated.
     Any,
     /// True or false.
     Bool,
-    /// Text.
+    /// A string.
     String,
-    /// A signed integer of 64 bits.
+    /// A signed 64-bit integer.
     Int,
-    /// An unsigned integer of 64 bits.
+    /// An unsigned 64-bit integer.
     Uint,
-    /// A floating-point number of 64 bits.
+    /// A 64-bit floating-point number.
     Double,
     /// Bytes.
     Bytes,
-    /// A span of time.
+    /// A length of time.
     Duration,
     /// A point in time.
     Timestamp,
-    /// An address of IPv4 or IPv6.
+    /// An IPv4 or IPv6 address.
     IpAddress,
     /// A list of values of one type.
     List(Box<Type>),
-    /// A map from text to values of one type.
+    /// A map from strings to values of one type.
     Map(Box<Type>),
 }
 
 impl Type {
-    /// What a value of this type looks like in a context, for messages.
+    /// Describes, for messages, the format of this type in a context.
     pub(crate) fn form(&self) -> &'static str {
         match self {
             Self::Any => "anything",

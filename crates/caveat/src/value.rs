@@ -1,4 +1,4 @@
-//! Values while an expression is evaluated.
+//! Runtime values.
 
 pub(crate) mod number;
 
@@ -31,31 +31,31 @@ pub(crate) enum Value {
     Map(Arc<Map>),
 }
 
-/// Values in order.
+/// A list of values.
 ///
-/// INVARIANT: no value is deeper than `limit::VALUE_NESTING_MAX`, so that comparing and dropping one may recurse.
+/// INVARIANT: no value is deeper than `limit::VALUE_NESTING_MAX`, so comparison and drop may recurse.
 #[derive(Debug)]
 pub(crate) struct List {
     items: Vec<Value>,
     depth: u32,
 }
 
-/// Values by key, in the order of their keys, which is the same everywhere.
+/// A map sorted by key, so that iteration is deterministic.
 #[derive(Debug)]
 pub(crate) struct Map {
     entries: BTreeMap<Key, Value>,
     depth: u32,
 }
 
-/// How two values are ordered.
+/// The result of comparing two values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
     Is(Ordering),
-    /// One of them is not a number, though its type is one of numbers.
+    /// One of the values is NaN.
     NotNumber,
 }
 
-/// A key of a map. Whole numbers are equal when they are the same number.
+/// A map key. `Int` and `Uint` keys with the same numeric value are equal.
 #[derive(Clone, Debug)]
 pub(crate) enum Key {
     Bool(bool),
@@ -75,7 +75,7 @@ impl Value {
         Ok(Self::Map(Arc::new(Map { entries, depth })))
     }
 
-    /// A text that the expression put together.
+    /// Creates a string value.
     pub(crate) fn text(text: &str) -> Self {
         Self::Text(text.into())
     }
@@ -97,7 +97,7 @@ impl Value {
         }
     }
 
-    /// Its type, for messages.
+    /// Returns the type name for messages.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Null => "null",
@@ -115,7 +115,7 @@ impl Value {
         }
     }
 
-    /// As messages show it.
+    /// Formats the value for messages.
     pub(crate) fn shown(&self) -> String {
         match self {
             Self::Bool(value) => value.to_string(),
@@ -130,7 +130,7 @@ impl Value {
         }
     }
 
-    /// The key that this is as an index of a map. Numbers that are whole are whole numbers.
+    /// Converts the value to a map key. An integral double becomes an integer key.
     pub(crate) fn key(&self) -> Option<Key> {
         match self {
             Self::Bool(value) => Some(Key::Bool(*value)),
@@ -151,7 +151,8 @@ impl Value {
         }
     }
 
-    /// Whether two values are equal. Values of different types are not, but numbers are compared as numbers.
+    /// Returns whether two values are equal. Values of different types are unequal, except that numbers are compared
+    /// numerically.
     pub(crate) fn equals(&self, other: &Self, meter: &mut Meter) -> Result<bool, Box<Error>> {
         Ok(match (self, other) {
             (Self::Null, Self::Null) => true,
@@ -171,7 +172,7 @@ impl Value {
                 one.items.len() == two.items.len() && all_equal(one.items.iter().zip(&two.items), meter)?
             }
             (Self::Map(one), Self::Map(two)) => {
-                // Both are in the same order.
+                // Both maps are sorted by key.
                 one.entries.len() == two.entries.len()
                     && one.entries.keys().eq(two.entries.keys())
                     && all_equal(one.entries.values().zip(two.entries.values()), meter)?
@@ -183,7 +184,7 @@ impl Value {
         })
     }
 
-    /// How two values are ordered, if they have an order.
+    /// Compares two values. Returns `None` if their types are not comparable.
     pub(crate) fn compare(&self, other: &Self) -> Option<Order> {
         Some(Order::Is(match (self, other) {
             (Self::Bool(one), Self::Bool(two)) => one.cmp(two),
@@ -234,7 +235,7 @@ impl Key {
         }
     }
 
-    /// As messages show it.
+    /// Formats the key for messages.
     pub(crate) fn shown(&self) -> String {
         self.value().shown()
     }
@@ -255,7 +256,7 @@ impl Ord for Key {
             (Self::Text(_), _) => Ordering::Greater,
             (_, Self::Text(_)) => Ordering::Less,
             (Self::Bool(one), Self::Bool(two)) => one.cmp(two),
-            // `None` is before `Some`, as bool is before numbers.
+            // `None` sorts before `Some`, so bools sort before numbers.
             _ => self.whole().cmp(&other.whole()),
         }
     }
@@ -298,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_has_a_deepest_level() {
+    fn value_nesting_is_limited() {
         let mut value = Value::Null;
         for _ in 0..limit::VALUE_NESTING_MAX {
             value = Value::list(vec![value]).unwrap();

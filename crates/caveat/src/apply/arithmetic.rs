@@ -1,4 +1,4 @@
-//! `+ - * / %`. Nothing wraps around: what does not fit is an error.
+//! The operators `+ - * / %`. Overflow is an error and never wraps around.
 
 use super::{Applied, wrong_operands};
 use crate::error::Error;
@@ -102,7 +102,7 @@ pub(super) fn negate(value: &Value) -> Applied {
     }
 }
 
-/// A result, if it fits.
+/// Turns `None` into an overflow error.
 fn fitting(value: Option<Value>, function: Function, result: &'static str) -> Applied {
     value.ok_or_else(|| Box::new(Error::Overflow { operation: function.name(), result }))
 }

@@ -1,4 +1,4 @@
-//! Conversions within an expression: `int(…)`, `string(…)`, `timestamp(…)` and their like.
+//! Type conversion functions such as `int(…)`, `string(…)` and `timestamp(…)`.
 
 use std::sync::Arc;
 
@@ -43,12 +43,12 @@ pub(super) fn convert(target: Target, value: &Value, meter: &mut Meter) -> Appli
     }
 }
 
-/// The error of a value whose type does not convert.
+/// Returns the error for a value of a type that cannot be converted to `target`.
 fn wrong(target: Target, value: &Value) -> Applied {
     wrong_operands(Function::Convert(target), &[value])
 }
 
-/// What a value was converted to, if it can be.
+/// Turns `None` into a conversion error.
 fn fitting(converted: Option<Value>, target: Target, given: &Value) -> Applied {
     let expected = match target {
         Target::Bool => Type::Bool,
@@ -108,7 +108,7 @@ fn uint(value: &Value) -> Applied {
     fitting(converted.map(Value::Uint), Target::Uint, value)
 }
 
-/// A number without what is behind its point. `None` if it is none or far too large.
+/// Truncates a number toward zero. Returns `None` for NaN and for values far outside the 64-bit range.
 fn whole(number: Number) -> Option<i128> {
     match number {
         Number::Whole(whole) => Some(whole),
@@ -148,7 +148,7 @@ fn text(value: &Value, meter: &mut Meter) -> Applied {
     })
 }
 
-/// The shortest text of a double, with an exponent where that is far from 0, as CEL prints it.
+/// Formats a double as CEL does: the shortest representation, in scientific notation if the exponent is far from 0.
 fn decimal(double: f64) -> String {
     if double.is_nan() {
         return "NaN".to_owned();

@@ -1,4 +1,4 @@
-//! Parts of times: the hour of a point in time, or how many hours a span has.
+//! Time accessors, such as the hour of a timestamp or the number of hours in a duration.
 
 use super::{Applied, wrong_operands};
 use crate::error::{Error, shortened};
@@ -6,7 +6,7 @@ use crate::function::{Function, Part};
 use crate::moment::zone_seconds;
 use crate::value::Value;
 
-/// The part of a time, as seen in a zone; without one in UTC.
+/// Returns a component of `time` in the time zone `zone`, which defaults to UTC.
 pub(super) fn of(part: Part, time: &Value, zone: Option<&Value>) -> Applied {
     let offset = match zone {
         None => 0,
@@ -32,7 +32,7 @@ pub(super) fn of(part: Part, time: &Value, zone: Option<&Value>) -> Applied {
                 Part::Milliseconds => i64::from(reading.nanos / 1_000_000),
             }
         }
-        // Of a span it is not a part, but all of it in that unit.
+        // For a duration, the result is the total length in that unit and not a component.
         Value::Duration(span) if zone.is_none() => match part {
             Part::Hours => span.nanos() / 3_600_000_000_000,
             Part::Minutes => span.nanos() / 60_000_000_000,

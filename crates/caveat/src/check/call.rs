@@ -1,4 +1,4 @@
-//! Calls of functions: by name, by what stands before the dot, and by the types of what they are given.
+//! Resolves function calls by name, receiver and argument types.
 
 use std::ops::Range;
 
@@ -107,6 +107,6 @@ fn fits(signature: &Signature, method: bool, kinds: &[Kind]) -> bool {
 }
 
 fn first(nodes: Vec<Node>, make: impl FnOnce(Box<Node>) -> Node) -> Node {
-    // INVARIANT: the signature takes at least one.
+    // INVARIANT: the signature has at least one argument.
     make(Box::new(nodes.into_iter().next().expect("the call has an argument")))
 }

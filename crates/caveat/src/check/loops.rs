@@ -1,4 +1,4 @@
-//! Macros: `has`, and those that go through lists and maps.
+//! Type-checks macros: `has` and the comprehensions over lists and maps.
 
 use super::{Checker, Part};
 use crate::kind::Kind;

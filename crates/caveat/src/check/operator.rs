@@ -1,4 +1,4 @@
-//! Operators: which types go together, and what comes out.
+//! Operand and result types of operators.
 
 use std::ops::Range;
 
@@ -91,17 +91,17 @@ impl Checker<'_> {
         self.refused(span, ProblemKind::WrongOperands { operator: function.name(), given, remedy })
     }
 
-    /// A call, or its result where that is the same every time.
+    /// Builds a call node, or folds the call into a constant if all arguments are constant.
     pub(super) fn folded(&mut self, function: Function, nodes: Vec<Node>, span: &Range<usize>) -> Node {
         let constants: Option<Vec<&Value>> = nodes.iter().map(super::constant).collect();
         if let Some(values) = constants {
-            // INVARIANT: every function takes one value or two.
+            // INVARIANT: every function takes one or two arguments.
             match apply(function, values[0], values.get(1).copied(), &mut Meter::new()) {
                 Ok(value) => return Node::Constant(value),
                 Err(error) if matches!(function, Function::Convert(_) | Function::Part(_)) => {
                     self.report(span.clone(), ProblemKind::Constant { error: *error });
                 }
-                // Such as a division by zero, which may stand where it never counts.
+                // Other errors, such as division by zero, may be in a branch that never affects the result.
                 Err(_) => {}
             }
         }

@@ -1,4 +1,4 @@
-//! Macros: a condition or a result for each element of a list, or for each key of a map in the order of the keys.
+//! Evaluates comprehension macros over the elements of a list, or over the keys of a map in key order.
 
 use super::{Evaluated, Evaluation, Outcome, Row, Truth};
 use crate::error::Error;
@@ -27,7 +27,8 @@ impl Evaluation<'_> {
         }
     }
 
-    /// Where it is unknown what to go through, what the rest misses is found by going through one unknown element.
+    /// Handles an unknown range. Evaluates the filter and body once with an unknown element to find their missing
+    /// parameters.
     fn unknown_range(&mut self, node: &Loop, mut missing: Missing) -> Evaluated {
         for part in node.filter.iter().chain([&node.body]) {
             self.variables.push(Outcome::Unknown(Missing::default()));
@@ -60,7 +61,7 @@ impl Evaluation<'_> {
         Ok(unknown.map_or(Outcome::Known(Value::Bool(count == 1)), Outcome::Unknown))
     }
 
-    /// The elements for which the filter holds, or what the body makes of them.
+    /// Returns the elements that pass `filter`, mapped through `body` if there is one.
     fn selected(&mut self, elements: Vec<Value>, filter: Option<&Node>, body: Option<&Node>) -> Evaluated {
         let (mut selected, mut unknown) = (Vec::new(), None);
         for element in elements {

@@ -47,7 +47,7 @@ impl Parser<'_> {
         self.suffixes(primary)
     }
 
-    /// Fields, methods and indexes behind an operand.
+    /// Parses the field selections, method calls and indexes that follow an operand.
     fn suffixes(&mut self, operand: Expression) -> Parsed<Expression> {
         let mut operand = operand;
         loop {
@@ -79,7 +79,7 @@ impl Parser<'_> {
     }
 
     fn primary(&mut self) -> Parsed<Expression> {
-        // A leading dot names the outermost scope, and there is only one.
+        // A leading dot selects the root scope, which is the only scope.
         if self.accept(".")? && !matches!(self.current.kind, TokenKind::Name(_)) {
             return self.unexpected("a name");
         }
@@ -118,7 +118,7 @@ impl Parser<'_> {
         Self::built(kind, start..self.end, 0)
     }
 
-    /// A name, a word that is a value, or a call of a function.
+    /// Parses an identifier, a keyword literal or a function call.
     fn name(&mut self, name: String) -> Parsed<Expression> {
         let span = self.current.span.clone();
         let kind = match name.as_str() {
@@ -144,7 +144,7 @@ impl Parser<'_> {
         Self::built(kind, span, 0)
     }
 
-    /// The name behind a dot, which may be any word but `in`.
+    /// Parses the name after a dot, which may be a reserved word.
     fn field(&mut self) -> Parsed<Name> {
         let TokenKind::Name(text) = &self.current.kind else { return self.unexpected("a field or a function") };
         let name = Name { text: text.clone(), span: self.current.span.clone() };
@@ -152,7 +152,7 @@ impl Parser<'_> {
         Ok(name)
     }
 
-    /// Expressions between commas, up to the closing sign. A comma may stand before that.
+    /// Parses comma-separated expressions up to `close`. A trailing comma is allowed.
     fn list(&mut self, close: &'static str) -> Parsed<Vec<Expression>> {
         let mut items = Vec::new();
         loop {

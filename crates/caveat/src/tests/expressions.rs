@@ -1,4 +1,4 @@
-//! Expressions and contexts made up from a seed.
+//! Generates expressions and contexts from a seed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use portcullis_model::{Context, Value};
 use crate::Type;
 use crate::script::parameter_type;
 
-/// What made-up expressions are over: their parameters, each with some values as JSON.
+/// The parameters of generated expressions, each with sample values as JSON.
 const PARAMETERS: [(&str, &str, &[&str]); 11] = [
     ("p", "bool", &["true", "false"]),
     ("q", "bool", &["true", "false"]),
@@ -27,7 +27,7 @@ pub(super) fn parameters() -> Vec<(String, Type)> {
     PARAMETERS.iter().map(|(name, kind, _)| ((*name).to_owned(), parameter_type(kind))).collect()
 }
 
-/// Numbers that look random, and are the same for the same seed.
+/// A seeded random number generator.
 pub(super) struct Dice(u64);
 
 impl Dice {
@@ -54,21 +54,21 @@ pub(super) fn context(dice: &mut Dice) -> Context {
     format!("{{{}}}", fields.collect::<Vec<_>>().join(", ")).parse().unwrap()
 }
 
-/// The fields of a context for which something holds.
+/// Returns the fields of a context that `kept` selects.
 pub(super) fn part(context: &Context, mut kept: impl FnMut(&str) -> bool) -> Context {
     let fields = context.fields().iter().filter(|(name, _)| kept(name));
     let fields: BTreeMap<Arc<str>, Value> = fields.map(|(name, value)| (Arc::clone(name), value.clone())).collect();
     Context::new(fields).unwrap()
 }
 
-/// A condition that the check of types accepts, about `size` operators large.
+/// Generates a well-typed condition with about `size` operators.
 pub(super) fn condition(dice: &mut Dice, size: usize) -> String {
     Maker { dice, variables: 0 }.bool(size)
 }
 
 struct Maker<'d> {
     dice: &'d mut Dice,
-    /// How many variables there are, `x0` and so on; all are ints.
+    /// The number of variables in scope, named `x0` and so on. All are ints.
     variables: usize,
 }
 

@@ -1,4 +1,4 @@
-//! Input that wishes no good: it ends in a named problem or error, soon, and on a small stack.
+//! Hostile input must produce a specific problem or error, quickly and on a small stack.
 
 use std::fs;
 use std::thread;
@@ -10,13 +10,13 @@ use proptest::prelude::*;
 use super::expressions::{Dice, context, parameters};
 use crate::{Error, ProblemKind, Verdict, compile, limit};
 
-/// What threads get by default.
+/// The default stack size of a thread.
 const STACK_BYTES: usize = 2 * 1_024 * 1_024;
 
-/// Long enough for a busy machine, and much shorter than what has no end.
+/// Long enough for a loaded machine, and much shorter than a runaway computation.
 const SOON: Duration = Duration::from_secs(10);
 
-/// What evaluations may take of it: they begin far down in the evaluation of a check.
+/// The stack available to an evaluation, which starts deep inside the evaluation of a check.
 const EVALUATION_STACK_BYTES: usize = STACK_BYTES / 4;
 
 fn on_a_small_stack(run: impl FnOnce() + Send + 'static) {
@@ -27,7 +27,7 @@ fn on_a_stack(bytes: usize, run: impl FnOnce() + Send + 'static) {
     thread::Builder::new().stack_size(bytes).spawn(run).unwrap().join().unwrap();
 }
 
-/// A name, and what makes an expression of so many levels.
+/// A name and a function that builds an expression with the given nesting depth.
 type Nesting = (&'static str, fn(usize) -> String);
 
 const NESTINGS: [Nesting; 14] = [
@@ -66,7 +66,7 @@ fn two_hundred_levels_work_on_a_small_stack() {
 }
 
 #[test]
-fn too_many_levels_are_a_named_problem() {
+fn excessive_nesting_is_a_compile_error() {
     on_a_small_stack(|| {
         for (name, nested) in NESTINGS {
             for levels in [limit::NESTING_MAX + 1, 1_000, 5_000, 10_000] {
@@ -74,14 +74,14 @@ fn too_many_levels_are_a_named_problem() {
                 let named = matches!(problems[0].kind, ProblemKind::NestedTooDeep { .. } | ProblemKind::TooLong { .. });
                 assert!(named, "{levels} {name}: {:?}", problems[0]);
             }
-            // None of them ends here.
+            // Truncated here, none of the expressions is complete.
             let open: String = nested(9_000).chars().take(40_000).collect();
             assert!(compile(&parameters(), &open).is_err(), "{name}");
         }
     });
 }
 
-/// Values that become deeper than expressions are: chains of macros, each of which adds levels.
+/// A value can be nested more deeply than its expression, because each macro in a chain adds levels.
 #[test]
 fn deep_values_are_an_error() {
     on_a_small_stack(|| {
@@ -97,7 +97,7 @@ fn deep_values_are_an_error() {
 }
 
 #[test]
-fn long_rows_are_not_deep_and_not_slow() {
+fn long_operator_chains_are_shallow_and_fast() {
     let start = Instant::now();
     on_a_small_stack(|| {
         for operator in [" && ", " || "] {
@@ -114,9 +114,9 @@ fn long_rows_are_not_deep_and_not_slow() {
     assert!(start.elapsed() < SOON, "{:?}", start.elapsed());
 }
 
-/// As short as they are, they would take seconds, or more memory than there is.
+/// These expressions are short, but without limits would take seconds or exhaust memory.
 #[test]
-fn work_that_multiplies_is_refused_or_stopped() {
+fn multiplying_work_is_rejected_or_aborted() {
     let list = "[1,2,3,4,5,6,7,8,9]";
     let refused = format!(
         "{list}.all(a, {list}.all(b, {list}.all(c, {list}.all(d, {list}.all(e, {list}.all(f, {list}.all(g, a+b+c+d+e+f+g > i)))))))"
@@ -146,9 +146,9 @@ fn work_that_multiplies_is_refused_or_stopped() {
     assert!(start.elapsed() < SOON, "{:?}", start.elapsed());
 }
 
-/// Reporting what is wrong is work, too.
+/// Error reporting must be bounded too.
 #[test]
-fn many_problems_are_found_soon_and_not_all_reported() {
+fn problem_reporting_is_fast_and_capped() {
     let start = Instant::now();
     for wrong in ["nobody + ", "s.nothing() + ", "s - s + ", "s.startsWith(i) + "] {
         let expression = format!("[{}, 1]", vec![format!("{wrong}i"); 2_000].join(", "));
@@ -161,7 +161,7 @@ fn many_problems_are_found_soon_and_not_all_reported() {
     assert!(start.elapsed() < SOON, "{:?}", start.elapsed());
 }
 
-/// Compiles what may be anything, and evaluates it if it is an expression.
+/// Compiles arbitrary text and evaluates it if it is valid.
 fn try_out(text: &str, dice: &mut Dice) {
     match compile(&parameters(), text) {
         Ok(program) => {
@@ -178,7 +178,7 @@ fn try_out(text: &str, dice: &mut Dice) {
     }
 }
 
-/// The expressions of all scripts.
+/// Returns the expressions of all scripts.
 fn corpus() -> Vec<String> {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/testscripts");
     let scripts = fs::read_dir(folder).unwrap().map(|entry| fs::read_to_string(entry.unwrap().path()).unwrap());
@@ -187,7 +187,7 @@ fn corpus() -> Vec<String> {
     caveats.map(|text| text.strip_suffix(" -> ok").unwrap_or(&text).to_owned()).collect()
 }
 
-/// Pieces that mean something, so that changes lead somewhere.
+/// Syntax fragments, so that mutations often get past the lexer.
 const PIECES: [&str; 32] = [
     "(", ")", "[", "]", "{", "}", "\"", "'", "'''", "\\", "//", ".", ",", "?", ":", "&&", "||", "!", "-", "==", " in ",
     "i", "v", "s", "l", "x", "0", "1e9", "0x", ".all(x, ", ".size()", "é",
@@ -209,7 +209,7 @@ fn changed(text: &str, other: &str, dice: &mut Dice) -> String {
 }
 
 #[test]
-fn changed_expressions_do_no_harm() {
+fn mutated_expressions_do_not_panic() {
     let corpus = corpus();
     assert!(corpus.len() > 100, "{} expressions", corpus.len());
     for seed in 0..20_000 {
@@ -221,12 +221,12 @@ fn changed_expressions_do_no_harm() {
 
 proptest! {
     #[test]
-    fn any_text_does_no_harm(text: String, seed: u64) {
+    fn arbitrary_text_does_not_panic(text: String, seed: u64) {
         try_out(&text, &mut Dice::new(seed));
     }
 
     #[test]
-    fn any_pieces_do_no_harm(pieces in proptest::collection::vec(0..PIECES.len(), 0..40), seed: u64) {
+    fn arbitrary_fragments_do_not_panic(pieces in proptest::collection::vec(0..PIECES.len(), 0..40), seed: u64) {
         let text: String = pieces.into_iter().map(|piece| PIECES[piece]).collect();
         try_out(&text, &mut Dice::new(seed));
     }

@@ -1,4 +1,4 @@
-//! What holds for every expression and context.
+//! Property tests over generated expressions and contexts.
 
 use portcullis_model::Context;
 use proptest::prelude::*;
@@ -26,10 +26,10 @@ fn evaluated(program: &Program, request: &Context) -> Result<Verdict, Error> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(4_000))]
 
-    /// With a parameter more, what was decided stays decided and what failed fails. What is named as missing is missing;
-    /// and once it is given there is a verdict, so that all of it was named.
+    /// Adding parameters never changes a definite verdict or clears an error. Parameters reported as missing are in
+    /// fact missing, and supplying them is enough to reach a verdict.
     #[test]
-    fn more_context_never_takes_back_an_answer(seed: u64, size in 0_usize..24) {
+    fn more_context_never_reverses_a_verdict(seed: u64, size in 0_usize..24) {
         let mut dice = Dice::new(seed);
         let expression = condition(&mut dice, size);
         if let Some(program) = compiled(&expression) {
@@ -45,7 +45,7 @@ proptest! {
                     prop_assert!(names.iter().all(|name| program.referenced().any(|known| known == name)));
                     let filled = part(&whole, |name| some.fields().contains_key(name) || names.contains(name));
                     match evaluated(&program, &filled) {
-                        // Which of several failures counts may depend on the rest.
+                        // Which of several errors is reported may depend on the other parameters.
                         Err(_) => prop_assert!(with_all.is_err(), "{}", expression),
                         verdict => prop_assert_eq!(&verdict, &with_all, "{}", expression),
                     }
@@ -55,9 +55,9 @@ proptest! {
         }
     }
 
-    /// It makes no difference which of the two contexts gives a parameter, as long as one does.
+    /// A parameter has the same effect whichever of the two contexts supplies it.
     #[test]
-    fn both_contexts_are_one(seed: u64, size in 0_usize..12) {
+    fn relationship_and_request_contexts_are_merged(seed: u64, size in 0_usize..12) {
         let mut dice = Dice::new(seed);
         let expression = condition(&mut dice, size);
         if let Some(program) = compiled(&expression) {
@@ -67,13 +67,13 @@ proptest! {
             let request = part(&whole, |name| !relationship.fields().contains_key(name));
             let verdict = evaluated(&program, &whole);
             prop_assert_eq!(&program.evaluate(&relationship, &request), &verdict, "{}", expression);
-            // Where both give one, the relationship counts.
+            // If both supply a parameter, the relationship wins.
             let other = context(&mut dice);
             prop_assert_eq!(&program.evaluate(&whole, &other), &verdict, "{}", expression);
         }
     }
 
-    /// The contexts are within what is assumed, so evaluations are within the bound.
+    /// The generated contexts are within the assumed sizes, so evaluations must stay within the bound.
     #[test]
     fn no_evaluation_takes_more_than_its_bound(seed: u64, size in 0_usize..24) {
         let mut dice = Dice::new(seed);
@@ -90,9 +90,9 @@ proptest! {
     }
 }
 
-/// Keys come in order, whatever order they were written in, and in every process.
+/// Iteration order is independent of the order of insertion and of the process.
 #[test]
-fn maps_are_gone_through_in_the_order_of_their_keys() {
+fn maps_are_iterated_in_key_order() {
     let parameters = [("m".to_owned(), crate::Type::Map(Box::new(crate::Type::Int)))];
     let program = compile(&parameters, r#"m.map(k, k) == ["a", "b", "c", "d", "e", "f", "g", "h"]"#).unwrap();
     let mut dice = Dice::new(1);

@@ -1,9 +1,9 @@
-//! Numbers as they are written.
+//! Number literals.
 
 use super::{Found, TokenKind, is_letter};
 use crate::problem::ProblemKind;
 
-/// Reads the number that a text begins with: its length, and what it is.
+/// Lexes the number at the start of `text` and returns its length and token.
 pub(super) fn read(text: &str) -> Found<(usize, TokenKind)> {
     let (length, kind) = match text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
         Some(digits) => {
@@ -33,7 +33,7 @@ fn decimal(text: &str) -> (usize, Option<TokenKind>) {
     };
     let whole = digits(0);
     let mut end = whole;
-    // `1.size()` selects from a number: a dot without digits behind it is no part of it.
+    // In `1.size()` the dot is a selection: it belongs to the number only if digits follow it.
     if text[end..].starts_with('.') && digits(end + 1) > end + 1 {
         end = digits(end + 1);
     }

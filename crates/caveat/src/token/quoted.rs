@@ -1,11 +1,11 @@
-//! Texts and bytes as they are written, between quotes.
+//! String and bytes literals.
 
 use std::ops::Range;
 
 use super::{Found, TokenKind};
 use crate::problem::ProblemKind;
 
-/// What a text in quotes begins with.
+/// The prefix of a quoted literal, such as `r` or `b`.
 #[derive(Clone, Copy)]
 pub(super) struct Prefix {
     raw: bool,
@@ -13,9 +13,9 @@ pub(super) struct Prefix {
     letters: usize,
 }
 
-/// Whether a text begins with one in quotes.
+/// Returns the prefix if `text` starts with a quoted literal.
 pub(super) fn prefix(text: &str) -> Option<Prefix> {
-    // No prefix is longer; to look further for a quote would make long texts slow.
+    // A prefix has at most two letters. Searching further for a quote would be slow on long input.
     let letters = text.bytes().take(3).position(|letter| matches!(letter, b'"' | b'\''))?;
     let (raw, bytes) = match &text[..letters] {
         "" => (false, false),
@@ -27,7 +27,7 @@ pub(super) fn prefix(text: &str) -> Option<Prefix> {
     Some(Prefix { raw, bytes, letters })
 }
 
-/// Reads the text in quotes that a text begins with: its length, and what it is.
+/// Lexes the quoted literal at the start of `text` and returns its length and token.
 pub(super) fn read(text: &str, prefix: Prefix) -> Found<(usize, TokenKind)> {
     let body = &text[prefix.letters..];
     let long = body.starts_with("\"\"\"") || body.starts_with("'''");
@@ -58,11 +58,11 @@ pub(super) fn read(text: &str, prefix: Prefix) -> Found<(usize, TokenKind)> {
     if prefix.bytes {
         return Ok((at, TokenKind::Bytes(bytes)));
     }
-    // INVARIANT: escapes of a text are characters, and so is the rest.
+    // INVARIANT: in a string literal, escapes and all other content are valid UTF-8.
     Ok((at, TokenKind::Text(String::from_utf8(bytes).expect("a text is made of characters"))))
 }
 
-/// Adds what an escape stands for; returns its length.
+/// Appends the value of an escape sequence to `bytes` and returns the length of the sequence.
 fn escape(text: &str, is_bytes: bool, bytes: &mut Vec<u8>) -> Option<usize> {
     let sign = text[1..].chars().next()?;
     let simple = match sign {
@@ -98,7 +98,7 @@ fn coded(text: &str, digits: Range<usize>, radix: u32, is_byte: bool, bytes: &mu
     Some(digits.end)
 }
 
-/// The problem of an escape that a text begins with.
+/// Returns the problem for the invalid escape sequence at the start of `text`.
 fn bad_escape(text: &str, at: usize) -> (Range<usize>, ProblemKind) {
     let signs = match text.as_bytes().get(1) {
         Some(b'u') => 6,

@@ -1,17 +1,17 @@
-//! Numbers of all three types, compared as numbers.
+//! Exact comparison across `int`, `uint` and `double`.
 
 use std::cmp::Ordering;
 
 use super::Value;
 
-/// A number. Whole ones fit into 65 bits.
+/// A number. Integers fit in 65 bits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Number {
     Whole(i128),
     Double(f64),
 }
 
-/// The first number beyond all whole ones: 2 to the power of 64.
+/// 2^64, the first number above the range of all integer types.
 const WHOLE_END: f64 = 18_446_744_073_709_551_616.0;
 
 impl Number {
@@ -32,7 +32,7 @@ impl Number {
         }
     }
 
-    /// `None` where one of them is not a number. Exact: nothing is rounded.
+    /// Compares exactly, without rounding. Returns `None` if either number is NaN.
     pub(crate) fn compare(self, other: Self) -> Option<Ordering> {
         match (self, other) {
             (Self::Whole(one), Self::Whole(two)) => Some(one.cmp(&two)),
@@ -57,13 +57,13 @@ fn compare_mixed(whole: i128, double: f64) -> Option<Ordering> {
     Some(whole.cmp(&truncated).then_with(|| 0.0_f64.total_cmp(&(double.fract() + 0.0))))
 }
 
-/// The whole number that a double is, if it is one that an int or uint can be.
+/// Converts a double to an integer if it is integral and fits in an `int` or `uint`.
 pub(crate) fn whole(double: f64) -> Option<i128> {
     let fits = double.fract() == 0.0 && (-WHOLE_END / 2.0..WHOLE_END).contains(&double);
     fits.then(|| truncate(double))
 }
 
-/// A double without what is behind its point; it has to be within what whole numbers can be.
+/// Truncates a double toward zero. The value must be within the integer range.
 pub(crate) fn truncate(double: f64) -> i128 {
     #[expect(clippy::cast_possible_truncation, reason = "cutting off is what it is for")]
     let truncated = double.trunc() as i128;
