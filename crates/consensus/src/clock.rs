@@ -1,7 +1,7 @@
-//! Clocks: the one place that reads them.
+//! The only module that reads clocks.
 //!
-//! What elapsed time means is decided by [`Reading`]; wall time is read apart from it. The clocks are read through libc,
-//! where fault injection can reach them.
+//! [`Reading`] defines how elapsed time is measured; wall time is read separately. The clocks are read through libc so
+//! that fault injection can intercept them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,18 +11,18 @@ pub use portcullis_lease::Reading;
 use portcullis_model::Timestamp;
 use rtime_clock::adjtime::{Timex, adjtimex};
 
-/// The flag with which the kernel says that nothing keeps its wall clock right (`STA_UNSYNC`).
+/// The kernel status flag for an unsynchronised wall clock (`STA_UNSYNC`).
 const UNSYNCHRONISED: i32 = 0x40;
 const MICROSECONDS_PER_MS: u64 = 1_000;
 
-/// How wrong the wall clock may be, as far as the machine knows.
+/// The wall clock's error bound, as reported by the kernel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WallError {
-    /// A time daemon keeps it right, to within this many milliseconds at the most.
+    /// A time daemon keeps the error within this many milliseconds.
     Kept(u64),
-    /// Nothing keeps it right.
+    /// The clock is not synchronised.
     Unsynchronised,
-    /// The machine does not say, as in a container that forbids the question.
+    /// The error is not available, for example in a container that forbids `adjtimex`.
     #[default]
     Unknown,
 }
@@ -35,13 +35,13 @@ pub trait Clock: Send + Sync + 'static {
     /// Reads the wall clock.
     fn wall(&self) -> Timestamp;
 
-    /// How wrong the wall clock may be.
+    /// Returns the wall clock's error bound.
     fn wall_error(&self) -> WallError {
         WallError::Unknown
     }
 }
 
-/// The wall clock in place of those that measure elapsed time: only where that rule is broken to see whether it is noticed.
+/// Measures elapsed time with the wall clock. Used only by the mutant that breaks this rule.
 pub(crate) struct ByWall(pub(crate) Arc<dyn Clock>);
 
 impl Clock for ByWall {
@@ -55,7 +55,7 @@ impl Clock for ByWall {
     }
 }
 
-/// The clocks of the machine.
+/// The system clocks.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 
@@ -74,7 +74,7 @@ impl Clock for SystemClock {
     }
 
     fn wall_error(&self) -> WallError {
-        // All zero asks, and changes nothing.
+        // A zeroed `Timex` queries the state without changing it.
         let mut answer = Timex::new();
         match adjtimex(&mut answer) {
             Ok(_) if answer.0.status & UNSYNCHRONISED != 0 => WallError::Unsynchronised,

@@ -1,9 +1,9 @@
-//! Confirm rounds: how a leader proves that nobody else led when the round began.
+//! Confirm rounds, by which a leader proves that it was still the leader when the round began.
 //!
-//! The leader notes its commit index and sends the same question to every voter of the effective membership: is your
-//! vote still the one that made me leader? A voter answers from inside its Raft state. Once a majority of each set of
-//! voters has said yes, no other leader can have acknowledged anything before the round began, because it would have
-//! needed a vote from one of those who said yes. Answers count only for the round they name.
+//! The leader records its commit index and asks every voter of the effective membership whether its vote is still the
+//! one that elected this leader. Each voter replies from inside its Raft state. Once a majority of each voter set has
+//! confirmed, no newer leader can have acknowledged a write before the round began, because it would have needed a vote
+//! from one of the confirming voters. A reply is valid only for the round that it names.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::read_index::ReadError;
 use crate::transport::Transport;
 use crate::types::{Membership, Raft};
 
-/// Runs rounds for this node.
+/// Runs Confirm rounds for this node.
 pub(crate) struct Confirmer {
     pub(crate) me: u64,
     pub(crate) raft: Raft,
@@ -37,16 +37,17 @@ pub(crate) struct Confirmer {
     pub(crate) rounds: AtomicU64,
 }
 
-/// What the leader knew when a round began.
+/// The leader's state at the start of a round.
 struct Start {
     vote: WireVote,
-    /// An index that covers everything acknowledged before; `None` before the leader has committed an entry of its own.
+    /// An index that covers all previously acknowledged writes; `None` until the leader has committed an entry in its
+    /// own term.
     index: Option<u64>,
     membership: Membership,
 }
 
 impl Confirmer {
-    /// Returns an index that covers everything acknowledged before the call, after proving that this node led then.
+    /// Confirms leadership and returns an index that covers all writes acknowledged before the call.
     pub(crate) async fn read_index(&self, timeout: Duration) -> Result<u64, ReadError> {
         if let Some(policy) = raft_read::policy(self.leases.faults()) {
             return raft_read::read_index(&self.raft, policy).await;
@@ -54,10 +55,10 @@ impl Confirmer {
         self.prove(timeout).await?.ok_or(ReadError::LeaderTooNew)
     }
 
-    /// Proves that this node leads, which renews its right to grant leases, too. Returns an index that covers everything
-    /// acknowledged before the call, if it has committed an entry of its own.
+    /// Confirms leadership, which also renews the right to grant leases. Returns an index that covers all writes
+    /// acknowledged before the call, if this leader has committed an entry in its own term.
     pub(crate) async fn prove(&self, timeout: Duration) -> Result<Option<u64>, ReadError> {
-        // The clocks are read before this node looks at its own vote and before it asks others.
+        // The clocks must be read before this node checks its own vote and before it sends any request.
         let asked = self.clock.read();
         let start = self.start().await?;
         let term = start.vote.term;
@@ -82,8 +83,8 @@ impl Confirmer {
             .collect();
         loop {
             if is_majority(start.membership.get_joint_config(), &said_yes) {
-                // Voters that are far away are left to answer. A call that is given up resets its stream, and a connection
-                // that sees answers to many such calls is closed, with everything else that is under way on it.
+                // Let the calls to distant voters finish. Cancelling a call resets its stream, and a connection that
+                // receives replies on many reset streams is closed, along with all other calls in flight on it.
                 tokio::spawn(async move { while answers.next().await.is_some() {} });
                 return Ok(start.index);
             }
@@ -100,7 +101,7 @@ impl Confirmer {
         }
     }
 
-    /// Answers another node's question, from inside the Raft state of this one.
+    /// Replies to another node's Confirm request, from inside this node's Raft state.
     pub(crate) async fn answer(&self, confirm: Confirm) -> Result<ConfirmAnswer, ReadError> {
         self.leases.helps();
         let vote = self.raft.with_raft_state(|state| wire_vote(state.vote_ref())).await;
@@ -109,13 +110,13 @@ impl Confirmer {
         Ok(ConfirmAnswer { round: confirm.round, confirmed, wall_ms: self.clock.wall().0 })
     }
 
-    /// Reads the commit index and the vote at once, before any question is sent.
+    /// Reads the commit index and the vote atomically, before any request is sent.
     async fn start(&self) -> Result<Start, ReadError> {
         let me = self.me;
         let start = self.raft.with_raft_state(move |state| {
             let vote = wire_vote(state.vote_ref());
             let leads = state.server_state == ServerState::Leader && vote.committed && vote.node == me;
-            // A commit index of an older term may lie below what the leader of that term acknowledged.
+            // A commit index from an older term may be below what the leader of that term acknowledged.
             let committed = state.cluster_committed().filter(|id| id.committed_leader_id().term == vote.term);
             let index = committed.map(|id| id.index);
             (leads, vote, index, state.membership_state.effective().membership().clone())
@@ -123,7 +124,8 @@ impl Confirmer {
         match start.await.map_err(|_| ReadError::Stopped)? {
             (false, ..) => Err(ReadError::NotLeader),
             (true, vote, index, membership) => {
-                // More may be committed than this leader knows, and nodes that took writes may have answered them.
+                // More may be committed than this leader knows, and gateways may already have acknowledged those
+                // writes.
                 let answerable = self.leases.answerable(vote.term);
                 let index = index.zip(answerable).map(|(committed, answerable)| committed.max(answerable));
                 Ok(Start { vote, index, membership })

@@ -10,13 +10,13 @@ use portcullis_storage::codec::{self, DecodeError};
 use crate::peer::{Append, AppendAnswer, Ballot, BallotAnswer, Payload, Position, WireEntry, WireMembership, WireVote};
 use crate::types::{Entry, LogId, Membership, Proposal, Types, Vote};
 
-/// Why a message or an entry is not one.
+/// An error from converting a message or an entry.
 #[derive(Debug, thiserror::Error)]
 pub enum ConvertError {
-    /// Its bytes are not what they should be.
+    /// The bytes cannot be decoded.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// A membership lacks a node that it names as voter.
+    /// A membership names a voter that is not among its nodes.
     #[error("the membership is malformed: {0}")]
     Membership(String),
 }
@@ -48,7 +48,7 @@ pub(crate) fn membership(wire: WireMembership) -> Result<Membership, ConvertErro
     Membership::new(wire.voters, wire.nodes).map_err(|error| ConvertError::Membership(error.to_string()))
 }
 
-/// The payload of an entry as it stands in the log and on the wire.
+/// Encodes an entry's payload for the log and the wire.
 pub(crate) fn payload(entry: &Entry) -> Vec<u8> {
     codec::encode(&match &entry.payload {
         EntryPayload::Blank => Payload::Blank,

@@ -1,4 +1,4 @@
-//! What a leader has observed of each follower. Used for flow control and monitoring, never as proof of freshness.
+//! The leader's observations of each follower. Used for flow control and monitoring, never as proof of freshness.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How many heartbeats the round trip is the minimum of. A heartbeat's reply may wait for the follower's disk.
+/// The round-trip time is the minimum over this many heartbeats, because a reply may wait for the follower's disk.
 const ROUND_TRIPS_KEPT: usize = 16;
 
 /// The followers of this node in the last term that it led.
@@ -30,9 +30,9 @@ pub(crate) struct Follower {
     pub(crate) is_located: bool,
     /// Whether the follower lacks entries that it has acknowledged.
     pub(crate) is_reverted: bool,
-    /// When it last replied to a heartbeat.
+    /// When the follower last replied to a heartbeat.
     pub(crate) replied_at: Option<Instant>,
-    /// How many pieces of snapshots it has accepted.
+    /// The number of snapshot chunks that the follower has accepted.
     pub(crate) snapshot_pieces: u64,
     round_trips: VecDeque<Duration>,
 }

@@ -1,8 +1,10 @@
-//! What will come of entries that are in the log and not visible yet, for writers who are answered before (decision 6).
+//! Speculative apply: computes the outcome of entries that are appended but not yet visible, for writes that are
+//! acknowledged early.
 //!
-//! Which entries come before one is said by the log that it is in, so what will come of it is known as soon as it is appended.
-//! It comes about only if the entry is committed; who answers its writer has to know that. Until then another leader may cut
-//! it off, so what was decided counts only as long as the log still holds the last entry of it.
+//! The log fixes which entries precede an entry, so its outcome is known as soon as it is appended. That outcome takes
+//! effect only if the entry commits, which the node that acknowledges the write must establish. Until then another
+//! leader may truncate the entry, so speculative results are valid only while the log still contains the last entry
+//! that was speculatively applied.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,25 +18,26 @@ use crate::leases::Leases;
 use crate::state_machine;
 use crate::types::Reply;
 
-/// How often foresight begins anew when the copy overtakes it.
+/// The maximum number of attempts when the replica overtakes the speculation.
 const TRIES: usize = 3;
-/// How many entries are decided at a time; with more behind, writers wait until theirs is visible.
+/// The maximum number of entries speculatively applied at a time. With a longer backlog, a write waits until it is
+/// visible.
 const ENTRIES_MAX: u64 = 1_000;
-/// How many entries foresight holds before it begins anew, where the copy never catches up with it.
+/// Speculation restarts after this many entries, which bounds its memory if the replica never catches up.
 const HELD_MAX: usize = 4_096;
 
-/// Decides entries ahead of the copy. It costs memory only while writers are answered early.
+/// Speculatively applies entries ahead of the replica. Uses memory only while writes are being acknowledged early.
 pub(crate) struct Foreseer {
     leases: Arc<Leases>,
     reader: Reader,
     foreseen: Mutex<Option<Foreseen>>,
 }
 
-/// What was decided, in the order of the log.
+/// The speculative results, in log order.
 struct Foreseen {
     foresight: Foresight,
     replies: BTreeMap<u64, Reply>,
-    /// The last entry that was decided, if one was.
+    /// The last entry that was speculatively applied, if any.
     last: Option<Position>,
     held: usize,
 }
@@ -44,24 +47,24 @@ impl Foreseer {
         Self { leases, reader, foreseen: Mutex::default() }
     }
 
-    /// What will come of an entry of the log that is not visible yet, once it is committed. `None` if it is visible by now, or
-    /// almost, if too much lies before it, if it was cut off, and where the state cannot be read: then whoever applies it says
-    /// so.
+    /// Returns the outcome that a not yet visible entry will have if it commits. Returns `None` if the entry is already
+    /// visible or nearly so, if too many entries precede it, if it was truncated, or if the state cannot be read. The
+    /// regular apply then reports the outcome.
     pub(crate) fn foresee(&self, entry: Position) -> Option<Reply> {
         self.leases.points.pass(Point::ForesightBeforeDecide);
         let mut kept = self.foreseen.lock().expect("INVARIANT: nothing panics while holding what is foreseen");
         for _ in 0..TRIES {
-            // What fails half-way is of no use any more, so it is put back only once it has worked.
+            // A failure leaves the speculative state unusable, so it is put back only on success.
             match self.go_on(kept.take(), entry) {
                 Ok(Some(foreseen)) => {
                     let reply = foreseen.replies.get(&entry.index).cloned();
                     *kept = Some(foreseen);
                     return reply;
                 }
-                // The copy has come to include an entry before it was decided, or what was decided has been cut off.
+                // The replica applied an entry before the speculation reached it, or a speculated entry was truncated.
                 Ok(None) => {}
                 Err(error) => {
-                    tracing::debug!(%error, %entry, "what will come of a write cannot be foreseen");
+                    tracing::debug!(%error, %entry, "speculative apply of a write failed");
                     return None;
                 }
             }
@@ -69,7 +72,7 @@ impl Foreseer {
         None
     }
 
-    /// Lets go of what the copy includes by now, or of everything where a write came to nothing.
+    /// Drops the speculative state if the replica has caught up with it, or if a write failed.
     pub(crate) fn forget(&self, is_sound: bool) {
         let mut kept = self.foreseen.lock().expect("INVARIANT: nothing panics while holding what is foreseen");
         *kept = kept.take().filter(|foreseen| is_sound && foreseen.foresight.is_ahead().unwrap_or(false));
@@ -83,7 +86,7 @@ impl Foreseer {
         };
         let first = foreseen.foresight.at() + 1;
         if entry.index + 1 > first + ENTRIES_MAX {
-            return Err(io::Error::other("too many entries lie before it"));
+            return Err(io::Error::other("too many entries precede the write"));
         }
         let Some(entries) = self.leases.registered(foreseen.last, first, entry) else { return Ok(None) };
         for (position, command) in entries {

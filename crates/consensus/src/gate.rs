@@ -1,8 +1,8 @@
-//! The start-up rule: a node that was restarted neither votes nor campaigns for one longest election timeout.
+//! Election hold-off: a restarted node neither votes nor campaigns for one maximum election timeout.
 //!
-//! Before the restart it may have acknowledged a leader that still counts on not being replaced for that long. What it
-//! promised then is forgotten, so it keeps still until every such promise has run out. A node whose store is pristine
-//! has promised nothing.
+//! Before the restart, the node may have acknowledged a leader that relies on not being replaced for that long. The
+//! node has forgotten such promises, so it waits until all of them have expired. A node with a pristine store has made
+//! no promises.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::clock::{Clock, Reading};
 
-/// By how much the clocks of two machines may run apart: one percent.
+/// The maximum clock drift between two machines, in percent.
 const DRIFT_PERCENT: u32 = 1;
 
 /// Whether this node may take part in elections yet.
@@ -38,7 +38,7 @@ impl Gate {
         open
     }
 
-    /// How much longer it stays closed, by the clock that is slowest.
+    /// Returns the remaining hold-off time, by the slowest clock.
     pub(crate) fn remaining(&self) -> Duration {
         if self.open.load(Ordering::Acquire) {
             return Duration::ZERO;

@@ -1,7 +1,7 @@
-//! One running group.
+//! A running Raft group.
 //!
-//! Futures are boxed here, at the border of the crate, so that openraft is compiled once and not again in every crate
-//! that waits for one.
+//! Futures are boxed here, at the crate boundary, so that openraft is compiled once and not again in every crate that
+//! awaits one.
 
 use std::io;
 use std::sync::Arc;
@@ -45,68 +45,68 @@ use crate::transport::{Traffic, Transport, TransportError};
 use crate::types::{Peer, Raft, Runtime, Types};
 use crate::watched::Watched;
 
-/// How long a reader waits before it asks again after a failed question.
+/// The pause before a failed read index request is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// How long a read waits for what the leader has named before it asks again, because that may have been cut off.
+/// How long a read waits for its read index before requesting a new one, because that entry may have been truncated.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// How often a read that waits for entries looks whether they are still in the log.
+/// How often a waiting read checks that its entries are still in the log.
 const CUT_OFF_EVERY: Duration = Duration::from_millis(100);
-/// Entries that are purged at a time, at most.
+/// The maximum number of entries purged at a time.
 const PURGE_ENTRIES: u64 = 1_024;
-/// How many commits may wait to be applied.
+/// The maximum number of commits waiting to be applied.
 const APPLIES_MAX: u64 = 1_000_000;
-/// Entries in one message to a follower.
+/// The maximum number of entries in one message to a follower.
 const PAYLOAD_ENTRIES_MAX: u64 = 4_096;
-/// How long a member that cannot be reached is left alone before it is sent entries again.
+/// The backoff before replication to an unreachable member is retried.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(50);
 
-/// How a group runs.
+/// The settings of a group.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// This node.
     pub me: NodeId,
-    /// The times it lives by.
+    /// Heartbeat and election timing.
     pub timing: Timing,
-    /// How many entries lie between two snapshots, and how many are kept behind the last one.
+    /// The number of entries between two snapshots, and the number of entries retained before the latest snapshot.
     pub snapshot_every: u64,
 }
 
-/// What a group is made of.
+/// The components of a group.
 pub struct Parts {
     /// The log.
     pub log: Log,
-    /// The state.
+    /// The state store.
     pub store: Store,
-    /// The way to other nodes.
+    /// The transport to other nodes.
     pub transport: Arc<dyn Transport>,
     /// The clocks.
     pub clock: Arc<dyn Clock>,
-    /// What election timeouts are drawn from.
+    /// The seed for random election timeouts.
     pub seed: u64,
-    /// Rules of leases that are broken to see whether it is noticed: none, outside of checks.
+    /// Enabled mutants of the lease rules. Empty outside of test builds.
     pub faults: Faults,
-    /// Who is told of the points that the group passes: nobody, outside of tests.
+    /// The failpoint observer. Unset outside of tests.
     pub points: Points,
 }
 
-/// Why a group does not start.
+/// An error from starting a group.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The times contradict each other.
-    #[error("the timing is not possible: {0}")]
+    /// The timing settings are inconsistent.
+    #[error("invalid timing settings: {0}")]
     Timing(String),
-    /// What is stored cannot be read.
+    /// The stored membership cannot be read.
     #[error("the stored membership cannot be read")]
     Stored(#[from] convert::ConvertError),
     /// The log or the state cannot be read.
-    #[error("what is stored cannot be read: {0}")]
+    #[error("the stored log or state cannot be read: {0}")]
     Unreadable(String),
-    /// openraft does not start.
-    #[error("consensus does not start: {0}")]
+    /// openraft failed to start.
+    #[error("consensus failed to start: {0}")]
     Raft(String),
 }
 
-/// Answers messages of the layer above.
+/// Handles application-layer messages.
 pub type Application = Arc<dyn Fn(NodeId, Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Send + Sync>;
 
 /// A running group.
@@ -124,18 +124,18 @@ pub struct Group {
     pub(crate) foreseer: Arc<Foreseer>,
     pub(crate) followers: Arc<Followers>,
     pub(crate) log_sizes: Arc<LogSizes>,
-    /// Those of the log.
+    /// The log store's tables.
     pub(crate) tables: Tables,
 }
 
 impl Group {
-    /// Starts the group on this node. It does nothing before it is initialised or a leader calls.
+    /// Starts the group on this node. The group is idle until it is initialised or a leader contacts it.
     pub fn start(options: Options, parts: Parts) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
         let seed = parts.seed;
         let started = async move {
             let Parts { log, store, transport, clock, seed: _, faults, points } = parts;
             let me = options.me.0;
-            // Leases are counted by one clock, whoever reads it.
+            // All lease code must share one clock.
             let clock: Arc<dyn Clock> = if faults.has(Fault::LeaseByWallClock) {
                 Arc::new(ByWall(clock))
             } else {
@@ -197,12 +197,12 @@ impl Group {
         Runtime::scope(seed, started).boxed()
     }
 
-    /// Returns once this node shows everything that was acknowledged anywhere before the call. Tries until `deadline`.
+    /// Waits until this node has published all writes acknowledged anywhere before the call. Retries until `deadline`.
     pub fn wait_fresh(&self, deadline: Instant) -> BoxFuture<'_, Result<(), ReadError>> {
         async move {
             let mut fresh = u64::MAX;
             loop {
-                // Each of them is fresh enough.
+                // Every read index obtained since the call is fresh enough, so keep the lowest.
                 fresh = fresh.min(self.fresh_index(deadline).await?);
                 let ask_again = (Instant::now() + ASK_AGAIN_AFTER).min(deadline);
                 match self.wait_published(fresh, ask_again).await {
@@ -214,7 +214,7 @@ impl Group {
         .boxed()
     }
 
-    /// Returns once this node shows the entry at `index`.
+    /// Waits until this node has published the entry at `index`.
     pub async fn wait_published(&self, index: u64, deadline: Instant) -> Result<(), ReadError> {
         if *self.published.borrow() >= index {
             return Ok(());
@@ -227,13 +227,13 @@ impl Group {
         }
     }
 
-    /// Says whenever this node shows more. Closed once the group has stopped.
+    /// Returns a channel with this node's published index. It closes when the group stops.
     pub fn published(&self) -> watch::Receiver<u64> {
         self.published.clone()
     }
 
-    /// Waits until everything is visible that was registered when a read began, and returns the newest View then (R7). `None`
-    /// when a new leader has cut some of it off, so that it never will be: the read has to start again.
+    /// Waits until all entries that were registered when a read began are visible, then returns the newest View (R7).
+    /// Returns `None` if a new leader has truncated some of them, in which case the read must restart.
     pub async fn wait_registered(&self, began: &Began, deadline: Instant) -> Result<Option<Arc<View>>, ReadError> {
         let index = began.registered().index;
         loop {
@@ -269,7 +269,7 @@ impl Group {
         }
     }
 
-    /// Sends a small message of the layer above to a member.
+    /// Sends a small application-layer message to a member.
     pub fn call(
         &self,
         to: NodeId,
@@ -298,7 +298,7 @@ impl Group {
         called.map(|reply| application_reply(reply.unwrap_or(Err(timed_out)))).boxed()
     }
 
-    /// Answers a message from another member; `application` answers those of the layer above.
+    /// Handles a request from another member. Application-layer requests go to `application`.
     pub fn answer<'a>(
         &'a self,
         from: NodeId,
@@ -317,7 +317,7 @@ impl Group {
                 Request::Vote(ballot) => {
                     self.check_gate()?;
                     let answer = self.raft.vote(convert::vote_request(&ballot)).await.map_err(stopped)?;
-                    // Looked at once the vote is on disk: from then on this node helps no older leader.
+                    // Read after the vote is on disk, from which point this node no longer supports any older leader.
                     Response::Vote(convert::ballot_answer(&answer, self.leases.silent()))
                 }
                 Request::PreVote(ballot) => {
@@ -352,7 +352,7 @@ impl Group {
         .boxed()
     }
 
-    /// Takes a note from another member.
+    /// Handles a one-way message from another member.
     pub fn receive(&self, from: NodeId, note: &[u8]) -> Result<(), AnswerError> {
         let note: Note = codec::decode(note).map_err(convert::ConvertError::from)?;
         self.leases.points.pass(Point::TransportNoteReceived);
@@ -360,109 +360,113 @@ impl Group {
         Ok(())
     }
 
-    /// Begins a read that this node answers by its lease alone: nothing is sent. See [`portcullis_lease::read::begin`].
+    /// Begins a read that is served under this node's lease, with no network traffic. See
+    /// [`portcullis_lease::read::begin`].
     pub fn begin_read(&self) -> Result<(Began, Arc<View>), NotLeased> {
         self.leases.begin()
     }
 
-    /// Looks again before an answer leaves. See [`portcullis_lease::read::emit`].
+    /// Revalidates the lease before a response is sent. See [`portcullis_lease::read::emit`].
     pub fn emit(&self) -> Result<Arc<View>, NotLeased> {
         self.leases.emit()
     }
 
-    /// The newest visible state of this node, for reads that need no lease.
+    /// Returns this node's newest visible state, for reads that need no lease.
     pub fn newest(&self) -> Arc<View> {
         self.leases.newest()
     }
 
-    /// What the leases of this node look like.
+    /// Returns this node's lease status.
     pub fn lease_status(&self) -> LeaseStatus {
         self.leases.status()
     }
 
-    /// Gives up the lease for good: nothing is answered by it from then on (R9).
+    /// Releases the lease permanently. No read is served under it afterwards (R9).
     pub fn release_lease(&self) {
         self.leases.release();
     }
 
-    /// Where this node leads: what is to be waited for until nothing is left of leases that were configured before.
+    /// On the leader, returns the wait until all leases granted under an earlier configuration have expired.
     pub fn unsettled(&self) -> Option<Unsettled> {
         self.leases.unsettled()
     }
 
-    /// Whether a node may still hold a lease, as far as this leader can tell. True at nodes that do not lead.
+    /// Whether a node may still hold a lease, as far as this leader knows. Always true on a node that is not the
+    /// leader.
     pub fn may_hold_lease(&self, node: NodeId) -> bool {
         self.leases.may_hold(node.0)
     }
 
-    /// Who is thought to lead, and where. Thinking so proves nothing.
+    /// Returns the presumed leader and its address. This is a hint, not proof of leadership.
     pub fn leader(&self) -> Option<(NodeId, Peer)> {
         read_index::leader(&self.confirmer).map(|(id, peer)| (NodeId(id), peer))
     }
 
-    /// Whether this node takes part in elections: one that was restarted does not for a moment.
+    /// Whether this node takes part in elections. A restarted node briefly does not.
     pub fn may_lead(&self) -> bool {
         self.gate.is_open()
     }
 
-    /// Returns once another node than this is thought to lead.
+    /// Waits until the presumed leader is a node other than `than`.
     pub fn until_other_leader(&self, than: NodeId) -> BoxFuture<'static, ()> {
         read_index::until_other_leader(self.confirmer.raft.clone(), than.0).boxed()
     }
 
-    /// The group as this node sees it.
+    /// Returns the group's status as seen by this node.
     pub fn status(&self) -> Status {
         status::status(&self.raft, &self.published)
     }
 
-    /// Whether a node is no member, and that is decided.
+    /// Whether the committed membership excludes a node.
     pub fn has_left(&self, node: NodeId) -> bool {
         status::has_left(&self.raft, node)
     }
 
-    /// Makes a group of this node alone.
+    /// Initialises a group with this node as its only member.
     pub fn initialise(&self, peer: Peer) -> BoxFuture<'_, Result<(), MembershipError>> {
         async move { membership::initialise(&self.raft, self.me, peer).await }.boxed()
     }
 
-    /// Adds a node as a learner. Only the leader can.
+    /// Adds a node as a learner. Leader only.
     pub fn add_learner(&self, node: NodeId, peer: Peer) -> BoxFuture<'_, Result<(), MembershipError>> {
         async move { membership::add_learner(&self.raft, node, peer).await }.boxed()
     }
 
-    /// Lets a learner vote. Only the leader can.
+    /// Promotes a learner to voter. Leader only.
     pub fn promote(&self, node: NodeId) -> BoxFuture<'_, Result<(), MembershipError>> {
         async move { membership::promote(&self.raft, node).await }.boxed()
     }
 
-    /// Removes a member. Only the leader can.
+    /// Removes a member. Leader only.
     pub fn remove(&self, node: NodeId) -> BoxFuture<'_, Result<(), MembershipError>> {
         async move { membership::remove(&self.raft, node).await }.boxed()
     }
 
-    /// Asks a voter to lead in place of this node. Returns before it does.
+    /// Starts a leadership transfer to a voter. Returns before the transfer completes.
     pub fn transfer_leader(&self, to: NodeId) -> BoxFuture<'_, Result<(), MembershipError>> {
         async move { self.raft.trigger().transfer_leader(to.0).await.map_err(|_| MembershipError::Stopped) }.boxed()
     }
 
-    /// Stops taking part.
+    /// Stops the group on this node.
     pub fn stop(&self) -> BoxFuture<'_, ()> {
         async move {
             self.leases.release();
             if let Err(error) = self.raft.shutdown().await {
                 tracing::error!(%error, "consensus did not stop cleanly");
             }
-            // What waits here to become visible is given up now that nobody takes it for applied.
+            // Cancel the waits for visibility only after shutdown, so that openraft cannot treat those entries as
+            // applied.
             self.leases.stop();
         }
         .boxed()
     }
 
-    /// Waits until consensus has failed for good, and says why. The process should then end.
+    /// Waits until consensus has failed permanently and returns the reason. The process should then exit.
     pub fn failed(&self) -> BoxFuture<'_, String> {
         async move {
             use openraft::async_runtime::watch::WatchReceiver;
-            // These change with the leader only, and close when consensus ends; all metrics change with every entry.
+            // Server metrics change only with leadership and close when consensus ends. The full metrics change with
+            // every entry.
             let mut seldom = self.raft.server_metrics();
             loop {
                 let ended = seldom.changed().await.is_err();
@@ -507,38 +511,38 @@ impl Group {
     }
 }
 
-/// Why a message of the layer above has no answer.
+/// An error from an application-layer call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// It got none.
+    /// No reply arrived.
     #[error(transparent)]
     Transport(#[from] TransportError),
-    /// It got one that makes no sense.
-    #[error("the answer makes no sense: {0}")]
+    /// The reply is invalid.
+    #[error("invalid reply: {0}")]
     Confused(String),
 }
 
-/// Why a message from another member is not answered.
+/// An error from handling another member's message.
 #[derive(Debug, thiserror::Error)]
 pub enum AnswerError {
-    /// It is not a message.
+    /// The message cannot be decoded.
     #[error("the message is malformed")]
     Malformed(#[from] convert::ConvertError),
-    /// This node was restarted a moment ago.
-    #[error("this node was restarted and takes part in elections in {remaining:?}")]
+    /// This node is in its election hold-off after a restart.
+    #[error("this node was restarted and will take part in elections in {remaining:?}")]
     GateClosed {
-        /// How much longer.
+        /// The remaining hold-off time.
         remaining: Duration,
     },
-    /// A part of a snapshot cannot be taken; sending it anew may help.
-    #[error("a part of the snapshot cannot be taken: {0}")]
+    /// A snapshot part was rejected. Resending it may help.
+    #[error("a snapshot part was rejected: {0}")]
     Snapshot(String),
     /// This node is stopping.
     #[error("the node is stopping")]
     Stopped,
 }
 
-/// What the leases of a node begin with.
+/// Loads a node's initial lease state.
 pub(crate) fn origin(me: NodeId, log: &Log, store: &Store, faults: Faults) -> io::Result<Origin> {
     let applied = store.applied().map(leased).unwrap_or_default();
     let reader = store.reader();
@@ -557,7 +561,7 @@ pub(crate) fn origin(me: NodeId, log: &Log, store: &Store, faults: Faults) -> io
 fn application_reply(reply: Result<Vec<u8>, TransportError>) -> Result<Vec<u8>, CallError> {
     match codec::decode(&reply?).map_err(|error| CallError::Confused(error.to_string()))? {
         Response::Application(body) => Ok(body),
-        _ => Err(CallError::Confused("it answered another question".to_owned())),
+        _ => Err(CallError::Confused("unexpected reply type".to_owned())),
     }
 }
 
@@ -565,7 +569,7 @@ fn stopped<E>(_: RaftError<Types, E>) -> AnswerError {
     AnswerError::Stopped
 }
 
-/// Keeps a restarted node from campaigning until its gate opens.
+/// Keeps a restarted node from campaigning until its election hold-off ends.
 fn hold_elections(raft: &Raft, gate: Arc<Gate>) {
     if gate.is_open() {
         return;
@@ -595,7 +599,7 @@ fn config(options: &Options) -> Config {
         max_in_snapshot_log_to_keep: options.snapshot_every,
         replication_lag_threshold: options.snapshot_every,
         purge_batch_size: PURGE_ENTRIES.min(options.snapshot_every),
-        // What is committed waits there until it is visible, and consensus must not wait with it.
+        // Committed entries wait in this channel until they are visible, and must not block consensus.
         state_machine_channel_size: Some(APPLIES_MAX),
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),

@@ -60,7 +60,7 @@ async fn exchange(link: Arc<Link>, term: u64, heartbeat: Request) -> Reply {
     let Response::Append(answer) = link.call(RPCTypes::AppendEntries, heartbeat, REPLY_TIMEOUT).await? else {
         return Err(link.unexpected_reply());
     };
-    // A heartbeat names the last entry that the follower has acknowledged.
+    // A heartbeat names the last entry that the follower acknowledged, so a conflict means that its log has reverted.
     let is_reverted = answer == AppendAnswer::Conflict;
     link.follower(term, |follower| {
         follower.replied(sent_at, Instant::now());

@@ -1,8 +1,8 @@
-//! The only crate that names openraft: one replicated group, its membership, and the proof that a read is fresh.
+//! One Raft group, its membership, and proof that a read is fresh. This is the only crate that depends on openraft.
 //!
-//! What the group decides is in `machine`, where it is kept is in `storage`, and how bytes reach other nodes is behind
-//! [`Transport`]. This crate holds them together. Reads are never answered by openraft's own read index or leader
-//! lease, both of which serve stale reads over a pipelined stream or after a restart; see [`read_index`].
+//! This crate connects the state machine in `machine`, the stores in `storage`, and the network behind [`Transport`].
+//! Reads never use openraft's own read index or leader lease, which serve stale reads over a pipelined stream or after
+//! a restart; see [`read_index`].
 
 pub mod clock;
 mod confirm;

@@ -1,4 +1,4 @@
-//! openraft's log store over ours. What happens to the log is told to the leases before anybody else hears of it.
+//! Implements openraft's log store on our log. Every change to the log is reported to the leases first.
 
 use std::fmt::Debug;
 use std::io;
@@ -25,7 +25,7 @@ pub(crate) const READ_BYTES_MAX: usize = 32 * 1_024;
 /// How many entries are fetched from the log at a time, at most. Their size is not known beforehand.
 const FETCH_ENTRIES_MAX: u64 = 64;
 
-/// The log store of a group, and its own reader. Cheap to clone; all clones are the same log.
+/// A group's log store, which is also its log reader. Cheap to clone; all clones share one log.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     log: log::Log,
@@ -122,7 +122,7 @@ impl RaftLogStorage<Types> for LogStore {
         Ok(())
     }
 
-    /// Nothing: what was committed is applied once it is known to be visible, and that a leader has to say.
+    /// Always `None`: committed entries are applied only once a leader has declared them visible.
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         Ok(None)
     }
@@ -143,13 +143,13 @@ impl RaftLogStorage<Types> for LogStore {
         };
         let entries: Vec<log::Entry> = entries.into_iter().map(stored).collect();
         self.sizes.appended(entries.iter().map(|entry| (entry.id.index, entry.payload.len())));
-        // Consensus asks for votes and entries in the order in which it has decided on them: this vote is the one under which
-        // it takes these entries, and any newer one comes to disk behind them.
+        // openraft issues votes and appends in the order in which it decided on them. So this is the vote under which
+        // it accepted these entries, and any newer vote reaches the disk after them.
         let vote = self.log.vote().filter(|vote| vote.committed);
         let leader = vote.map(|vote| vote.node);
         self.leases.appended(&registered, leader);
         for (appended, entry) in awaited {
-            // An entry is appended once where it was proposed.
+            // An entry is appended only once on the node that proposed it.
             let _ = appended.set(entry);
         }
         self.leases.points.wait(Point::LogAppendRegistered).await;
@@ -188,20 +188,21 @@ impl RaftLogStorage<Types> for LogStore {
     }
 }
 
-/// Asks for an operation and waits until it is on disk.
+/// Submits an operation and waits until it is on disk.
 async fn flushed(ask: impl FnOnce(log::Done)) -> io::Result<()> {
     let (sender, done) = oneshot::channel();
-    // Whoever stopped waiting needs no answer.
+    // The receiver may have stopped waiting.
     ask(Box::new(move |written| drop(sender.send(written))));
     done.await.map_err(|_| io::Error::other("the log writer has stopped"))?
 }
 
-/// The first entry of a log makes the first member and changes nothing else; for leases the log begins behind it.
+/// Converts a log ID to a lease position. Entry 0 only establishes the first member, so for leases the log starts after
+/// it.
 pub(crate) fn leased(id: log::LogId) -> portcullis_lease::Position {
     portcullis_lease::Position::new(id.term, id.index)
 }
 
-/// The command of an entry, if it holds one.
+/// Returns an entry's command, if it has one.
 fn command(entry: &Entry) -> Option<Bytes> {
     match &entry.payload {
         EntryPayload::Normal(proposal) => Some(proposal.command.clone()),
@@ -209,7 +210,7 @@ fn command(entry: &Entry) -> Option<Bytes> {
     }
 }
 
-/// The entries behind `applied`, as leases begin with them.
+/// Returns the entries after `applied`, which are registered at startup.
 pub(crate) fn registered(log: &log::Log, applied: u64) -> io::Result<Vec<(portcullis_lease::Position, Option<Bytes>)>> {
     let behind = log.entries(applied + 1..u64::MAX)?;
     let registered = behind.into_iter().map(|stored| Ok((leased(stored.id), command(&loaded_entry(&stored)?))));

@@ -1,4 +1,4 @@
-//! Who belongs to the group.
+//! Group membership changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,39 +8,39 @@ use portcullis_model::NodeId;
 
 use crate::types::{Peer, Raft, Types};
 
-/// Why the membership was not changed.
+/// An error from a membership change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
-    /// This node does not lead; ask the leader.
-    #[error("this node does not lead")]
+    /// This node is not the leader; retry on the leader.
+    #[error("this node is not the leader")]
     NotLeader {
-        /// Who does, if it is known.
+        /// The leader, if known.
         leader: Option<(NodeId, Peer)>,
     },
-    /// The group has members already.
-    #[error("the group has members already")]
+    /// The group is already initialised.
+    #[error("the group already has members")]
     Initialised,
-    /// The node is no member.
+    /// The node is not a member.
     #[error("node {0} is not a member: see `cluster status`")]
     NotMember(NodeId),
-    /// The node is a member already.
+    /// The node is already a member.
     #[error("node {0} is a member already")]
     Member(NodeId),
-    /// The last voter cannot go.
+    /// The last voter cannot be removed.
     #[error("node {0} is the only voter: promote another node first")]
     OnlyVoter(NodeId),
-    /// Another change is under way.
-    #[error("another change of the membership is under way: try again when it is done")]
+    /// Another change is in progress.
+    #[error("another membership change is in progress: try again when it is done")]
     InProgress,
-    /// Whether it was changed is unknown.
-    #[error("the leader changed meanwhile: see `cluster status` for what became of it")]
+    /// The outcome of the change is unknown.
+    #[error("the leader changed during the operation: see `cluster status` for the outcome")]
     Unknown,
     /// This node is stopping.
     #[error("the node is stopping")]
     Stopped,
 }
 
-/// Makes a group of one voter.
+/// Initialises a group with a single voter.
 pub(crate) async fn initialise(raft: &Raft, me: u64, peer: Peer) -> Result<(), MembershipError> {
     match raft.initialize(BTreeMap::from([(me, peer)])).await {
         Ok(()) => Ok(()),
@@ -58,7 +58,7 @@ pub(crate) async fn add_learner(raft: &Raft, node: NodeId, peer: Peer) -> Result
     changed(raft.add_learner(node.0, peer, false).await)
 }
 
-/// Lets a learner vote.
+/// Promotes a learner to voter.
 pub(crate) async fn promote(raft: &Raft, node: NodeId) -> Result<(), MembershipError> {
     if !nodes(raft).contains_key(&node.0) {
         return Err(MembershipError::NotMember(node));
@@ -82,7 +82,7 @@ pub(crate) async fn remove(raft: &Raft, node: NodeId) -> Result<(), MembershipEr
     changed(raft.change_membership(ChangeMembers::RemoveNodes(gone), false).await)
 }
 
-/// The members, and where they are found.
+/// Returns the members and their addresses.
 pub(crate) fn nodes(raft: &Raft) -> BTreeMap<u64, Peer> {
     let metrics = raft.server_metrics();
     let metrics = openraft::async_runtime::watch::WatchReceiver::borrow_watched(&metrics).clone();

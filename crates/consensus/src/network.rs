@@ -1,4 +1,4 @@
-//! openraft's network over our [`Transport`].
+//! Implements openraft's network on our [`Transport`].
 
 use std::future::Future;
 use std::sync::Arc;
@@ -156,7 +156,7 @@ fn decoded(to: NodeId, reply: Result<Vec<u8>, TransportError>) -> Result<Respons
 impl RaftNetworkV2<Types> for Connection {
     type SnapshotData = SnapshotData;
 
-    /// Only heartbeats come here; entries go through [`Self::stream_append`].
+    /// Handles only heartbeats; entries go through [`Self::stream_append`].
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<Types>,
@@ -188,7 +188,8 @@ impl RaftNetworkV2<Types> for Connection {
         match self.link.call(RPCTypes::Vote, Request::Vote(convert::ballot(&rpc)), option.hard_ttl()).await? {
             Response::Vote(answer) => {
                 if answer.granted {
-                    // Noted before openraft counts the vote, so that it is there when this node leads.
+                    // Record the promise before openraft counts the vote, so that it is available when this node
+                    // becomes leader.
                     let silent = Duration::from_nanos(answer.silent_ns);
                     self.link.leases.promised(rpc.vote.leader_id.term, self.link.to, silent);
                 }
@@ -246,7 +247,7 @@ impl RaftNetworkV2<Types> for Connection {
     }
 }
 
-/// The point at which a request is about to be sent.
+/// Returns the failpoint before a request is sent.
 fn sent(request: &Request) -> Point {
     match request {
         Request::Append(_) => Point::TransportAppendBeforeSend,
@@ -260,7 +261,7 @@ fn sent(request: &Request) -> Point {
     }
 }
 
-/// The point at which a request has come in.
+/// Returns the failpoint after a request is received.
 pub(crate) fn received(request: &Request) -> Point {
     match request {
         Request::Append(_) => Point::TransportAppendReceived,

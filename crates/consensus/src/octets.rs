@@ -1,4 +1,4 @@
-//! Bytes as serde writes them at once, and not one by one. The form is the same.
+//! Serde helpers that encode a byte string in one call instead of byte by byte. The encoding is the same.
 
 use std::fmt;
 
@@ -43,7 +43,7 @@ mod tests {
     struct OneByOne(Vec<u8>);
 
     #[test]
-    fn the_form_is_the_same() {
+    fn the_encoding_is_the_same() {
         for length in [0, 1, 250, 251, 70_000] {
             let bytes: Vec<u8> = (0..length).map(|at| u8::try_from(at % 256).unwrap()).collect();
             let (at_once, one_by_one) = (AtOnce(Bytes::from(bytes.clone())), OneByOne(bytes));
@@ -52,7 +52,7 @@ mod tests {
             assert_eq!(codec::decode::<AtOnce>(&encoded).unwrap(), at_once);
             assert_eq!(codec::decode::<OneByOne>(&encoded).unwrap(), one_by_one);
         }
-        // A length that no memory holds is refused before room is made for it.
+        // An impossibly large length is rejected before anything is allocated.
         assert!(codec::decode::<AtOnce>(&[1, 253, 0, 0, 0, 0, 0, 0, 0, 1]).is_err());
     }
 }

@@ -1,6 +1,6 @@
-//! What nodes say to each other, as it stands on the wire and, for entries, on disk.
+//! The wire format of messages between nodes, and the on-disk format of entries.
 //!
-//! These types are ours and not openraft's, whose layout changes with every release.
+//! These are our own types because the layout of openraft's changes with every release.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,23 +17,23 @@ use crate::types::Peer;
 pub(crate) enum Request {
     /// Entries from the leader.
     Append(Append),
-    /// A candidate asks for a vote.
+    /// A candidate requests a vote.
     Vote(Ballot),
     /// A node asks whether it would get a vote.
     PreVote(Ballot),
     /// The leader asks the receiver to become leader.
     TransferLeader(Transfer),
-    /// The leader asks whether it still is.
+    /// The leader asks a voter to confirm its leadership.
     Confirm(Confirm),
-    /// A node asks the leader for an index that is fresh enough to read at.
+    /// A node requests a read index from the leader.
     ReadIndex,
     /// The leader sends a part of a snapshot.
     Snapshot(Box<SnapshotPart>),
-    /// A message between the layers above.
+    /// An application-layer message.
     Application(#[serde(with = "octets")] Vec<u8>),
 }
 
-/// An answer to a [`Request`], of the same kind.
+/// The reply to a [`Request`] of the same kind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Response {
     Append(AppendAnswer),
@@ -52,7 +52,7 @@ pub(crate) struct Position {
     pub(crate) index: u64,
 }
 
-/// A vote for a leader, committed once a majority has given it.
+/// A vote for a leader. It is committed once a majority has granted it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct WireVote {
     pub(crate) term: u64,
@@ -76,7 +76,7 @@ pub(crate) struct WireEntry {
     pub(crate) payload: Vec<u8>,
 }
 
-/// What an entry holds.
+/// An entry's payload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Payload {
     Blank,
@@ -84,7 +84,7 @@ pub(crate) enum Payload {
     Membership(WireMembership),
 }
 
-/// A membership: one set of voters, or two while it changes, and where everybody is found.
+/// A membership: one voter set, or two during a change, and the addresses of all nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct WireMembership {
     pub(crate) voters: Vec<BTreeSet<u64>>,
@@ -111,7 +111,7 @@ pub(crate) struct BallotAnswer {
     pub(crate) vote: WireVote,
     pub(crate) granted: bool,
     pub(crate) last: Option<Position>,
-    /// How long the voter has helped no leader, in nanoseconds, by the clock that is slowest.
+    /// The time since the voter last supported a leader, in nanoseconds, by the slowest clock.
     pub(crate) silent_ns: u64,
 }
 
@@ -138,9 +138,9 @@ pub(crate) struct Confirm {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ConfirmAnswer {
-    /// The round that is answered.
+    /// The round that this reply belongs to.
     pub(crate) round: u64,
-    /// Whether the voter's vote is the one that was asked about.
+    /// Whether the voter's vote matches the one in the request.
     pub(crate) confirmed: bool,
     /// The voter's wall clock, in milliseconds since 1970-01-01 UTC.
     pub(crate) wall_ms: i64,
@@ -148,7 +148,7 @@ pub(crate) struct ConfirmAnswer {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ReadIndexAnswer {
-    /// Everything that was acknowledged before the question is at or below this index.
+    /// All writes acknowledged before the request are at or below this index.
     Index(u64),
     /// The receiver is not the leader, or cannot prove that it is.
     Unproven(String),
@@ -159,14 +159,15 @@ pub(crate) enum ReadIndexAnswer {
 pub(crate) struct SnapshotPart {
     pub(crate) vote: WireVote,
     pub(crate) header: Header,
-    /// Some of its rows; `None` asks where the receiver is.
+    /// A chunk of rows; `None` asks for the receiver's progress.
     pub(crate) piece: Option<Piece>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SnapshotAnswer {
-    /// The rows behind this key are wanted next.
+    /// The receiver needs the rows after this key next.
     Continue { after: Option<Vec<u8>> },
-    /// The receiver has this vote, and wants no more: the snapshot is installed, or the sender no longer leads.
+    /// The receiver has this vote and needs no more chunks: the snapshot is installed, or the sender is no longer the
+    /// leader.
     Done { vote: WireVote },
 }

@@ -124,7 +124,8 @@ impl Pipeline {
                     link.follower(term, |follower| follower.is_reverted = true);
                     Err(link.reverted())
                 }
-                // The request before it succeeded, or this reply would not be read. openraft would take it for a reverted log.
+                // The previous request succeeded, or this reply would not be read. openraft would treat the conflict as
+                // a reverted log.
                 AppendEntriesResponse::Conflict if !is_first => Err(link.unusable("received entries out of order")),
                 AppendEntriesResponse::PartialSuccess(_) => Err(link.unexpected_reply()),
                 AppendEntriesResponse::Success => {

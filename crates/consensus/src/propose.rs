@@ -1,4 +1,4 @@
-//! Proposing commands, and when their writers are answered.
+//! Proposing commands, and deciding when to acknowledge them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,58 +25,60 @@ use crate::log_store::{leased, stored_id};
 use crate::peer::WireVote;
 use crate::types::{LogId, Peer, Proposal, Reply, Types};
 
-/// How much later an entry is appended than its sessions are listed, where that rule is broken.
+/// The delay between listing the sessions and appending the entry, in the mutant that reverses that order.
 const APPENDED_LATE: Duration = Duration::from_secs(3);
 
-/// A larger reply is left to the leader's answer: as a note it would delay the lease messages after it.
+/// A larger reply is returned only in the leader's response, because as a one-way message it would delay the lease
+/// messages after it.
 const LISTED_REPLY_BYTES_MAX: usize = 8 * 1_024;
 
-/// Who holds leases: node and start of its process.
+/// Lease holders, as pairs of node and incarnation.
 type Sessions = BTreeSet<(u64, u64)>;
 
-/// When a write is answered.
+/// When a write is acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ack {
-    /// Once no node can show the state before it.
+    /// Once no node can serve the state from before the write.
     #[default]
     Everywhere,
-    /// Once a majority has it, so that it cannot be lost. Nodes may deny for a moment what it allows, so it is for writes
-    /// that only add.
+    /// Once a majority has the write, so that it cannot be lost. Nodes may briefly still deny what it allows, so this
+    /// is only for writes that add access.
     Quorum,
 }
 
-/// What a write had reached when it was answered.
+/// The guarantee that a write had reached when it was acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Acked {
-    /// No node can show the state before it.
+    /// No node can serve the state from before the write.
     Everywhere {
-        /// How long that took from its commit on. `None` where the node that took the write has answered it: it cannot tell.
+        /// The time from commit to visibility. `None` if the gateway acknowledged the write, because it cannot measure
+        /// this.
         after_commit: Option<Duration>,
     },
-    /// A majority has it.
+    /// A majority has the write.
     Quorum,
 }
 
-/// A proposal that was decided.
+/// The result of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposed {
-    /// What came of it.
+    /// The command's outcome.
     pub reply: Reply,
-    /// What it had reached by then.
+    /// The guarantee reached at the time of the reply.
     pub acked: Acked,
 }
 
-/// Why a proposal has no outcome.
+/// An error from a proposal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// It was not proposed: this node does not lead.
-    #[error("this node does not lead")]
+    /// The command was not proposed, because this node is not the leader.
+    #[error("this node is not the leader")]
     NotLeader {
-        /// Who does, if it is known.
+        /// The leader, if known.
         leader: Option<(NodeId, Peer)>,
     },
-    /// Whether it was or will be carried out is unknown; a retry is safe under an idempotency key.
-    #[error("the outcome is unknown: the leader changed while the write was under way")]
+    /// The command may or may not be applied. A retry is safe with an idempotency key.
+    #[error("the outcome is unknown: the leader changed while the write was in progress")]
     Unknown,
     /// This node is stopping.
     #[error("the node is stopping")]
@@ -84,8 +86,8 @@ pub enum ProposeError {
 }
 
 impl Group {
-    /// Proposes a stamped command, and waits until it has reached what its writer asks for. Only the leader can.
-    /// `taken_by` is the node that took the write, where it may answer it directly.
+    /// Proposes a stamped command and waits until it has reached the guarantee `ack`. Leader only. `taken_by` is the
+    /// gateway, if it may acknowledge the write directly.
     pub fn propose<'a>(
         &'a self,
         envelope: &'a Envelope,
@@ -117,7 +119,7 @@ impl Group {
             let Some(committed) = committed else { return decided(done.await) };
             let (committed, is_told) =
                 self.tell_meanwhile(committed, taken_by.map(|taken_by| (taken_by, sessions.clone())), appended).await;
-            // What fails is never committed, and then only done.
+            // A failed proposal is never reported as committed, only through `done`.
             if let Some(id) = committed.filter(|_| done.is_empty()) {
                 let entry = leased(stored_id(&id));
                 let is_told_now =
@@ -145,8 +147,8 @@ impl Group {
         .boxed()
     }
 
-    /// Waits until a proposal is committed; nothing comes of some. Meanwhile, once it is appended, tells the node that took it
-    /// what that one has to know. Returns whether it did, too.
+    /// Waits until a proposal is committed or has failed. Meanwhile, sends the gateway its listing once the entry is
+    /// appended. Returns the committed log ID, if any, and whether the listing was sent.
     async fn tell_meanwhile(
         &self,
         committed: impl Future<Output = Result<LogId, impl Sized>>,
@@ -167,12 +169,13 @@ impl Group {
         }
     }
 
-    /// Tells the node that took a write that it is in the log, and what comes of it. Returns whether it did.
+    /// Sends the gateway the listing and outcome of an appended write. Returns whether it was sent.
     async fn tell(&self, taken_by: (NodeId, Ticket), entry: Position, sessions: Option<Sessions>) -> bool {
         if self.leases.is_fenced() {
             return false;
         }
-        // The entry is in the log, so this is what the log says up to it, or later, as long as this node leads in its term.
+        // The entry is in the log, so while this node leads in the entry's term, this is the membership as of the entry
+        // or later.
         let (me, term) = (self.me, entry.epoch.0);
         let voters = self.raft.with_raft_state(move |state| {
             let leads = wire_vote(state.vote_ref()) == WireVote { term, node: me, committed: true };
@@ -184,8 +187,8 @@ impl Group {
         self.leases.tell_listed(taken_by, Listing { entry, voters, sessions, reply })
     }
 
-    /// Awaits a write that is about to be sent to `leader`, if this node may answer it before the leader does: where they are
-    /// in different regions. Elsewhere nothing would be gained by it.
+    /// Starts tracking a write that is about to be sent to `leader`, so that this node can acknowledge it directly.
+    /// Returns `None` unless the two are in different regions, since nothing would be gained.
     pub fn await_direct(&self, leader: &Peer, ticket: Ticket) -> Option<Awaited> {
         let own = self.leases.region()?;
         let is_far = leader.region.as_ref().is_some_and(|region| *region != own);
@@ -205,7 +208,7 @@ fn decided<E>(done: Result<ClientWriteResult<Types>, E>) -> Result<Proposed, Pro
             | ClientWriteError::ChangeMembershipError(_)
             | ClientWriteError::PreconditionFailed(_),
         )) => Err(ProposeError::Unknown),
-        // Consensus has ended with the proposal in its hands.
+        // Consensus stopped while the proposal was in flight.
         Err(_) => Err(ProposeError::Stopped),
     }
 }

@@ -1,4 +1,4 @@
-//! Letting go of the log early, because somebody was erased whom it still names.
+//! Purges the log early, because it still names an erased subject.
 
 use std::time::Duration;
 
@@ -11,17 +11,17 @@ use crate::group::Group;
 use crate::snapshot::at_the_disk;
 use crate::types::RaftMetrics;
 
-/// How long a snapshot and what follows may take. After that it is tried again.
+/// The time allowed for the snapshot and the purge. After a timeout, the purge is retried.
 const TIMEOUT: Duration = Duration::from_mins(10);
 
-/// Why entries are still there.
+/// An error from purging the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PurgeError {
-    /// A snapshot takes long, or a member is still sent what is to go.
+    /// The snapshot is taking too long, or the entries are still being replicated to a member.
     #[error("the log up to entry {0} is still needed")]
     Needed(u64),
-    /// The files cannot be written anew.
-    #[error("the tables of the log cannot be written anew: {0}")]
+    /// The log's files cannot be rewritten.
+    #[error("the log's tables cannot be rewritten: {0}")]
     Disk(String),
     /// This node is stopping.
     #[error("the node is stopping")]
@@ -29,7 +29,8 @@ pub enum PurgeError {
 }
 
 impl Group {
-    /// Freezes the state anew, and removes every entry up to one from this node's disk. Who lacks them is sent a snapshot.
+    /// Takes a new snapshot and removes all entries up to `upto` from this node's disk. Members that lack them are sent
+    /// a snapshot.
     pub fn purge(&self, upto: u64) -> BoxFuture<'_, Result<(), PurgeError>> {
         async move {
             let (deadline, trigger) = (Instant::now() + TIMEOUT, self.raft.trigger());

@@ -1,8 +1,8 @@
-//! The index at which a linearizable read may be answered.
+//! The read index: the index at which a linearizable read may be served.
 //!
-//! Everybody who waits at one node shares one question in flight: whoever comes while a question is under way waits
-//! for the next one, since the answer to the present one may have been decided before they came. At the leader the
-//! question is a Confirm round ([`crate::confirm`]); elsewhere it is a call to the leader.
+//! All reads waiting on one node share one request in flight. A read that arrives during a request waits for the next
+//! one, because the current result may have been determined before the read arrived. On the leader, the request is a
+//! Confirm round ([`crate::confirm`]); on other nodes it is a call to the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,14 +16,14 @@ use crate::confirm::Confirmer;
 use crate::peer::{ReadIndexAnswer, Request, Response};
 use crate::types::{Peer, Raft};
 
-/// How many readers may wait at one node.
+/// The maximum number of reads waiting on one node.
 const WAITING_MAX: usize = 65_536;
 
-/// Why no index could be had. Trying again is safe and may help.
+/// An error from obtaining a read index. Retrying is safe and may help.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Nobody is known to lead.
-    #[error("no leader is known: the cluster has lost its majority, or is electing")]
+    /// No leader is known.
+    #[error("no leader is known: the cluster has lost its majority or an election is in progress")]
     NoLeader,
     /// This node has neither been initialised nor joined a cluster.
     #[error(
@@ -31,55 +31,55 @@ pub enum ReadError {
          init` to create a cluster"
     )]
     NoCluster,
-    /// This node does not lead.
-    #[error("the node asked does not lead")]
+    /// This node is not the leader.
+    #[error("the contacted node is not the leader")]
     NotLeader,
-    /// The leader has not yet committed an entry of its own.
+    /// The leader has not yet committed an entry in its own term.
     #[error("the leader has just been elected and has not committed yet")]
     LeaderTooNew,
     /// The leader did not reach a majority.
     #[error("the leader reached only {reached} voters, itself included")]
     NoQuorum {
-        /// How many confirmed it.
+        /// The number of voters that confirmed.
         reached: usize,
     },
-    /// The leader did not answer, or not with an index.
-    #[error("the leader gave no proof: {0}")]
+    /// The leader did not reply with an index.
+    #[error("the leader did not confirm the read: {0}")]
     Unproven(String),
-    /// The entry is not visible here yet, or there is none.
-    #[error("entry {index} was not visible here by the deadline; this node shows entry {shown}")]
+    /// The entry is not yet visible on this node, or does not exist.
+    #[error("entry {index} was not visible here by the deadline; this node is at entry {shown}")]
     NotReached {
-        /// What was waited for.
+        /// The awaited index.
         index: u64,
-        /// What is visible.
+        /// The visible index.
         shown: u64,
     },
-    /// Too many readers wait already.
-    #[error("{WAITING_MAX} readers wait at this node already")]
+    /// Too many reads are already waiting.
+    #[error("{WAITING_MAX} reads are already waiting on this node")]
     Overloaded,
     /// This node is stopping.
     #[error("the node is stopping")]
     Stopped,
-    /// The caller's deadline came first.
-    #[error("the deadline came before a leader could be confirmed; last: {0}")]
+    /// The caller's deadline expired.
+    #[error("the deadline expired before a leader could be confirmed; last error: {0}")]
     DeadlineExceeded(Box<ReadError>),
 }
 
 type Waiter = oneshot::Sender<Result<u64, ReadError>>;
 
-/// Where readers of this node wait.
+/// The queue of reads that wait for a read index on this node.
 pub(crate) struct ReadIndex {
     waiting: mpsc::Sender<Waiter>,
 }
 
 impl ReadIndex {
-    /// Starts asking on behalf of readers; ends when the returned value is dropped.
+    /// Starts the task that requests read indexes. It ends when the returned value is dropped.
     pub(crate) fn start(confirmer: Arc<Confirmer>, timeout: Duration) -> Self {
         let (waiting, mut arrivals) = mpsc::channel::<Waiter>(WAITING_MAX);
         tokio::spawn(async move {
             let mut waiters = Vec::new();
             while arrivals.recv_many(&mut waiters, WAITING_MAX).await > 0 {
-                // Requests that have arrived and are not yet read join this question instead of waiting for the next.
+                // Let reads that have arrived but are not yet queued join this batch instead of waiting for the next.
                 tokio::task::yield_now().await;
                 while waiters.len() < WAITING_MAX
                     && let Ok(waiter) = arrivals.try_recv()
@@ -88,7 +88,7 @@ impl ReadIndex {
                 }
                 let answer = ask(&confirmer, timeout).await;
                 for waiter in waiters.drain(..) {
-                    // Whoever no longer waits needs no answer.
+                    // The read may have stopped waiting.
                     let _ = waiter.send(answer.clone());
                 }
             }
@@ -96,7 +96,7 @@ impl ReadIndex {
         Self { waiting }
     }
 
-    /// Waits for the next question and its answer.
+    /// Waits for the result of the next read index request.
     pub(crate) async fn get(&self) -> Result<u64, ReadError> {
         let (waiter, answer) = oneshot::channel();
         self.waiting.try_send(waiter).map_err(|error| match error {
@@ -119,12 +119,12 @@ async fn ask(confirmer: &Confirmer, timeout: Duration) -> Result<u64, ReadError>
     match codec::decode(&answer) {
         Ok(Response::ReadIndex(ReadIndexAnswer::Index(index))) => Ok(index),
         Ok(Response::ReadIndex(ReadIndexAnswer::Unproven(why))) => Err(ReadError::Unproven(why)),
-        Ok(_) => Err(ReadError::Unproven("it answered another question".to_owned())),
+        Ok(_) => Err(ReadError::Unproven("unexpected reply type".to_owned())),
         Err(error) => Err(ReadError::Unproven(error.to_string())),
     }
 }
 
-/// Returns once another node than this is thought to lead, or nobody can come to lead any more.
+/// Waits until the presumed leader is a node other than `than`, or consensus has stopped.
 pub(crate) async fn until_other_leader(raft: Raft, than: u64) {
     use openraft::async_runtime::watch::WatchReceiver;
     let mut metrics = raft.server_metrics();
@@ -136,7 +136,7 @@ pub(crate) async fn until_other_leader(raft: Raft, than: u64) {
     }
 }
 
-/// Who is thought to lead, and where. Thinking so proves nothing.
+/// Returns the presumed leader and its address. This is a hint, not proof of leadership.
 pub(crate) fn leader(confirmer: &Confirmer) -> Option<(u64, Peer)> {
     let metrics = confirmer.raft.server_metrics();
     let metrics = openraft::async_runtime::watch::WatchReceiver::borrow_watched(&metrics).clone();

@@ -40,7 +40,7 @@ pub struct PeerProgress {
     /// The size of the entries after that index. Entries that were purged, or appended before the leader's process started, are
     /// not included.
     pub behind_bytes: u64,
-    /// How many pieces of snapshots it has accepted in this term.
+    /// The number of snapshot chunks that it has accepted in this term.
     pub snapshot_pieces: u64,
     /// Whether it lacks entries that it has acknowledged.
     pub is_reverted: bool,

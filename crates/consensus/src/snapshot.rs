@@ -1,7 +1,7 @@
-//! Sending a snapshot to a node that is too far behind, and receiving one.
+//! Sends snapshots to nodes that lag too far, and receives them.
 //!
-//! The leader asks where the receiver is and sends piece after piece from there, one at a time. Whatever interrupts it,
-//! the next attempt asks again and goes on. The receiver installs the whole once it has checked it.
+//! The leader asks for the receiver's progress and sends chunks from there, one at a time. After any interruption, the
+//! next attempt asks again and resumes. The receiver installs the snapshot once it has verified all of it.
 
 use std::io;
 use std::sync::Arc;
@@ -25,21 +25,21 @@ use crate::peer::{Position, Request, Response, SnapshotAnswer, SnapshotPart, Wir
 use crate::transport::TransportError;
 use crate::types::{Raft, SnapshotMeta, StoredMembership, Types, Vote};
 
-/// A snapshot in the hands of openraft.
+/// A snapshot as passed to openraft.
 pub(crate) enum SnapshotData {
-    /// One that this node made.
+    /// A snapshot that this node built.
     Built(Snapshot),
-    /// One that it was sent.
+    /// A snapshot that this node received.
     Received(Received),
 }
 
-/// What openraft wants to know of a snapshot.
+/// Returns openraft's metadata for a snapshot.
 pub(crate) fn meta(header: &Header) -> Result<SnapshotMeta, ConvertError> {
     let last_membership = header.membership.as_deref().map(stored_membership).transpose()?.unwrap_or_default();
     Ok(SnapshotMeta { last_log_id: header.applied().map(loaded_id), last_membership })
 }
 
-/// The membership in the form that the store keeps.
+/// Decodes a membership from its stored form.
 pub(crate) fn stored_membership(bytes: &[u8]) -> Result<StoredMembership, ConvertError> {
     let (position, wire): (Position, WireMembership) = codec::decode(bytes)?;
     Ok(StoredMembership::new(Some(log_id(position)), convert::membership(wire)?))
@@ -79,7 +79,7 @@ async fn send_pieces(
                 return Ok(SnapshotResponse::new(vote(theirs)));
             }
             Response::Snapshot(SnapshotAnswer::Continue { after }) => after,
-            _ => return Err(interrupted(&io::Error::other("the peer answered another question"))),
+            _ => return Err(interrupted(&io::Error::other("unexpected reply type from the peer"))),
         };
         link.follower(leader.term, |follower| follower.snapshot_pieces += u64::from(carries_rows));
         piece = Some(read_piece(snapshot.clone(), after).await.map_err(|error| interrupted(&error))?);
@@ -91,8 +91,8 @@ async fn read_piece(snapshot: Snapshot, after: Option<Vec<u8>>) -> io::Result<Pi
     read.map_err(io::Error::other)?.map_err(io::Error::other)
 }
 
-/// Does what waits for the disk, and must not hold up heartbeats. A runtime of one thread does it at once: a simulation knows when
-/// things happen only if no other thread has a part in them.
+/// Runs blocking disk work without delaying heartbeats. A single-threaded runtime runs it inline, because a simulation
+/// is deterministic only if no other thread is involved.
 pub(crate) async fn at_the_disk<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::CurrentThread => Ok(work()),
@@ -104,11 +104,11 @@ fn interrupted(error: &(impl std::error::Error + 'static)) -> StreamingError<Typ
     StreamingError::Network(NetworkError::new(error))
 }
 
-/// Where snapshots arrive.
+/// Receives snapshots.
 pub(crate) struct Receiver {
     inbox: Inbox,
     leases: Arc<Leases>,
-    /// The one that is being received, and by whom it is sent.
+    /// The snapshot being received, with its sender.
     current: Mutex<Option<(u64, Header, Incoming)>>,
 }
 
@@ -117,8 +117,8 @@ impl Receiver {
         Arc::new(Self { inbox, leases, current: Mutex::new(None) })
     }
 
-    /// Takes a part, and says what is wanted next. Runs to its end also when the sender no longer waits, so that the
-    /// database that is received into is never open twice.
+    /// Accepts a snapshot part and replies with the position to continue from. Runs to completion even if the sender
+    /// stops waiting, so that the target database is never open twice.
     pub(crate) async fn take(self: &Arc<Self>, raft: &Raft, part: SnapshotPart) -> Result<SnapshotAnswer, AnswerError> {
         let (receiver, raft) = (Arc::clone(self), raft.clone());
         let taken = tokio::spawn(async move { receiver.take_to_the_end(&raft, part).await });
@@ -150,7 +150,8 @@ impl Receiver {
                 Ok(SnapshotAnswer::Continue { after })
             }
             Taken::All(received) => {
-                // What a snapshot holds is visible. Said before it is installed, because that waits for what is being applied.
+                // Everything in a snapshot is visible. Record that first, because the installation waits for the apply
+                // in progress.
                 self.leases.proved_visible(received.header().applied().map_or(0, |id| id.index));
                 self.leases.points.wait(Point::SnapshotInstallBefore).await;
                 let snapshot = SnapshotOf::<Types, SnapshotData> {
@@ -177,7 +178,7 @@ fn take_piece(mut incoming: Incoming, piece: &Piece) -> Result<Taken, ReceiveErr
 
 impl From<ReceiveError> for AnswerError {
     fn from(error: ReceiveError) -> Self {
-        tracing::warn!(%error, "a part of a snapshot was not taken");
+        tracing::warn!(%error, "a snapshot part was rejected");
         Self::Snapshot(error.to_string())
     }
 }

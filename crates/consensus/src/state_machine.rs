@@ -1,11 +1,12 @@
-//! openraft's state machine over the state store.
+//! Implements openraft's state machine on the state store.
 //!
-//! An entry is applied once it is visible, and `apply` waits for that. But openraft asks for snapshots in the same task, and a new
-//! leader may have to send one before it can commit, and so declare, anything. There `apply` puts entries off and returns. The
-//! commit that ends this brings another `apply`, which begins with them.
+//! An entry is applied once it is visible, and `apply` waits for that. However, openraft requests snapshots in the same
+//! task, and a new leader may have to send one before it can commit anything, and hence before it can declare anything
+//! visible. In that case `apply` defers the entries and returns. The leader's first commit triggers another `apply`,
+//! which starts with them.
 //!
-//! INVARIANT: while consensus runs, only entries of earlier terms are put off. openraft takes them for applied; it purges by what a
-//! snapshot holds, so they stay in the log.
+//! INVARIANT: while consensus runs, only entries of earlier terms are deferred. openraft treats them as applied, but it
+//! purges only what a snapshot includes, so they stay in the log.
 
 use std::collections::VecDeque;
 use std::io;
@@ -30,24 +31,26 @@ use crate::propose::{Acked, Proposed};
 use crate::snapshot::{self, SnapshotData};
 use crate::types::{Entry, LogId, Reply, SnapshotMeta, StoredMembership, Types};
 
-/// How long an entry has to wait until it is frozen before it is visible, where that rule is broken.
+/// How long the mutant that snapshots above the visible index waits for an entry before it takes the snapshot.
 const HELD_UP: Duration = Duration::from_millis(50);
 
-/// From how many bytes on a command takes so long that nobody before it is to wait for it, about a tenth of a millisecond.
+/// A command of this size takes about 0.1 ms to apply, so earlier entries are published first instead of waiting for
+/// it.
 const LONG_BYTES: usize = 2_048;
 
 /// The owner of the state store while the group runs.
 pub(crate) struct StateMachine {
     store: Store,
     membership: StoredMembership,
-    /// The last snapshot that was made, until the next one. None survives a restart: the state does.
+    /// The latest snapshot. Unlike the state, it does not survive a restart.
     current: Option<Snapshot>,
-    /// Entries that openraft has handed over and that are not applied, oldest first. No more than are pending in the leases.
+    /// Entries received from openraft and not yet applied, oldest first. Bounded by the number of pending entries in
+    /// the leases.
     unapplied: VecDeque<EntryResponder<Types>>,
-    /// The index up to which readers see the state.
+    /// The index published to readers.
     published: watch::Sender<u64>,
     leases: Arc<Leases>,
-    /// Whether the members or the configuration of leases changed since the leases were told.
+    /// Whether the members or the lease configuration have changed since the leases were last notified.
     configured: bool,
 }
 
@@ -107,7 +110,7 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Frozen> {
-        // Before the first entry there is nothing to freeze.
+        // There is nothing to snapshot before the first entry.
         (force || self.store.applied().is_some()).then(|| Frozen(self.freeze()))
     }
 
@@ -116,7 +119,7 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
-        // The snapshot proves that what was put off is visible, and its writers may still wait.
+        // The snapshot proves that the deferred entries are visible, and their writers may still be waiting.
         let mut replies = Vec::new();
         self.apply_visible(0, &mut replies).await?;
         self.show(&mut replies)?;
@@ -139,7 +142,7 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 }
 
-/// An entry that was applied, and whoever proposed it.
+/// An applied entry and its responder.
 struct Answered {
     index: u64,
     responder: ApplyResponder<Types>,
@@ -147,14 +150,14 @@ struct Answered {
 }
 
 impl StateMachine {
-    /// Applies entries as they become visible, until none is left or the next must not be waited for. Takes and returns up to
-    /// where they are known to be visible.
+    /// Applies entries as they become visible, until none is left or the next one must be deferred. Takes and returns
+    /// the index up to which entries are known to be visible.
     async fn apply_visible(&mut self, mut upto: u64, replies: &mut Vec<Answered>) -> io::Result<u64> {
         let freezes_early = self.leases.faults().has(Broken::SnapshotAboveVisible);
         while let Some((entry, responder)) = self.unapplied.pop_front() {
             let index = entry.log_id.index;
             if index > upto && !freezes_early {
-                // What is visible already need not wait for what is not yet.
+                // Publish the visible entries before waiting for the next one.
                 self.show(replies)?;
                 let Some(visible) = self.leases.until_applicable(leased(stored_id(&entry.log_id))).await else {
                     self.unapplied.push_front((entry, responder));
@@ -176,7 +179,7 @@ impl StateMachine {
         Ok(upto)
     }
 
-    /// Lets readers see what was applied, and answers its writers after them.
+    /// Publishes the applied state to readers, then replies to the writers.
     fn show(&mut self, replies: &mut Vec<Answered>) -> io::Result<()> {
         let Some(applied) = self.store.applied().filter(|applied| applied.index > *self.published.borrow()) else {
             answer(replies);
@@ -195,7 +198,7 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Takes a snapshot of this machine the way that one from another machine comes in.
+    /// Receives a locally built snapshot through the same path as one from another node.
     fn receive(&self, built: &Snapshot) -> io::Result<Received> {
         let mut incoming = self.store.inbox().receive(0, built.header()).map_err(io::Error::other)?;
         loop {
@@ -208,7 +211,8 @@ impl StateMachine {
         }
     }
 
-    /// Waits until an entry is visible that was applied before. Where that takes long, freezes the state meanwhile.
+    /// Waits until an already applied entry is visible, and takes a snapshot meanwhile if that takes long. Used only by
+    /// a mutant.
     async fn freeze_held_up(&mut self, index: u64) -> io::Result<()> {
         let leases = Arc::clone(&self.leases);
         if tokio::time::timeout(HELD_UP, leases.until_visible(index)).await.is_err() {
@@ -218,7 +222,7 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Freezes the state, at once and not in the task that openraft would do it in: a snapshot must not include more than
+    /// Takes a snapshot immediately, not in openraft's snapshot task, because a snapshot must not include more than
     /// openraft knows to be applied.
     fn freeze(&mut self) -> io::Result<Snapshot> {
         let snapshot = self.store.snapshot().map_err(io::Error::other)?;
@@ -242,13 +246,14 @@ fn configures(effect: &Effect) -> bool {
     matches!(effect, Effect::AdmitNode(_) | Effect::RetireNode(_) | Effect::Leases(_))
 }
 
-/// What the state says of leases.
+/// Reads the lease configuration from the state.
 pub(crate) fn configured(reader: &Reader) -> io::Result<Configured> {
     let members = reader.members().map_err(io::Error::other)?.into_iter().map(|node| node.0).collect();
     Ok(Configured { configuration: reader.leases().map_err(io::Error::other)?, members })
 }
 
-/// Reads a command. One of a newer version may hold what this build does not know, so the version is read first.
+/// Decodes a command. The version is checked first, because a newer command may contain data that this build cannot
+/// decode.
 pub(crate) fn envelope(bytes: &[u8]) -> io::Result<Envelope> {
     let version: u32 = codec::decode_first(bytes).map_err(io::Error::other)?;
     if version > VERSION_SUPPORTED {
@@ -257,7 +262,7 @@ pub(crate) fn envelope(bytes: &[u8]) -> io::Result<Envelope> {
     codec::decode(bytes).map_err(io::Error::other)
 }
 
-/// A snapshot that was made already.
+/// A snapshot builder that returns an already built snapshot.
 pub(crate) struct Frozen(io::Result<Snapshot>);
 
 impl RaftSnapshotBuilder<Types> for Frozen {

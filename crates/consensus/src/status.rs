@@ -1,4 +1,4 @@
-//! What the group looks like from this node.
+//! The group's status as seen by this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,14 +13,14 @@ use crate::convert::position;
 use crate::group::Group;
 use crate::types::{Peer, Raft};
 
-/// What a node is to the group.
+/// A node's role in the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeRole {
-    /// It leads.
+    /// The leader.
     Leader,
-    /// It votes.
+    /// A voter that is not the leader.
     Follower,
-    /// It receives the log.
+    /// A member that receives the log but does not vote.
     Learner,
 }
 
@@ -29,19 +29,19 @@ pub enum NodeRole {
 pub struct Status {
     /// This node.
     pub me: NodeId,
-    /// Whether this node itself leads, or thinks so.
+    /// Whether this node believes that it is the leader.
     pub leads: bool,
-    /// Whether it has applied an entry of the present term, and so all that leaders before have committed.
+    /// Whether this node has applied an entry of the current term, and hence everything that earlier leaders committed.
     pub has_applied_term: bool,
     /// The term.
     pub term: u64,
-    /// Who leads, if that is known.
+    /// The leader, if known.
     pub leader: Option<NodeId>,
     /// The last entry of this node's log.
     pub last_log: Option<u64>,
     /// The last entry that this node applied.
     pub applied: Option<u64>,
-    /// The last entry that this node has cut off its log.
+    /// The last entry that this node has purged from its log.
     pub purged: Option<u64>,
     /// The members.
     pub nodes: Vec<NodeStatus>,
@@ -54,11 +54,11 @@ pub struct Status {
 pub struct NodeStatus {
     /// Its id.
     pub id: NodeId,
-    /// Where it is found.
+    /// Its addresses and region.
     pub peer: Peer,
-    /// What it is.
+    /// Its role.
     pub role: NodeRole,
-    /// The last entry that it is known to have, where this node leads.
+    /// On the leader: the last entry that the member is known to have.
     pub matched: Option<u64>,
 }
 
@@ -73,7 +73,7 @@ impl Group {
     }
 }
 
-/// Whether a node is no member by what is committed. What is only in its log may still come to nothing.
+/// Whether the committed membership excludes a node. A membership that is only in the log may still be truncated.
 pub(crate) fn has_left(raft: &Raft, node: NodeId) -> bool {
     let metrics = raft.metrics().borrow_watched().clone();
     let decided = metrics.membership_config.log_id().as_ref().map(|id| id.index);
@@ -105,7 +105,7 @@ pub(crate) fn status(raft: &Raft, published: &watch::Receiver<u64>) -> Status {
         term: metrics.current_term,
         leader: metrics.current_leader.map(NodeId),
         last_log: metrics.last_log_index,
-        // openraft counts entries that the state machine has put off.
+        // openraft's applied index includes entries that the state machine has deferred.
         applied: metrics.last_applied.map(|id| id.index.min(*published.borrow())),
         purged: metrics.purged.map(|id| id.index),
         nodes: metrics.membership_config.nodes().map(node).collect(),

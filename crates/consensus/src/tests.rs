@@ -1,4 +1,4 @@
-//! The group over wires that a test holds in its hands.
+//! Tests of the group over a test-controlled network.
 
 mod deferred;
 mod direct;

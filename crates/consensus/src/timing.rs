@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Heartbeat and election timeouts. All nodes of a cluster should use the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// Between two heartbeats.
+    /// The heartbeat interval.
     pub heartbeat: Duration,
     /// The shortest time without a leader after which a node campaigns.
     pub election_min: Duration,
@@ -21,8 +21,8 @@ impl Timing {
         election_max: Duration::from_millis(600),
     };
 
-    /// For nodes in several regions. openraft looks at the election timer once in one and a half heartbeats, so a longer heartbeat
-    /// would delay elections.
+    /// For nodes in several regions. openraft checks the election timer every 1.5 heartbeat intervals, so a longer
+    /// interval would delay elections.
     pub const WAN: Self = Self {
         heartbeat: Duration::from_millis(250),
         election_min: Duration::from_secs(1),

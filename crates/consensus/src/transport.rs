@@ -1,37 +1,38 @@
-//! How bytes reach other nodes: implemented by whoever owns the sockets.
+//! The interface for sending bytes to other nodes, implemented by the layer that owns the sockets.
 
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use portcullis_model::NodeId;
 
-/// Why a call got no answer. Whether the other node acted on it is unknown, but for [`TransportError::Refused`].
+/// An error from a call to another node. Except for [`TransportError::Refused`], the node may or may not have acted on
+/// the call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
     /// The node cannot be reached.
     #[error("node {to} at `{address}` cannot be reached: {why}")]
     Unreachable {
-        /// Who.
+        /// The target node.
         to: NodeId,
-        /// Where.
+        /// Its address.
         address: String,
-        /// What the network said.
+        /// The network error.
         why: String,
     },
-    /// The node did not answer in time.
+    /// The node did not reply in time.
     #[error("node {to} did not answer within {waited:?}")]
     TimedOut {
-        /// Who.
+        /// The target node.
         to: NodeId,
-        /// How long it was waited for.
+        /// How long the caller waited.
         waited: Duration,
     },
-    /// The node answered that it will not serve the call; it did nothing.
+    /// The node rejected the call without acting on it.
     #[error("node {to} refuses the call: {why}")]
     Refused {
-        /// Who.
+        /// The target node.
         to: NodeId,
-        /// What it said.
+        /// The reason that it gave.
         why: String,
     },
 }
@@ -41,7 +42,7 @@ pub enum TransportError {
 pub enum Traffic {
     /// Log entries and snapshots.
     Log,
-    /// Small forwarded writes that add.
+    /// Small forwarded writes that add access.
     Writes,
     /// Large forwarded writes.
     LargeWrites,
@@ -49,7 +50,8 @@ pub enum Traffic {
 
 /// Calls to other nodes of the group.
 pub trait Transport: Send + Sync + 'static {
-    /// Sends a small message and waits for its answer, at most `timeout`. It never waits behind an enqueued message.
+    /// Sends a small message and waits up to `timeout` for the reply. The message is never queued behind an enqueued
+    /// one.
     fn call(
         &self,
         to: NodeId,
@@ -58,10 +60,11 @@ pub trait Transport: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Vec<u8>, TransportError>>;
 
-    /// Queues a message of any size and waits for its answer. The call has no deadline: it fails when the link stops making progress.
+    /// Queues a message of any size and waits for the reply. The call has no deadline: it fails when the link stops
+    /// making progress.
     ///
-    /// Messages of [`Traffic::Log`] reach the node in the order of the calls to this function. A message may be skipped if its future
-    /// is dropped.
+    /// Messages of [`Traffic::Log`] reach the node in the order of the calls to this function. A message may be skipped
+    /// if its future is dropped.
     fn enqueue(
         &self,
         to: NodeId,
@@ -73,7 +76,7 @@ pub trait Transport: Send + Sync + 'static {
     /// Opens any missing connection that an election or a new leader would need. Returns at once.
     fn connect(&self, _to: NodeId, _address: &str) {}
 
-    /// Sends a note, which has no answer, behind those that were sent to the node before. Returns at once; the note may be
-    /// lost, or arrive late.
+    /// Sends a one-way message, after those already sent to the node. Returns immediately; the message may be lost or
+    /// delayed.
     fn send(&self, to: NodeId, address: &str, note: Vec<u8>);
 }

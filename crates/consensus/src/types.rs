@@ -16,7 +16,7 @@ use crate::propose::Proposed;
 use crate::state_machine::StateMachine;
 
 openraft::declare_raft_types!(
-    /// One leader per term, so that a term names its leader.
+    /// There is one leader per term, so a term identifies its leader.
     pub(crate) Types:
         D = Proposal,
         R = Option<Proposed>,
@@ -26,8 +26,8 @@ openraft::declare_raft_types!(
         AsyncRuntime = Runtime,
 );
 
-/// Tokio, with random numbers from a seed that each task hands on to those it starts: what openraft draws, such as election
-/// timeouts, can be had again. It must be started within `Runtime::scope`.
+/// Tokio with a seeded random number generator that each task passes on to the tasks it spawns. This makes openraft's
+/// random choices, such as election timeouts, reproducible. It must be started within `Runtime::scope`.
 pub(crate) type Runtime = DeterministicRng<TokioRuntime>;
 
 pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
@@ -39,27 +39,27 @@ pub(crate) type Membership = openraft::Membership<u64, Peer>;
 pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<Types>;
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<Types>;
 
-/// Where a node is found.
+/// A node's addresses and region.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
     /// `host:port` of its peer listener.
     pub peer: String,
     /// `host:port` of its client listener.
     pub client: String,
-    /// Its region, if it was given one.
+    /// Its region, if one is configured.
     pub region: Option<Region>,
 }
 
-/// A stamped command, encoded once by the leader and not looked into until it is applied.
+/// A stamped command. The leader encodes it once, and it stays opaque to consensus until it is applied.
 #[derive(Clone)]
 pub(crate) struct Proposal {
     pub(crate) command: Bytes,
-    /// Where it stands, for whoever has proposed it here, once it is in the log. It is not part of the entry.
+    /// Receives the entry's position once it is appended, for a local proposer. Not part of the entry.
     pub(crate) appended: Option<Arc<SetOnce<Position>>>,
 }
 
 impl Proposal {
-    /// One that nobody here waits for.
+    /// Creates a proposal that no local proposer waits for.
     pub(crate) fn new(command: Bytes) -> Self {
         Self { command, appended: None }
     }
@@ -85,11 +85,11 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// What came of a proposal.
+/// The outcome of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reply {
-    /// Where it was decided.
+    /// The revision at which the command was decided.
     pub revision: Revision,
-    /// What was decided.
+    /// The command's outcome, or the reason for its refusal.
     pub result: Result<Outcome, Refusal>,
 }

@@ -1,7 +1,7 @@
-//! Clocks that went backwards count as if more time had passed than any lease lasts.
+//! Detects clocks that go backwards, and treats that as if more time had passed than any lease lasts.
 //!
-//! A lease that has run out would come back to life when the clocks return to its time, because whoever reads a lease
-//! compares the clocks with it and remembers nothing. So what was read is remembered here, by everyone who reads.
+//! A lease check only compares the clocks with the expiry and keeps no state, so an expired lease would become valid
+//! again if the clocks were set back. This wrapper therefore records the latest readings across all readers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,23 +12,23 @@ use portcullis_model::Timestamp;
 
 use crate::clock::Clock;
 
-/// How far the clocks may go on before it is noted, and how far back they may go before it counts. What is noted is written
-/// to memory that all readers share, so it is not done each time.
+/// How far the clocks may advance before a reading is recorded, and how far they may go back before that is treated as
+/// a backward step. Recording writes to memory that all readers share, so it is not done on every read.
 const NOTED_EVERY: Duration = Duration::from_micros(100);
 
-/// Clocks that are watched.
+/// A clock wrapper that detects backward steps.
 pub(crate) struct Watched {
     clock: Arc<dyn Clock>,
-    /// The newest readings of the clocks by which leases run out, in nanoseconds; after they went backwards, those since.
+    /// The highest recorded readings of the clocks by which leases expire, in nanoseconds. Reset after a backward step.
     boot_ns: AtomicU64,
     raw_ns: AtomicU64,
-    /// What is added to the reading of `CLOCK_BOOTTIME`, which counts only where time limits what a node may do. Whoever
-    /// waits for others counts by the other two, and waits the longer for their having gone backwards.
+    /// The offset added to `CLOCK_BOOTTIME`, which is used only where time limits what a node may do. Waits for other
+    /// nodes use the other two clocks, so a backward step only makes them longer.
     added_ns: AtomicU64,
 }
 
 impl Watched {
-    /// Watches clocks from now on.
+    /// Starts watching a clock.
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         let Reading { boot, raw, .. } = clock.read();
         Self { clock, boot_ns: nanos(boot).into(), raw_ns: nanos(raw).into(), added_ns: AtomicU64::new(0) }
@@ -37,8 +37,9 @@ impl Watched {
 
 impl Clock for Watched {
     fn read(&self) -> Reading {
-        // These first: what was noted is no newer than a reading that is taken after it was loaded. And the sum last of
-        // them: whoever finds the new notes finds what was added before they were made.
+        // Load the recorded readings before reading the clock, so that they are no newer than that reading. Load the
+        // offset after them, so that a thread that sees reset readings also sees the offset that was added before the
+        // reset.
         let (boot_ns, raw_ns) = (self.boot_ns.load(Ordering::Acquire), self.raw_ns.load(Ordering::Acquire));
         let mut added = self.added_ns.load(Ordering::Acquire);
         let reading = self.clock.read();
@@ -47,11 +48,11 @@ impl Clock for Watched {
         if boot + step < boot_ns || raw + step < raw_ns {
             let back = boot_ns.saturating_sub(boot);
             let more = nanos(Parameters::LENGTH_MAX) + back;
-            // Two who notice it add twice, which does no harm.
+            // If two threads detect the same step, the offset is added twice, which is harmless.
             added = self.added_ns.fetch_add(more, Ordering::AcqRel) + more;
             self.boot_ns.store(boot, Ordering::Release);
             self.raw_ns.store(raw, Ordering::Release);
-            tracing::error!(?reading, "a clock went backwards; this node gives up its lease");
+            tracing::error!(?reading, "a clock went backwards; this node is dropping its lease");
         } else if boot > boot_ns + step || raw > raw_ns + step {
             self.boot_ns.fetch_max(boot, Ordering::AcqRel);
             self.raw_ns.fetch_max(raw, Ordering::AcqRel);
@@ -93,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_has_run_out_does_not_come_back() {
+    fn an_expired_lease_does_not_become_valid_again() {
         let hands = Arc::new(Hands(Mutex::new(at(1_000, 500))));
         let watched = Watched::new(hands.clone());
         let set = |reading| *hands.0.lock().unwrap() = reading;
@@ -108,7 +109,7 @@ mod tests {
         }
         let later = portcullis_lease::Limit::new(watched.read(), MS * 2_000);
         set(at(2_000, 1_500));
-        assert!(later.holds(&watched.read()), "a lease that was asked for since counts");
+        assert!(later.holds(&watched.read()), "a lease requested after the step is valid");
     }
 
     #[test]
@@ -123,13 +124,13 @@ mod tests {
         *hands.0.lock().unwrap() = at_us(1_000_300);
         assert!(lease.holds(&watched.read()));
         *hands.0.lock().unwrap() = at_us(1_000_250);
-        assert!(lease.holds(&watched.read()), "readings of several threads may come in another order");
+        assert!(lease.holds(&watched.read()), "readings from several threads may be reordered");
         *hands.0.lock().unwrap() = at_us(1_000_050);
         assert!(!lease.holds(&watched.read()));
     }
 
     #[test]
-    fn whoever_waits_for_others_does_not_wait_less() {
+    fn a_backward_step_does_not_shorten_waits_for_other_nodes() {
         let hands = Arc::new(Hands(Mutex::new(at(5_000, 5_000))));
         let watched = Watched::new(hands.clone());
         let before = watched.read();

@@ -1,10 +1,11 @@
-//! Direct acknowledgements (R5b): the node that took a write answers it as soon as every holder has registered the entry and a
-//! majority has it on disk, without the way of these acknowledgements by the leader. It saves a leg where leader, holders and
-//! voters are in other regions.
+//! Direct acknowledgement (R5b). The gateway, which is the node that received a write, acknowledges it as soon as every
+//! lease holder has registered the entry and a majority has it on disk, without routing those acknowledgements through
+//! the leader. This saves one network leg when the leader, holders and voters are in different regions.
 //!
-//! As soon as it has appended the entry, the leader says what will come of it, whose registrations it takes and who votes;
-//! holders and voters tell those who watch them what they have registered, and what they have on disk. Why that is enough is
-//! said in `portcullis_lease`'s `gateway.rs`. Whatever is lost, the writer is answered when the entry is visible.
+//! After appending the entry, the leader sends the gateway the entry's outcome, the sessions that must register it, and
+//! the voters. Holders and voters report their registered and durable positions to the gateways that watch them. The
+//! safety argument is in `portcullis_lease`'s `gateway.rs`. If any of these messages is lost, the write is acknowledged
+//! when the entry becomes visible.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -21,44 +22,44 @@ use super::{Core, Leases};
 use crate::propose::{Acked, Proposed};
 use crate::types::Reply;
 
-/// How long a node tells another what it registers and stores, after it was asked to.
+/// How long after a watch request a node keeps reporting its registered and durable positions.
 const WATCHED_FOR: Duration = Duration::from_secs(10);
-/// How often a node asks again.
+/// How often a gateway renews its watch request.
 const WATCH_AGAIN: Duration = Duration::from_secs(3);
 
-/// A name for a write that the node which took it makes at random, so that no other start of it uses it again.
+/// A write's ID. The gateway picks it at random so that no other incarnation reuses it.
 pub type Ticket = [u8; 16];
 
-/// To the node that took a write: it is in the log.
+/// Notifies the gateway that its write is in the leader's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Direct {
     pub(crate) ticket: Ticket,
-    /// Who has to have it.
+    /// The sessions and voters whose acknowledgements are required.
     pub(crate) listed: Listed,
-    /// What will come of it, once it is committed.
+    /// The write's outcome if it commits.
     pub(crate) reply: Reply,
 }
 
-/// What a leader has found out about a write that it has appended.
+/// The leader's information about a write that it has appended.
 pub(crate) struct Listing {
     pub(crate) entry: Position,
-    /// Who votes, looked at after the append.
+    /// The voter sets, read after the append.
     pub(crate) voters: Vec<BTreeSet<u64>>,
-    /// Who has to have it, where that was looked at before the append and not after it, which breaks a rule.
+    /// The live sessions as read before the append. Set only by the mutant that breaks this rule.
     pub(crate) sessions: Option<BTreeSet<(u64, u64)>>,
-    /// What will come of it, once it is committed.
+    /// The write's outcome if it commits.
     pub(crate) reply: Reply,
 }
 
-/// What a node keeps of the writes that it took and others decide.
+/// The gateway's state for the writes that it has forwarded to the leader.
 #[derive(Debug, Default)]
 pub(super) struct Desk {
     writes: BTreeMap<Ticket, Write>,
-    /// The last that was heard from each start of a holder, since anybody was last waited for.
+    /// The latest registration from each holder incarnation. Cleared when no write is waiting.
     heard: BTreeMap<(u64, u64), Position>,
-    /// The last that each node has said of its disk since then.
+    /// The latest durable position from each node. Cleared when no write is waiting.
     stored: BTreeMap<u64, Position>,
-    /// When the others were last asked to tell.
+    /// When the last watch request was sent.
     asked: Option<Reading>,
     faults: Faults,
 }
@@ -66,7 +67,7 @@ pub(super) struct Desk {
 #[derive(Debug)]
 struct Write {
     answer: oneshot::Sender<Proposed>,
-    /// Once its leader has told of it.
+    /// Set once the leader's listing has arrived.
     told: Option<Told>,
 }
 
@@ -81,7 +82,7 @@ impl Desk {
         Self { faults, ..Self::default() }
     }
 
-    /// Notes what a holder has registered, and answers what may be answered.
+    /// Records a holder's registration and acknowledges the writes that are ready.
     pub(super) fn registered(&mut self, registered: Registered) {
         if self.writes.is_empty() {
             return;
@@ -93,7 +94,7 @@ impl Desk {
         self.answer();
     }
 
-    /// Notes what a node has on disk, and answers what may be answered.
+    /// Records a node's durable position and acknowledges the writes that are ready.
     pub(super) fn stored(&mut self, stored: Stored) {
         if self.writes.is_empty() {
             return;
@@ -105,7 +106,7 @@ impl Desk {
         self.answer();
     }
 
-    /// Notes what the leader says of a write that it has appended.
+    /// Records the leader's listing for a write that it has appended.
     pub(super) fn listed(&mut self, direct: Direct) {
         let Direct { ticket, listed, reply } = direct;
         let Some(write) = self.writes.get_mut(&ticket) else { return };
@@ -120,7 +121,7 @@ impl Desk {
         self.answer();
     }
 
-    /// Notes that its leader knows a write to be committed.
+    /// Records that the leader has reported a write as committed.
     pub(super) fn committed(&mut self, ticket: Ticket) {
         if let Some(told) = self.writes.get_mut(&ticket).and_then(|write| write.told.as_mut()) {
             told.gateway.committed(told.gateway.entry());
@@ -138,7 +139,7 @@ impl Desk {
         for (_, write) in self.writes.extract_if(.., may_answer) {
             let Some(Told { reply, .. }) = write.told else { continue };
             let acked = Acked::Everywhere { after_commit: None };
-            // Whoever took it may have heard from the leader meanwhile, or given up.
+            // The receiver may have had the leader's reply in the meantime, or given up.
             let _ = write.answer.send(Proposed { reply, acked });
         }
         self.forget();
@@ -152,7 +153,7 @@ impl Desk {
     }
 }
 
-/// A write that may be answered directly. It is forgotten with this.
+/// A write that may be acknowledged directly. Dropping this value stops tracking the write.
 pub struct Awaited {
     ticket: Ticket,
     leases: Weak<Leases>,
@@ -160,7 +161,7 @@ pub struct Awaited {
 }
 
 impl Awaited {
-    /// Waits until it may be. For ever, if that will never be known.
+    /// Waits until the write may be acknowledged. Never returns if this node cannot establish that.
     pub async fn answered(&mut self) -> Proposed {
         match (&mut self.answer).await {
             Ok(proposed) => proposed,
@@ -180,7 +181,7 @@ impl Drop for Awaited {
 }
 
 impl Leases {
-    /// Awaits the outcome of a write that is about to be sent to the leader.
+    /// Starts tracking a write that is about to be sent to the leader.
     pub(crate) fn await_direct(self: &Arc<Self>, ticket: Ticket) -> Awaited {
         let (answer, answered) = oneshot::channel();
         let mut core = self.core();
@@ -198,8 +199,9 @@ impl Leases {
         Awaited { ticket, leases: Arc::downgrade(self), answer: answered }
     }
 
-    /// Tells the node that took a write that it is in the log here, who votes, which was looked at since, and what will come of
-    /// it. Returns whether it did: not while fenced, since of leases of older epochs nothing is known.
+    /// Sends the gateway the listing for an appended write: its position, the voters as read after the append, and its
+    /// outcome. Returns whether it was sent. A fenced leader sends none, because it does not know the leases of older
+    /// epochs.
     pub(crate) fn tell_listed(&self, (to, ticket): (NodeId, Ticket), listing: Listing) -> bool {
         let Listing { entry, voters, sessions, reply } = listing;
         let mut core = self.core();
@@ -207,7 +209,7 @@ impl Leases {
         let listed = core.leader.as_mut().and_then(|leader| leader.listed(&now, entry, voters));
         let Some(mut listed) = listed else { return false };
         listed.sessions = sessions.unwrap_or(listed.sessions);
-        // This node has it in its own View.
+        // This node's own View already includes the entry.
         let own = core.holder.registration();
         listed.sessions.remove(&(own.node, own.incarnation));
         self.points.pass(Point::LeaseListingBeforeSend);
@@ -215,19 +217,19 @@ impl Leases {
         true
     }
 
-    /// Whose leases this leader knows to be live.
+    /// Returns the sessions that this leader considers live.
     pub(crate) fn live(&self) -> BTreeSet<(u64, u64)> {
         let core = self.core();
         let now = self.clock.read();
         core.leader.as_ref().map(|leader| leader.live(&now)).unwrap_or_default()
     }
 
-    /// Tells the node that took a write that it is committed.
+    /// Notifies the gateway that its write is committed.
     pub(crate) fn tell_committed(&self, (to, ticket): (NodeId, Ticket)) {
         self.tell(to.0, &Note::Committed(ticket));
     }
 
-    /// Tells another node what is registered here and on disk, now and for a while.
+    /// Reports this node's registered and durable positions to another node, now and for `WATCHED_FOR`.
     pub(super) fn watch(&self, core: &mut Core, node: u64) {
         core.watchers.insert(node, self.clock.read());
         self.tell(node, &Note::Registered(core.holder.registration()));
@@ -236,7 +238,7 @@ impl Leases {
         }
     }
 
-    /// Tells those who watch, but for the leader, who is told in any case.
+    /// Sends a message to all watchers except the leader, which is notified separately.
     pub(super) fn tell_watchers(&self, core: &mut Core, note: &Note, leader: Option<u64>) {
         if core.watchers.is_empty() {
             return;
@@ -262,7 +264,7 @@ mod tests {
         Registered { node, incarnation, entry: Position::new(2, index) }
     }
 
-    /// Of entry 2.5, which nodes 1 and 3 have to have, each in its first start.
+    /// A listing for entry 2.5, which incarnation 1 of nodes 1 and 3 must register.
     fn direct(ticket: Ticket) -> Direct {
         let voters = vec![[1, 2, 3].into()];
         let listed = Listed { entry: Position::new(2, 5), sessions: [(1, 1), (3, 1)].into(), voters };
@@ -281,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn r5b_what_is_said_counts_whether_it_comes_before_the_leader_tells_of_the_write_or_after() {
+    fn r5b_acknowledgements_apply_whether_they_arrive_before_or_after_the_listing() {
         let (mut desk, mut answered) = desk();
         desk.registered(registered(1, 1, 5));
         desk.stored(stored(1, 5));
@@ -290,14 +292,14 @@ mod tests {
         assert!(answered.try_recv().is_err(), "node 3 may not have it");
         desk.registered(registered(3, 1, 4));
         desk.registered(registered(3, 2, 9));
-        assert!(answered.try_recv().is_err(), "it is another start of node 3");
+        assert!(answered.try_recv().is_err(), "the registration is from another incarnation of node 3");
         desk.registered(registered(3, 1, 6));
         assert_eq!(answered.try_recv().unwrap().reply.revision, Revision(5));
         assert!(desk.writes.is_empty() && desk.heard.is_empty() && desk.stored.is_empty());
     }
 
     #[test]
-    fn r5b_a_write_is_committed_by_the_word_of_a_majority_or_of_its_leader() {
+    fn r5b_a_write_is_committed_once_a_majority_or_the_leader_reports_it() {
         for by_leader in [false, true] {
             let (mut desk, mut answered) = desk();
             desk.registered(registered(1, 1, 5));
@@ -315,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn r5b_what_is_said_of_another_write_answers_nothing() {
+    fn r5b_a_listing_for_another_write_acknowledges_nothing() {
         let (mut desk, mut answered) = desk();
         for node in [1, 3] {
             desk.registered(registered(node, 1, 9));

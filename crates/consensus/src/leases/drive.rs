@@ -1,5 +1,5 @@
-//! What happens by itself: leases are renewed, the leader proves that it leads, and what waits for a lease to run out is
-//! looked at again. Timers only say when to look; what holds is decided by the clocks when it is looked at.
+//! Background tasks that renew leases, confirm leadership, and recheck commits that wait for a lease to expire. Timers
+//! only trigger a check; its result always depends on the clocks as read at that moment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -13,16 +13,16 @@ use super::{Leases, Members};
 use crate::confirm::Confirmer;
 use crate::types::{Peer, Raft};
 
-/// How often it is looked whether sessions that hold something up have run out.
+/// How often the leader checks whether the sessions that block a commit have expired.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// How often the clocks are compared with each other.
 const LOOK_AT_CLOCKS_EVERY: Duration = Duration::from_millis(100);
 /// How often missing connections to other members are opened.
 const CONNECT_EVERY: Duration = Duration::from_secs(2);
-/// How often a task that waits looks whether the group is still there.
+/// How often a waiting task checks that the group still exists.
 const ALIVE_EVERY: Duration = Duration::from_secs(1);
 
-/// Starts what happens by itself. It ends with the group.
+/// Starts the background tasks. They end with the group.
 pub(crate) fn drive(leases: &Arc<Leases>, confirmer: &Arc<Confirmer>, round_timeout: Duration) {
     let raft = confirmer.raft.clone();
     tokio::spawn(follow_leadership(Arc::downgrade(leases), raft, Arc::downgrade(confirmer), round_timeout));
@@ -33,7 +33,7 @@ pub(crate) fn drive(leases: &Arc<Leases>, confirmer: &Arc<Confirmer>, round_time
     tokio::spawn(stay_connected(Arc::downgrade(leases)));
 }
 
-/// Notes who leads, and who there is.
+/// Tracks changes of leadership and membership.
 async fn follow_leadership(leases: Weak<Leases>, raft: Raft, confirmer: Weak<Confirmer>, round_timeout: Duration) {
     let mut metrics = raft.server_metrics();
     loop {
@@ -58,13 +58,13 @@ async fn follow_leadership(leases: Weak<Leases>, raft: Raft, confirmer: Weak<Con
     }
 }
 
-/// Asks for a lease again and again, more often than one is lost.
+/// Requests a lease periodically, often enough to tolerate a lost request.
 async fn renew(leases: Weak<Leases>) {
     loop {
         let Some(held) = leases.upgrade() else { return };
         held.ask();
         let every = held.core().configuration.parameters().renewal();
-        // Whoever wakes it holds the leases meanwhile; it must not keep them alive itself.
+        // The leases must not be kept alive by this task beyond one wait.
         let woken = {
             let leases = held;
             async move { leases.ask_now.notified().await }
@@ -73,7 +73,7 @@ async fn renew(leases: Weak<Leases>) {
     }
 }
 
-/// Looks whether the clocks of this node run alike.
+/// Periodically checks that this node's clocks agree.
 async fn watch_clocks(leases: Weak<Leases>) {
     while let Some(leases) = leases.upgrade() {
         leases.look_at_clocks();
@@ -93,14 +93,14 @@ async fn stay_connected(leases: Weak<Leases>) {
     }
 }
 
-/// Proves again and again that this node leads, where it does.
+/// Periodically confirms leadership while this node is the leader.
 async fn prove(leases: Weak<Leases>, confirmer: Weak<Confirmer>, round_timeout: Duration) {
     loop {
         let every = {
             let Some(leases) = leases.upgrade() else { return };
             let core = leases.core();
             if core.leader.is_some() {
-                // A round may take longer than the time between two.
+                // A round may take longer than the interval between rounds.
                 spawn_round(&confirmer, round_timeout);
             }
             core.configuration.parameters().renewal()
@@ -113,12 +113,12 @@ fn spawn_round(confirmer: &Weak<Confirmer>, timeout: Duration) {
     let Some(confirmer) = confirmer.upgrade() else { return };
     tokio::spawn(async move {
         if let Err(error) = confirmer.prove(timeout).await {
-            tracing::debug!(%error, "a round to prove leadership came to nothing");
+            tracing::debug!(%error, "a leadership confirmation round failed");
         }
     });
 }
 
-/// Looks at what is committed and not declared until it is, and says who holds it up.
+/// Retries declaring committed entries visible until it succeeds, and logs the holders that block them.
 async fn declare_late(leases: Weak<Leases>) {
     let mut said = None;
     loop {

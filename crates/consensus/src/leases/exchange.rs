@@ -1,4 +1,4 @@
-//! What is said between holders and the leader (R3, R4, R8), on either side.
+//! Both sides of the message exchange between lease holders and the leader (R3, R4, R8).
 
 use portcullis_fault::Point;
 use portcullis_lease::{Epoch, Registered, Request};
@@ -9,12 +9,14 @@ use super::note::Note;
 use super::{Core, Leases};
 
 impl Leases {
-    /// Asks the leader for a lease (R4). A node that wants none says that it holds none of leaders before (R8).
+    /// Requests a lease from the leader (R4). A node that wants no lease instead reports that it holds none from
+    /// earlier leaders (R8).
     pub(super) fn ask(&self) {
         let mut core = self.core();
         let now = self.clock.read();
         if core.is_leaving || core.disagreement.is_some() {
-            // Others say so again whenever a request is answered. Said once, it may be lost, or come before the leader has begun.
+            // Other nodes repeat this report on every reply to a request. A single report could be lost, or arrive
+            // before the leader has started.
             let newest = core.holder.registration().entry.epoch;
             self.drop_older(&mut core, newest, self.members.load().leader);
             return;
@@ -30,7 +32,7 @@ impl Leases {
         }
     }
 
-    /// Gives up the lease for good, and tells the leader (R4, R9).
+    /// Releases the lease permanently and notifies the leader (R4, R9).
     pub(crate) fn release(&self) {
         let mut core = self.core();
         core.is_leaving = true;
@@ -48,15 +50,15 @@ impl Leases {
         self.declare(core);
     }
 
-    /// Looks whether the clocks of this node disagree, and gives the lease back if they have begun to: it would be counted by
-    /// a clock that may be wrong.
+    /// Checks whether this node's clocks disagree, and releases the lease when they start to, because its expiry would
+    /// depend on a clock that may be wrong.
     pub(super) fn look_at_clocks(&self) {
         let mut core = self.core();
         let drift = core.configuration.parameters().drift();
         let disagreement = core.agreement.look(&self.clock.read(), drift).err();
         match (core.disagreement, disagreement) {
             (None, Some(disagreement)) => {
-                tracing::error!(%disagreement, "this node gives its lease back, and answers by the leader's word");
+                tracing::error!(%disagreement, "this node is releasing its lease and will confirm reads with the leader");
                 self.give_back(&mut core);
             }
             (Some(_), None) => tracing::info!("the clocks of this node agree again"),
@@ -65,10 +67,10 @@ impl Leases {
         core.disagreement = disagreement;
     }
 
-    /// Takes a note from another node.
+    /// Handles a one-way message from another node.
     pub(crate) fn receive(&self, from: u64, note: Note) {
         if note.holder().is_some_and(|holder| holder != from) {
-            tracing::warn!(from, ?note, "a note about leases names another node than it is from");
+            tracing::warn!(from, ?note, "a lease message names a node other than its sender");
             return;
         }
         let mut core = self.core();
@@ -111,7 +113,7 @@ impl Leases {
             }
             Note::Committed(ticket) => core.desk.committed(ticket),
             Note::Stored(stored) => core.desk.stored(stored),
-            // Whoever leads now will be asked at the next renewal.
+            // This node is not the leader. The holder will ask the current leader at its next renewal.
             Note::Request(_) => {}
         }
     }
@@ -132,7 +134,7 @@ impl Leases {
         }
     }
 
-    /// Takes what a leader says to a holder.
+    /// Handles a message from a leader to a holder.
     pub(super) fn take(&self, core: &mut Core, from: u64, note: &Note) {
         match *note {
             Note::Granted(grant) => {
@@ -144,12 +146,12 @@ impl Leases {
                         core.refusal = None;
                         self.points.pass(Point::LeaseGrantTaken);
                     }
-                    Err(refused) => tracing::debug!(%refused, "a lease was not taken"),
+                    Err(refused) => tracing::debug!(%refused, "a lease grant was not accepted"),
                 }
                 self.drop_older(core, epoch, Some(from));
             }
             Note::Refused { epoch, refusal, visible } => {
-                tracing::debug!(%refusal, "no lease was granted");
+                tracing::debug!(%refusal, "the leader refused a lease request");
                 core.refusal = Some(refusal);
                 core.holder.declared(visible);
                 self.drop_older(core, epoch, Some(from));
@@ -177,8 +179,8 @@ impl Leases {
         self.note_visible(core);
     }
 
-    /// Tells a new leader once nothing is left of leases before it (R8). An older lease stays in use until the newer one
-    /// can take its place.
+    /// Notifies a new leader once this node holds no lease of an older epoch (R8). An older lease stays in use until
+    /// the newer one can replace it.
     pub(super) fn drop_older(&self, core: &mut Core, epoch: Epoch, leader: Option<u64>) {
         let now = self.clock.read();
         if core.holder.holds_before(&now, epoch) || !core.holder.drop_older(epoch) {

@@ -1,4 +1,4 @@
-//! The leader's side: it proves that it leads, and declares what is visible (R2, R5, R8).
+//! The leader's side of leases: confirming leadership and declaring entries visible (R2, R5, R8).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,11 +9,11 @@ use portcullis_lease::{Epoch, Fault, Fence, Leader, Outlook, Promise, Reading};
 use super::note::Note;
 use super::{Configured, Core, Leases, Promises};
 
-/// How often it is said that a holder holds up writes.
+/// How often the leader logs that a holder is blocking writes.
 const SAY_EVERY: Duration = Duration::from_secs(1);
 
 impl Leases {
-    /// Notes what came with a vote for this node (R8).
+    /// Records the promise that came with a vote for this node (R8).
     pub(crate) fn promised(&self, term: u64, voter: u64, silent: Duration) {
         let mut core = self.core();
         let received = self.clock.read();
@@ -24,12 +24,12 @@ impl Leases {
         core.promises.votes.insert(voter, Promise { received, silent });
     }
 
-    /// Begins to lead (R8). `voters` are those of the effective membership, of both where it is joint.
-    /// Returns whether it did not lead in this term before.
+    /// Starts leading (R8). `voters` are the voter sets of the effective membership, two if it is joint. Returns
+    /// whether this node has only now started to lead in this term.
     pub(crate) fn lead(&self, term: u64, voters: &[BTreeSet<u64>]) -> bool {
         let mut core = self.core();
         let now = self.clock.read();
-        // One that began anew in the same epoch would not know whom it has granted leases to.
+        // A leader that started over in the same epoch would forget the leases that it has granted.
         if term <= core.led {
             return false;
         }
@@ -51,12 +51,12 @@ impl Leases {
         let granted: Vec<Promise> = ballots.into_values().collect();
         let shortened = Fence::promised(&granted, terms, holding.clone());
         let fence = shortened.filter(|_| elected).unwrap_or_else(|| Fence::new(&now, terms, holding));
-        tracing::info!(term, fenced_for = ?fence.left(&now), "this node leads");
+        tracing::info!(term, fenced_for = ?fence.left(&now), "this node became the leader");
         core.voter.led();
         let log = core.holder.log().clone();
         let leader = Leader::new(Epoch(term), parameters, core.roster.clone(), fence, log, core.holder.visible());
         let leader = leader.broken_by(self.faults);
-        // The first entry of the epoch may have been committed before this was heard of.
+        // The epoch's first entry may have been committed before this call.
         let committed = core.committed;
         core.leader.insert(leader).committed(committed);
         self.points.pass(Point::LeaseLeadBegun);
@@ -65,21 +65,21 @@ impl Leases {
         true
     }
 
-    /// Whether this node leads and waits for leases of leaders before, or does not lead.
+    /// Whether this node is a leader that is waiting out the leases of earlier leaders, or is not the leader.
     pub(crate) fn is_fenced(&self) -> bool {
         let core = self.core();
         let now = self.clock.read();
         core.leader.as_ref().is_none_or(|leader| leader.is_fenced(&now))
     }
 
-    /// Up to where writers may have been answered by what this leader of a term has listed (R5b). `None` where nothing is known
-    /// of that.
+    /// Returns the highest index that gateways may have acknowledged based on this leader's listings (R5b). Returns
+    /// `None` if this node has no leader state for `term`.
     pub(crate) fn answerable(&self, term: u64) -> Option<u64> {
         let core = self.core();
         core.leader.as_ref().filter(|leader| leader.epoch() == Epoch(term)).map(Leader::answerable)
     }
 
-    /// Ends to lead, if it did.
+    /// Discards the leader state, if any.
     pub(super) fn step_down(&self) {
         let mut core = self.core();
         let now = self.clock.read();
@@ -88,7 +88,7 @@ impl Leases {
         core.stalled_since = None;
     }
 
-    /// Begins a Confirm round, for which the clocks were read before this node looked at its own vote (R2).
+    /// Begins a Confirm round. `asked` must have been read before this node checked its own vote (R2).
     pub(crate) fn begin_round(&self, asked: Reading, term: u64, voters: Vec<BTreeSet<u64>>) -> Option<u64> {
         let mut core = self.core();
         let leader = core.leader.as_mut().filter(|leader| leader.epoch() == Epoch(term))?;
@@ -97,7 +97,7 @@ impl Leases {
         Some(number)
     }
 
-    /// Counts an answer to a Confirm round (R2).
+    /// Records a voter's confirmation for a Confirm round (R2).
     pub(crate) fn confirmed(&self, term: u64, number: u64, voter: u64) {
         let mut core = self.core();
         let now = self.clock.read();
@@ -108,7 +108,7 @@ impl Leases {
             self.points.pass(Point::LeaseRoundProved);
         }
         if is_proved && is_first {
-            // Whoever was refused before need not wait for the next renewal.
+            // Holders that were refused earlier can retry without waiting for their next renewal.
             let note = Note::Visible { epoch: leader.epoch(), visible: leader.visible() };
             self.tell_others(&note);
             self.ask_now.notify_one();
@@ -135,8 +135,8 @@ impl Leases {
         self.points.pass(Point::LeaseVisibleSent);
     }
 
-    /// Declares what the rules allow by now, and says who keeps the rest from being declared. `said` is when it was said
-    /// last.
+    /// Declares visible whatever the rules now allow, and logs what blocks the rest. `said` is the time of the last
+    /// such log message.
     pub(super) fn declare_or_say(&self, said: Option<Reading>) -> Option<Reading> {
         let mut core = self.core();
         let now = self.clock.read();
@@ -149,17 +149,17 @@ impl Leases {
         }
         for (node, left) in leader.held_up_by(&now, leader.visible() + 1) {
             self.counts.stalled_by(node);
-            tracing::warn!(node, ?waited, lease_left = ?left, "a lease holder holds up writes");
+            tracing::warn!(node, ?waited, lease_left = ?left, "a lease holder is blocking writes");
         }
         if leader.is_fenced(&now) {
-            tracing::warn!(?waited, left = ?leader.fence_left(&now), "writes wait for leases of the leader before");
+            tracing::warn!(?waited, left = ?leader.fence_left(&now), "writes are waiting for the previous leader's leases to expire");
         }
         Some(now)
     }
 }
 
 impl Core {
-    /// Takes what the applied state says of leases (R8, R10).
+    /// Adopts the lease configuration of the applied state (R8, R10).
     pub(super) fn configure(&mut self, configured: Configured) {
         let Configured { configuration, members } = configured;
         self.roster = configuration.roster().of(members);
@@ -170,7 +170,7 @@ impl Core {
         self.grant_as_configured();
     }
 
-    /// Has this node grant, where it leads, what is configured, as far as entries behind allow it (R8).
+    /// On the leader, sets the grant parameters to the configured ones, as far as unapplied entries allow (R8).
     pub(super) fn grant_as_configured(&mut self) {
         let configured = self.configuration.parameters();
         let parameters = self.outlook().granted_by(configured);
@@ -180,8 +180,8 @@ impl Core {
         }
     }
 
-    /// What this node reckons with as leader: what it has applied, and every entry behind it, since leaders before may have
-    /// carried it out (R8).
+    /// Returns the lease bounds that this node must assume as leader. They cover the applied state and every later
+    /// entry, because earlier leaders may have applied those entries (R8).
     fn outlook(&self) -> Outlook {
         let applied = self.holder.mark().base;
         let behind = self.entries.iter().filter(|entry| entry.position().index > applied);

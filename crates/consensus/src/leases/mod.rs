@@ -1,10 +1,11 @@
-//! Read leases of one group at one node: the rules of `portcullis-lease`, joined to the log, the state and the network.
+//! Read leases for one group on one node. Connects the rules of `portcullis-lease` to the log, the state and the
+//! network.
 //!
-//! The log store says what is appended, truncated and committed, the state machine what is applied, and other nodes send
-//! [`Note`]s. Each goes to the rules under one lock, and what follows from it is shown to reads before the lock is free.
-//! Reads take no lock.
+//! The log store reports appends, truncations and commits, the state machine reports applied entries, and other nodes
+//! send [`Note`]s. Each event is passed to the rules under one lock, and the result is published to readers before the
+//! lock is released. Reads take no lock.
 //!
-//! Entries are applied once they are visible and not before, so the state holds nothing that may not be shown.
+//! Entries are applied only once they are visible, so the state never contains anything that must not be served.
 
 mod direct;
 mod drive;
@@ -49,9 +50,9 @@ use shown::Shown;
 pub use shown::{Counted, View};
 pub use status::{LeaseCounts, LeaseStatus, Unsettled};
 
-/// How many entries are kept that the state holds already, to tell what has changed while an answer was made.
+/// The number of applied entries that are kept to detect changes made while a response was being computed.
 const APPLIED_KEPT: u64 = 256;
-/// How many moments of a commit are kept; beyond them the last one stands for all that come.
+/// The maximum number of commit times kept. Beyond it, the last one stands in for all later commits.
 const COMMITS_MAX: usize = 16_384;
 
 /// The lease state of a node.
@@ -59,26 +60,26 @@ pub(crate) struct Leases {
     me: u64,
     clock: Arc<dyn Clock>,
     transport: Arc<dyn Transport>,
-    /// Rules that are broken to see whether it is noticed: none, outside of checks.
+    /// Enabled mutants. Empty outside of test builds.
     faults: Faults,
-    /// Who is told of the points that this node passes.
+    /// The failpoint observer.
     pub(crate) points: Points,
     core: Mutex<Core>,
     shown: Shown,
     /// The highest index that this node knows to be visible.
     visible: watch::Sender<u64>,
     stopped: watch::Sender<bool>,
-    /// Whether nothing is committed yet of the last term that this node led, or of a later one.
+    /// Whether no entry has been committed yet in the last term that this node led, or in a later one.
     awaits_commit: watch::Sender<bool>,
     members: ArcSwap<Members>,
-    /// Tells the driver to ask for a lease at once.
+    /// Wakes the driver to request a lease immediately.
     ask_now: Notify,
-    /// Tells the driver that something is committed and not declared.
+    /// Wakes the driver when an entry is committed but not declared visible.
     held_up: Notify,
     counts: status::Counters,
 }
 
-/// Who there is, as far as is known.
+/// The leader and the members, as last observed.
 #[derive(Debug, Default)]
 struct Members {
     leader: Option<u64>,
@@ -90,68 +91,68 @@ struct Core {
     leader: Option<Leader>,
     /// The newest entry that this node knows to be committed.
     committed: Position,
-    /// Up to where entries were committed when, as far as they are not applied.
+    /// Commit indexes that are not yet applied, with the time of each commit.
     commits: VecDeque<(u64, Reading)>,
     /// The last term that this node led.
     led: u64,
     voter: Voter,
     promises: Promises,
-    /// As the visible entries have left it.
+    /// The lease configuration as of the visible entries.
     configuration: Configuration,
-    /// Whether entries that are not applied keep this leader from granting what is configured.
+    /// Whether unapplied entries keep this leader from granting with the configured parameters.
     grants_less: bool,
-    /// Who may hold leases by it.
+    /// The nodes that may hold leases under that configuration.
     roster: BTreeSet<u64>,
-    /// The last epoch for which this node has said that it holds no older lease.
+    /// The last epoch for which this node has reported that it holds no older lease.
     dropped: Epoch,
-    /// The last entries of the log: all that the state does not hold, and some that it does.
+    /// The tail of the log: all unapplied entries and some applied ones.
     entries: imbl::Vector<Arc<Pending>>,
     state: Arc<state::View>,
-    /// Why the last request was refused.
+    /// Why the last lease request was refused.
     refusal: Option<Refusal>,
-    /// How the clocks of this node run, and whether they disagree too much for it to hold a lease.
+    /// Tracks whether this node's clocks disagree too much for it to hold a lease.
     agreement: Agreement,
     disagreement: Option<Disagreement>,
-    /// Whether this node is stopping, and wants no lease any more.
+    /// Whether this node is stopping and no longer requests leases.
     is_leaving: bool,
-    /// Since when something committed waits to be declared.
+    /// Since when a committed entry has been waiting to be declared visible.
     stalled_since: Option<Reading>,
-    /// Writes that this node took.
+    /// The writes for which this node is the gateway.
     desk: Desk,
-    /// What this node has said last of its disk.
+    /// The durable position that this node last reported.
     stored: Option<Stored>,
-    /// Who else wants to be told what is registered here and what is on disk, and since when.
+    /// The nodes that watch this node's registered and durable positions, with the time of each watch request.
     watchers: BTreeMap<u64, Reading>,
 }
 
-/// What a state says of leases.
+/// The lease configuration stored in a state.
 #[derive(Debug)]
 pub(crate) struct Configured {
     pub(crate) configuration: Configuration,
-    /// Who was let in and not removed.
+    /// The nodes that have joined and have not been removed.
     pub(crate) members: BTreeSet<u64>,
 }
 
-/// What the votes of one term promise.
+/// The promises carried by the votes of one term.
 #[derive(Debug, Default)]
 struct Promises {
     term: u64,
     votes: BTreeMap<u64, Promise>,
 }
 
-/// What a node's leases begin with.
+/// A node's initial lease state.
 pub(crate) struct Origin {
     pub(crate) me: NodeId,
     pub(crate) incarnation: u64,
     /// The term of the vote on disk.
     pub(crate) term: u64,
-    /// The last entry that was applied. Only what is visible ever is.
+    /// The last applied entry. Only visible entries are ever applied.
     pub(crate) applied: Position,
-    /// The entries behind it, with the commands of those that hold one.
+    /// The entries after `applied`, each with its command if it has one.
     pub(crate) entries: Vec<(Position, Option<Bytes>)>,
     pub(crate) state: Arc<state::View>,
     pub(crate) configured: Configured,
-    /// Rules that are broken to see whether it is noticed.
+    /// Enabled mutants.
     pub(crate) faults: Faults,
 }
 
@@ -219,7 +220,7 @@ impl Leases {
         })
     }
 
-    /// Everything under the lock. The clocks are read while it is held, so that no reading is older than one seen before.
+    /// Locks the mutable state. Clocks are read under this lock so that no reading is older than an earlier one.
     fn core(&self) -> MutexGuard<'_, Core> {
         self.core.lock().expect("INVARIANT: nothing panics while holding the leases")
     }
@@ -229,23 +230,23 @@ impl Leases {
         read::begin_broken_by(&self.shown, self.faults).map(|(began, view)| (began, view.0))
     }
 
-    /// Looks again before an answer leaves (R7).
+    /// Revalidates the lease before a response is sent (R7).
     pub(crate) fn emit(&self) -> Result<Arc<View>, NotLeased> {
         read::emit_broken_by(&self.shown, self.faults).map(|view| view.0)
     }
 
-    /// Rules that are broken to see whether it is noticed: none, outside of checks.
+    /// Returns the enabled mutants. Empty outside of test builds.
     pub(crate) fn faults(&self) -> Faults {
         self.faults
     }
 
-    /// The newest visible state, for reads that need no lease.
+    /// Returns the newest visible state, for reads that need no lease.
     pub(crate) fn newest(&self) -> Arc<View> {
         self.shown.newest()
     }
 
-    /// The entries of the log from `first` to `last`, with the commands of those that hold one. `None` if not all of them are
-    /// known here any more, or yet, or if `last` or `before`, which both lead there, are not in the log.
+    /// Returns the log entries from `first` to `last`, each with its command if it has one. Returns `None` if any of
+    /// them is no longer or not yet known here, or if `last` or `before` is not in the log.
     pub(crate) fn registered(
         &self,
         before: Option<Position>,
@@ -258,7 +259,7 @@ impl Leases {
             return None;
         }
         let last = last.index;
-        // They lie in the log without a gap.
+        // The entries are contiguous.
         let offset = first.checked_sub(core.entries.front()?.position().index)?;
         let entries = core.entries.skip(usize::try_from(offset).ok()?.min(core.entries.len()));
         let known = entries.iter().take_while(|entry| entry.position().index <= last).filter(|entry| entry.is_known());
@@ -266,8 +267,8 @@ impl Leases {
         (known.len() as u64 == (last + 1).saturating_sub(first)).then_some(known)
     }
 
-    /// Registers entries that are being appended (R1). Nothing has acknowledged them yet. `leader` proposed them, if the
-    /// vote on disk names one.
+    /// Registers entries that are being appended, before anything acknowledges them (R1). `leader` is the node that
+    /// proposed them, if the vote on disk names one.
     pub(crate) fn appended(&self, entries: &[(Position, Option<Bytes>)], leader: Option<u64>) {
         let mut core = self.core();
         let now = self.clock.read();
@@ -275,7 +276,7 @@ impl Leases {
         if let Some((first, _)) =
             entries.first().filter(|(first, _)| core.holder.registration().entry.index + 1 < first.index)
         {
-            // Of what lies before the first entry of a log nothing is known.
+            // The entries before the first entry of a log are unknown.
             core.entries.push_back(Pending::unknown(Position { index: first.index - 1, ..*first }));
         }
         for (position, command) in entries {
@@ -309,7 +310,7 @@ impl Leases {
         }
     }
 
-    /// Notes that everything up to `last` is on disk, which node `leader`, the leader of a term, had this node append (R5b).
+    /// Records that the log is on disk up to `last`, as appended by `leader` in `term` (R5b).
     pub(crate) fn stored(&self, last: Position, term: u64, leader: u64) {
         let Some(stored) = Stored::new(self.me, Some(Epoch(term)), last, self.faults) else { return };
         let mut core = self.core();
@@ -319,7 +320,7 @@ impl Leases {
         self.tell_watchers(&mut core, &Note::Stored(stored), Some(leader));
     }
 
-    /// Forgets entries that another leader's will replace (R1).
+    /// Unregisters entries that will be replaced by another leader's (R1).
     pub(crate) fn truncated_after(&self, index: u64) {
         let mut core = self.core();
         core.leader = None;
@@ -330,8 +331,8 @@ impl Leases {
         self.show(&core, true);
     }
 
-    /// Notes that the log begins behind an entry. Where it did not reach that far, a snapshot will bring what is missing,
-    /// and until then nothing is known of it (R11).
+    /// Records that the log now starts after `last`. If the log did not reach that far, a snapshot will supply the
+    /// missing entries, and until then their contents are unknown (R11).
     pub(crate) fn purged(&self, last: Position) {
         let mut core = self.core();
         if core.holder.registration().entry.index >= last.index {
@@ -344,12 +345,12 @@ impl Leases {
         self.note_visible(&core);
     }
 
-    /// Notes that a vote is on disk (R4).
+    /// Records that a vote is on disk (R4).
     pub(crate) fn voted(&self, term: u64) {
         self.core().holder.voted(Epoch(term));
     }
 
-    /// Notes what is committed, and declares what the rules allow (R5).
+    /// Records the commit position and declares visible whatever the rules allow (R5).
     pub(crate) fn committed(&self, committed: Position) {
         let mut core = self.core();
         if committed > core.committed {
@@ -369,7 +370,8 @@ impl Leases {
         }
     }
 
-    /// Says of entries that are visible how long that took from their commit on. To be called before they count as applied.
+    /// Fills in the time from commit to visibility for each entry. Must be called before the entries are reported as
+    /// applied.
     pub(crate) fn took_since_commit<'a>(&self, answered: impl Iterator<Item = (u64, &'a mut Acked)>) {
         let core = self.core();
         let now = self.clock.read();
@@ -380,14 +382,15 @@ impl Leases {
         }
     }
 
-    /// Shows a state that was applied (R6), and takes what it configures, if that is new.
+    /// Publishes an applied state (R6) and adopts its lease configuration, if that has changed.
     pub(crate) fn applied(&self, state: Arc<state::View>, configured: Option<Configured>) {
         self.applied_within(&mut self.core(), state, configured);
     }
 
     fn applied_within(&self, core: &mut Core, state: Arc<state::View>, configured: Option<Configured>) {
         if let Some(configured) = configured {
-            // Before the entries that brought it are behind: one that is in neither would be reckoned with by nobody.
+            // Must happen before the base moves past the entries that changed the configuration. Otherwise a change
+            // would be in neither the configuration nor the unapplied entries, and would be ignored.
             core.configure(configured);
         }
         let base = state.revision.0;
@@ -405,7 +408,7 @@ impl Leases {
         self.show(core, true);
     }
 
-    /// Notes that a snapshot is being taken: it holds nothing that is not visible (R11).
+    /// Records that a snapshot up to `index` was received, which proves that index visible (R11).
     pub(crate) fn proved_visible(&self, index: u64) {
         let mut core = self.core();
         core.holder.declared(index);
@@ -413,33 +416,33 @@ impl Leases {
         self.note_visible(&core);
     }
 
-    /// Shows the state of a snapshot (R11).
+    /// Publishes the state of an installed snapshot (R11).
     pub(crate) fn installed(&self, last: Position, state: Arc<state::View>, configured: Configured) {
         let mut core = self.core();
         core.leader = None;
         core.holder.installed(last);
-        // What the snapshot holds beyond the log is not known entry by entry.
+        // The individual entries that the snapshot covers beyond the log are unknown.
         core.entries.retain(|entry| entry.position().index > last.index);
         core.entries.push_front(Pending::unknown(last));
         self.applied_within(&mut core, state, Some(configured));
         self.note_visible(&core);
     }
 
-    /// Notes that this node helps a leader: it answers a round, an append or a snapshot (R8). To be called before its vote
-    /// is looked at.
+    /// Records that this node is supporting a leader by replying to a Confirm round, an append or a snapshot (R8). Must
+    /// be called before the node's vote is checked.
     pub(crate) fn helps(&self) {
         let mut core = self.core();
         core.voter.answered(self.clock.read());
     }
 
-    /// The time since this node last helped a leader, to be sent with a vote that is on disk (R8).
+    /// Returns the time since this node last supported a leader, to be sent with a persisted vote (R8).
     pub(crate) fn silent(&self) -> Duration {
         let core = self.core();
         self.points.pass(Point::LeasePromiseBeforeSend);
         core.voter.silent(&self.clock.read())
     }
 
-    /// Shows reads what holds now.
+    /// Publishes the lease expiry to readers, and a new View if `is_new`.
     fn show(&self, core: &Core, is_new: bool) {
         let view = || View {
             state: Arc::clone(&core.state),
@@ -450,12 +453,13 @@ impl Leases {
         self.shown.show(is_new.then(view), core.holder.expiry());
     }
 
-    /// The entries that reads take into account.
+    /// Returns the entries that reads must take into account.
     fn pending(&self, core: &Core) -> imbl::Vector<Arc<Pending>> {
         if !self.faults.has(Fault::PendingAboveApplied) {
             return core.entries.clone();
         }
-        // Here nothing is applied before it is visible, so what is committed stands for what would be.
+        // Nothing is applied here before it is visible, so the mutant uses the commit index in place of the applied
+        // index.
         let is_committed = |entry: &&Arc<Pending>| entry.position().index <= core.committed.index;
         core.entries.skip(core.entries.iter().take_while(is_committed).count())
     }
@@ -469,12 +473,12 @@ impl Leases {
         });
     }
 
-    /// The region of this node, if it was given one.
+    /// Returns this node's region, if one is configured.
     pub(crate) fn region(&self) -> Option<Region> {
         self.members.load().peers.get(&self.me).and_then(|peer| peer.region.clone())
     }
 
-    /// Notes who there is.
+    /// Records the current leader and members.
     fn met(&self, members: Members) {
         let leader = members.leader;
         if self.members.swap(Arc::new(members)).leader != leader {

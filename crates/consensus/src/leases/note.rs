@@ -1,59 +1,59 @@
-//! What nodes tell each other about leases. Notes need no answer, may be lost, and may come in any order.
+//! One-way lease messages between nodes. They need no reply, may be lost, and may arrive in any order.
 
 use portcullis_lease::{Epoch, Grant, Refusal, Registered, Release, Request, Stored};
 use serde::{Deserialize, Serialize};
 
 use super::direct::{Direct, Ticket};
 
-/// One note.
+/// A one-way message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Note {
-    /// To the leader: grant me a lease.
+    /// To the leader: requests a lease.
     Request(Request),
-    /// To a holder: granted.
+    /// To a holder: the lease is granted.
     Granted(Grant),
-    /// To a holder: not granted.
+    /// To a holder: the lease is refused.
     Refused {
-        /// Of the leader.
+        /// The leader's epoch.
         epoch: Epoch,
-        /// Why.
+        /// The reason.
         refusal: Refusal,
         /// The highest index declared visible.
         visible: u64,
     },
-    /// To the leader: what is in my log up to here counts in my answers.
+    /// To the leader: the sender's reads take its log into account up to this entry.
     Registered(Registered),
-    /// To everybody: up to here everything is visible.
+    /// To all nodes: entries up to this index are visible.
     Visible {
-        /// Of the leader.
+        /// The leader's epoch.
         epoch: Epoch,
         /// The highest index declared visible.
         visible: u64,
     },
-    /// To the leader: I hold no lease any more.
+    /// To the leader: the sender has released its lease.
     Release(Release),
-    /// To the leader: I hold no lease of an epoch before this one, and my vote on disk is no lower.
+    /// To the leader: the sender holds no lease of an earlier epoch, and its persisted vote is at least this epoch.
     Dropped {
-        /// Of the leader.
+        /// The leader's epoch.
         epoch: Epoch,
-        /// Who says so.
+        /// The sender.
         node: u64,
     },
-    /// To everybody: for a while, tell me too what you register.
+    /// To all nodes: for a while, also report registrations to the sender.
     Watch {
-        /// Who asks.
+        /// The sender.
         node: u64,
     },
-    /// To the node that took a write: it is in the log.
+    /// To the gateway: its write is in the log.
     Direct(Box<Direct>),
-    /// To the node that took the write of this ticket: it is committed.
+    /// To the gateway: the write with this ticket is committed.
     Committed(Ticket),
-    /// To those who watch: what is on my disk.
+    /// To watchers: the sender's durable log position.
     Stored(Stored),
 }
 
 impl Note {
-    /// The node that the note says it is from, for those that come from holders and voters.
+    /// Returns the claimed sender of a message from a holder or voter.
     pub(crate) fn holder(&self) -> Option<u64> {
         match self {
             Self::Request(request) => Some(request.node),

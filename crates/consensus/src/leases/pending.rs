@@ -1,4 +1,4 @@
-//! Entries that are in the log and not yet in the state that reads are answered from.
+//! Pending entries: those that are in the log but not yet in the state that serves reads.
 
 use std::sync::{Arc, OnceLock};
 
@@ -8,37 +8,37 @@ use portcullis_machine::{Command, Envelope, Footprint, Head, VERSION_SUPPORTED};
 use portcullis_model::TenantId;
 use portcullis_storage::codec;
 
-/// What an entry changes in a tenant that it is not about.
+/// The empty write set, for tenants that an entry does not affect.
 static NOTHING: Footprint = Footprint { may_add: Vec::new(), may_remove: Vec::new() };
 
-/// One entry.
+/// A log entry.
 #[derive(Debug)]
 pub(super) struct Pending {
     position: Position,
     content: Content,
-    /// The only tenant that it can change; `None` if there may be others.
+    /// The only tenant that the entry can change; `None` if it may change several.
     only: OnceLock<Option<TenantId>>,
-    /// Read when it is first asked for: where nobody reads meanwhile, no write pays for it.
+    /// The declared write set. Decoded lazily, so that writes do not pay for it when there are no concurrent reads.
     footprint: OnceLock<Option<Footprint>>,
 }
 
 #[derive(Debug)]
 enum Content {
-    /// It changes nothing that reads see.
+    /// The entry changes nothing that reads can see.
     Nothing,
     Command(Bytes),
-    /// It stands for entries that are only known to be there.
+    /// A placeholder for entries that are known to exist but whose contents are unknown.
     Unknown,
 }
 
 impl Pending {
-    /// An entry as it stands in the log; `command` is that of an entry that holds one.
+    /// Wraps a log entry, with its command if it has one.
     pub(super) fn new(position: Position, command: Option<Bytes>) -> Arc<Self> {
         let content = command.map_or(Content::Nothing, Content::Command);
         Arc::new(Self { position, content, only: OnceLock::new(), footprint: OnceLock::new() })
     }
 
-    /// Everything up to `position`, whatever it is.
+    /// Creates a placeholder for all entries up to `position`.
     pub(super) fn unknown(position: Position) -> Arc<Self> {
         Arc::new(Self { position, content: Content::Unknown, only: OnceLock::new(), footprint: OnceLock::new() })
     }
@@ -47,12 +47,12 @@ impl Pending {
         self.position
     }
 
-    /// Whether it is known what the entry holds.
+    /// Whether the entry's contents are known.
     pub(super) fn is_known(&self) -> bool {
         !matches!(self.content, Content::Unknown)
     }
 
-    /// The command, if it is known to hold one.
+    /// Returns the entry's command, if it is known to have one.
     pub(super) fn command(&self) -> Option<Bytes> {
         match &self.content {
             Content::Nothing | Content::Unknown => None,
@@ -60,8 +60,9 @@ impl Pending {
         }
     }
 
-    /// What the entry may change in a tenant, and maybe in others; `None` for anything. One that is about another tenant alone is not
-    /// read: it may be long, and its tenant's callers are to pay for that.
+    /// Returns a write set that covers the entry's changes in `tenant`; `None` means that it may change anything. An
+    /// entry that affects only another tenant is not decoded, because it may be large and only that tenant's callers
+    /// should pay for it.
     pub(super) fn footprint_in(&self, tenant: &TenantId) -> Option<&Footprint> {
         let only = self.only.get_or_init(|| self.only_tenant());
         if only.as_ref().is_some_and(|only| only != tenant) {
@@ -88,7 +89,7 @@ impl Pending {
         }
     }
 
-    /// What a leader has to reckon with, since the entry may have been carried out and may not (R8).
+    /// Widens the lease bounds that a leader must assume, because the entry may or may not have been applied (R8).
     pub(super) fn widen(&self, outlook: Outlook) -> Outlook {
         match &self.content {
             Content::Nothing => outlook,
@@ -101,7 +102,8 @@ impl Pending {
     }
 }
 
-/// Reads an entry. What cannot be read here stops the node when it is applied; until then nothing is known of it.
+/// Decodes an entry. An undecodable entry stops the node when it is applied; until then its contents are treated as
+/// unknown.
 fn envelope(bytes: &Bytes) -> Option<Envelope> {
     let version: u32 = codec::decode_first(bytes).ok()?;
     if version > VERSION_SUPPORTED {

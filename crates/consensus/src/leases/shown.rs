@@ -1,4 +1,4 @@
-//! What reads look at: the expiry of the lease and the View, each loaded by one atomic step.
+//! The published read state: the lease expiry and the View, each read with one atomic load.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -14,41 +14,42 @@ use portcullis_storage::state;
 use super::pending::Pending;
 use crate::clock::Clock;
 
-/// What a read is answered from: a state, and the entries behind it that are already in the log. Immutable.
+/// The immutable input of a read: a state and the log entries after it.
 #[derive(Debug)]
 pub struct View {
-    /// The newest state that is visible.
+    /// The newest visible state.
     pub state: Arc<state::View>,
     pub(super) mark: Mark,
-    /// The last entries of the log, without a gap: all that the state does not hold, and some that it does.
+    /// The contiguous tail of the log: all entries that the state does not include, and some that it does.
     pub(super) entries: imbl::Vector<Arc<Pending>>,
-    /// Made for a tenant when it is first asked for: where nobody reads meanwhile, no write pays for it.
+    /// The pending-write overlay for each tenant. Built lazily, so that writes do not pay for it when there are no
+    /// concurrent reads.
     pub(super) doubts: Mutex<BTreeMap<TenantId, Arc<OnceLock<Arc<Doubts>>>>>,
 }
 
 impl View {
-    /// Its place in the log.
+    /// Returns the View's position in the log.
     pub fn mark(&self) -> &Mark {
         &self.mark
     }
 
-    /// How many entries there are behind the state.
+    /// Returns the number of entries after the state.
     pub fn pending(&self) -> u64 {
         self.mark.registered.index.saturating_sub(self.mark.base)
     }
 
-    /// What an answer takes into account that was made from this View with its doubts.
+    /// Returns the read watermark of a result computed from this View with its pending-write overlay.
     pub fn counted(&self) -> Counted {
         Counted::Registered(self.mark.registered)
     }
 
-    /// What an answer takes into account that was made from the state of this View alone.
+    /// Returns the read watermark of a result computed from this View's state alone.
     pub fn counted_without_doubts(&self) -> Counted {
         Counted::Applied(self.mark.base)
     }
 
-    /// Whether an entry that an answer did not take into account may take something away in a tenant, or may for all that
-    /// is known. What is added turns a yes into a no only where a permission excludes it, or where it comes under a lock.
+    /// Whether an entry after the watermark `counted` may revoke access in a tenant. True if that cannot be ruled out.
+    /// An addition can turn an allow into a deny only under an exclusion or a lock.
     pub fn may_take_away(&self, counted: Counted, tenant: &TenantId) -> bool {
         let Some(behind) = self.behind(counted) else { return true };
         let takes_away = |entry: &Arc<Pending>| {
@@ -60,7 +61,8 @@ impl View {
         self.entries.iter().skip(behind).any(takes_away)
     }
 
-    /// Whether what an entry adds may take something away in a tenant, as it is or as it may become by other entries.
+    /// Whether an entry's additions may revoke access in a tenant, in its current state or as other entries may change
+    /// it.
     fn adds_against(&self, footprint: &Footprint, tenant: &TenantId) -> bool {
         let mut added = footprint.may_add.iter().filter_map(|touch| match touch {
             Touch::Relationship(of, relationship) if of == tenant => Some(relationship),
@@ -75,7 +77,8 @@ impl View {
                 .any(|entry| entry.footprint_in(tenant).is_none_or(|footprint| may_lock(footprint, tenant)))
     }
 
-    /// From where on in `entries` an answer knows nothing; `None` if it may lack some that are no longer there.
+    /// Returns the offset in `entries` of the first entry after the watermark; `None` if some entries after it may no
+    /// longer be there.
     fn behind(&self, counted: Counted) -> Option<usize> {
         let index = match counted {
             Counted::Registered(position) => position.index,
@@ -90,9 +93,10 @@ impl View {
         };
         let behind = usize::try_from((index + 1).checked_sub(first)?).ok()?;
         match counted {
-            // What is applied is never cut off.
+            // Applied entries are never truncated.
             Counted::Applied(_) => Some(behind),
-            // Another entry may have taken its place, and only one that is still there tells: what was found about a caller may be hours old.
+            // The entry may have been replaced, which can be ruled out only while it is still in `entries`. The
+            // watermark of a caller's cached authorization may be hours old.
             Counted::Registered(position) => {
                 let known = self.entries.get(behind.checked_sub(1)?)?;
                 (known.position() == position).then_some(behind)
@@ -100,13 +104,14 @@ impl View {
         }
     }
 
-    /// What the entries behind the state put in doubt in a tenant, which may or may not be visible elsewhere already.
+    /// Returns a tenant's pending-write overlay: the rows affected by the entries after the state, which may or may not
+    /// already be visible on other nodes.
     pub fn doubts(&self, tenant: &TenantId) -> Arc<Doubts> {
         let cell = {
             let mut cells = self.doubts.lock().expect("INVARIANT: nothing panics while holding the doubts");
             Arc::clone(cells.entry(tenant.clone()).or_default())
         };
-        // Whoever asks for another tenant need not wait meanwhile.
+        // Built outside the lock so that reads in other tenants do not wait.
         Arc::clone(cell.get_or_init(|| {
             let pending = self.entries.iter().filter(|entry| entry.position().index > self.mark.base);
             Arc::new(Doubts::new(&self.state.resident, tenant, pending.map(|entry| entry.footprint_in(tenant))))
@@ -114,21 +119,21 @@ impl View {
     }
 }
 
-/// Whether there may be another lock in a tenant.
+/// Whether the write set may add a lock in a tenant.
 fn may_lock(footprint: &Footprint, tenant: &TenantId) -> bool {
     footprint.may_remove.iter().any(|touch| matches!(touch, Touch::WholeLock { tenant: of, .. } if of == tenant))
 }
 
-/// What an answer takes into account.
+/// A read watermark: the part of the log that a result takes into account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Counted {
-    /// Every entry up to this one, some of them by the bounds of what they may do.
+    /// All entries up to this one, the pending ones by the bounds of their write sets.
     Registered(Position),
-    /// What is applied up to this index.
+    /// The applied entries up to this index.
     Applied(u64),
 }
 
-/// A View in the hands of a read.
+/// A View that a read has loaded.
 pub(super) struct Loaded(pub(super) Arc<View>);
 
 impl Marked for Loaded {
@@ -137,7 +142,7 @@ impl Marked for Loaded {
     }
 }
 
-/// The two values and the clocks.
+/// The published lease expiry and View, and the clock.
 pub(super) struct Shown {
     expiry: ArcSwap<Option<Limit>>,
     view: ArcSwap<View>,
@@ -149,13 +154,13 @@ impl Shown {
         Self { expiry: ArcSwap::default(), view: ArcSwap::from_pointee(view), clock }
     }
 
-    /// The View, for whoever needs no lease.
+    /// Returns the newest View, for reads that need no lease.
     pub(super) fn newest(&self) -> Arc<View> {
         self.view.load_full()
     }
 
-    /// Shows a View; `None` leaves the one that is shown. A read loads the expiry first, so it is shown last: whoever sees
-    /// the new expiry sees no older View.
+    /// Publishes a View and an expiry; a `view` of `None` keeps the current one. Reads load the expiry first, so it is
+    /// stored last: a read that sees the new expiry cannot see an older View.
     pub(super) fn show(&self, view: Option<View>, expiry: Option<Limit>) {
         if let Some(view) = view {
             self.view.store(Arc::new(view));
@@ -206,7 +211,7 @@ mod tests {
         Command::RevokeGrants(RevokeGrants { ids: ["g".parse().unwrap()].into() })
     }
 
-    /// A state that holds entry 6, and a log of entries 5 to 8.
+    /// A state that includes entry 6, and a log of entries 5 to 8.
     fn view(entries: [Command; 4]) -> View {
         let state = state::View::in_memory(<_>::default(), Revision(6));
         View {
@@ -218,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_an_answer_did_not_count_can_take_it_away() {
+    fn only_entries_after_the_watermark_can_revoke_access() {
         let (system, other) = (TenantId::system(), TenantId::default_tenant());
         let view = view([revokes(), adds(), revokes(), adds()]);
         let registered = |epoch, index| Counted::Registered(Position::new(epoch, index));
@@ -233,11 +238,12 @@ mod tests {
             assert_eq!(view.may_take_away(counted, &system), expected, "{counted:?}");
             assert!(!view.may_take_away(counted, &other), "{counted:?}");
         }
-        // Entry 7 was another one when it was counted, and of what came before entry 5 nothing is known, such as which entry 4 was.
+        // Entry 7 has been replaced since the watermark was taken, and the entries before 5, including entry 4, are
+        // unknown.
         for counted in [registered(EPOCH - 1, 7), registered(EPOCH, 4), registered(EPOCH, 3), Counted::Applied(3)] {
             assert!(view.may_take_away(counted, &other), "{counted:?}");
         }
-        // The same where all of it is visible, and no entry left.
+        // The same when all entries are visible and none is retained.
         let quiet = View { entries: <_>::default(), ..view };
         for (counted, expected) in [
             (registered(EPOCH, 8), false),
@@ -250,9 +256,9 @@ mod tests {
         }
     }
 
-    /// A member of a locked group loses access by being added.
+    /// A user loses access by being added to a locked group.
     #[test]
-    fn what_is_added_takes_away_where_there_is_a_lock() {
+    fn an_addition_can_revoke_access_under_a_lock_or_an_exclusion() {
         let system = TenantId::system();
         let joins = || {
             let updates = vec![Update::Touch("group:eng#member@user:eve".parse().unwrap())];
@@ -280,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_about_another_tenant_alone_is_not_read() {
+    fn an_entry_for_another_tenant_is_not_decoded() {
         let (own, other): (TenantId, TenantId) = ("own".parse().unwrap(), "other".parse().unwrap());
         let begun = |tenant: &TenantId| {
             let envelope = Envelope { version: VERSION_SUPPORTED, tenant: tenant.clone(), ..envelope(revokes()) };
@@ -288,7 +294,7 @@ mod tests {
             bytes.truncate(12);
             Pending::new(Position::new(EPOCH, 8), Some(bytes.into()))
         };
-        // Of a damaged one nothing is known where it counts.
+        // A corrupt entry is treated as unknown in the tenants that it may affect.
         for (of, in_doubt) in [(&other, false), (&own, true), (&TenantId::system(), true)] {
             let mut view = view([adds(), adds(), adds(), adds()]);
             view.entries.set(3, begun(of));
@@ -299,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_may_take_anything_away() {
+    fn an_unknown_entry_may_revoke_anything() {
         let tenant = TenantId::default_tenant();
         let mut view = view([adds(), adds(), adds(), adds()]);
         assert!(!view.doubts(&tenant).is_everything());

@@ -1,4 +1,4 @@
-//! What a node's leases look like from outside.
+//! A node's lease status, for monitoring and administration.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,54 +9,55 @@ use portcullis_lease::{Epoch, Refusal};
 
 use super::{Core, Leases};
 
-/// A node's lease, and what this node does as leader.
+/// The status of a node's own lease and, on the leader, of the leases that it grants.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseStatus {
-    /// The epoch of the lease, if there is one that may be used now.
+    /// The epoch of the lease, if one is currently usable.
     pub epoch: Option<u64>,
-    /// What is left of it.
+    /// The lease's remaining time.
     pub left: Duration,
     /// Why the last request was refused, if no lease was granted since.
     pub refusal: Option<String>,
     /// The highest index known to be visible.
     pub visible: u64,
-    /// The last entry in the log, which answers take into account.
+    /// The last log entry, which reads take into account.
     pub registered: u64,
-    /// Where this node leads: for how much longer it declares nothing, because leases of older epochs may be left.
+    /// On the leader: the remaining fence time, during which nothing is declared visible because leases of older epochs
+    /// may remain.
     pub fenced_for: Duration,
-    /// Where this node leads: who may hold a lease, and for how much longer at most.
+    /// On the leader: the nodes that may hold a lease, each with its maximum remaining time.
     pub sessions: Vec<(u64, Duration)>,
-    /// What has happened since the start of the process.
+    /// Counters since the process started.
     pub counts: LeaseCounts,
 }
 
-/// What a leader waits for before it may say that no lease is left of what was configured before.
+/// The wait after which a leader may report that no lease granted under an earlier configuration remains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unsettled {
-    /// The epoch that it leads in. Another leader waits anew.
+    /// The leader's epoch. A new leader restarts the wait.
     pub epoch: Epoch,
-    /// The entry that brought the configuration.
+    /// The index of the entry that changed the configuration.
     pub changed_at: u64,
-    /// For how long, from when it leads and grants by that configuration.
+    /// The length of the wait, measured from when this node both leads and grants under that configuration.
     pub after: Duration,
 }
 
-/// What has happened since the start of the process.
+/// Lease counters since the process started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseCounts {
     /// Leases that this node granted.
     pub granted: u64,
-    /// Requests that it refused because it could not prove that it led.
+    /// Requests refused because this node could not confirm its leadership.
     pub refused_unconfirmed: u64,
-    /// Because the node was not on the roster.
+    /// Requests refused because the requester was not on the roster.
     pub refused_roster: u64,
-    /// Because the node was too far behind, or did not acknowledge entries.
+    /// Requests refused because the requester lagged too far or was not acknowledging entries.
     pub refused_lag: u64,
-    /// Because the node had held up writes a short time before.
+    /// Requests refused because the requester had recently blocked writes.
     pub refused_quarantine: u64,
-    /// Because the request had been answered before.
+    /// Requests refused because they had already been answered.
     pub refused_stale: u64,
-    /// For each holder, how often it was said to hold up writes.
+    /// For each holder, how often it was logged as blocking writes.
     pub stalls: BTreeMap<u64, u64>,
 }
 
@@ -109,14 +110,14 @@ impl Counters {
     }
 }
 
-/// Why this node has no lease, if that is known.
+/// Returns why this node has no lease, if known.
 fn refusal(core: &Core) -> Option<String> {
     let disagreement = core.disagreement.map(|disagreement| disagreement.to_string());
     disagreement.or_else(|| core.refusal.map(|refusal| refusal.to_string()))
 }
 
 impl Leases {
-    /// What the leases look like now.
+    /// Returns the current lease status.
     pub(crate) fn status(&self) -> LeaseStatus {
         let core = self.core();
         let now = self.clock.read();
@@ -134,14 +135,15 @@ impl Leases {
         }
     }
 
-    /// Where this node leads: what is to be waited for until nothing is left of leases that were configured before (R8).
+    /// On the leader, returns the wait until all leases granted under an earlier configuration have expired (R8).
     pub(crate) fn unsettled(&self) -> Option<Unsettled> {
         let core = self.core();
         let (epoch, configuration) = (core.leader.as_ref()?.epoch(), &core.configuration);
         Some(Unsettled { epoch, changed_at: configuration.changed_at(), after: configuration.settles_after()? })
     }
 
-    /// Whether a node may still hold a lease of this leader, or of one before it. True where this node does not lead.
+    /// Whether a node may still hold a lease from this leader or an earlier one. Always true if this node is not the
+    /// leader.
     pub(crate) fn may_hold(&self, node: u64) -> bool {
         let core = self.core();
         let now = self.clock.read();

@@ -1,4 +1,4 @@
-//! How long the state machine waits for an entry to become visible.
+//! The state machine's wait for an entry to become visible.
 
 use futures::FutureExt;
 use portcullis_lease::{Fault, Position};
@@ -6,11 +6,11 @@ use portcullis_lease::{Fault, Position};
 use super::{Core, Leases};
 
 impl Leases {
-    /// As [`Self::until_visible`], and `None` too where that would wait for the first commit of a term that this node has begun to
-    /// lead: to commit, it may need a snapshot from the state machine.
+    /// Like [`Self::until_visible`], but also returns `None` if it would have to wait for the first commit of a term in
+    /// which this node has become leader. That commit may require a snapshot from the state machine.
     ///
-    /// INVARIANT: only entries of earlier terms are deferred. openraft counts them as applied, and `Status::has_applied_term` relies
-    /// on its count.
+    /// INVARIANT: only entries of earlier terms are deferred. openraft counts them as applied, and
+    /// `Status::has_applied_term` relies on its count.
     pub(crate) async fn until_applicable(&self, entry: Position) -> Option<u64> {
         let mut awaits_commit = self.awaits_commit.subscribe();
         tokio::select! {
@@ -23,26 +23,26 @@ impl Leases {
         None
     }
 
-    /// Waits until an entry is visible, and returns up to where everything is. `None` once the node stops.
+    /// Waits until an entry is visible and returns the visible index. Returns `None` once the node stops.
     pub(crate) async fn until_visible(&self, index: u64) -> Option<u64> {
         if self.faults.has(Fault::PublishAtApplied) {
             return Some(index);
         }
         let (mut visible, mut stopped) = (self.visible.subscribe(), self.stopped.subscribe());
         tokio::select! {
-            // What is left is applied after the next start.
+            // The remaining entries are applied after the next start.
             biased;
             _ = stopped.wait_for(|stopped| *stopped) => None,
             visible = visible.wait_for(|visible| *visible >= index) => visible.ok().map(|visible| *visible),
         }
     }
 
-    /// Lets nobody wait any more.
+    /// Cancels all current and future waits.
     pub(crate) fn stop(&self) {
         self.stopped.send_replace(true);
     }
 
-    /// To be called when this node begins to lead, and of every commit before it is applied.
+    /// Must be called when this node becomes leader, and for every commit before it is applied.
     pub(super) fn note_awaited_commit(&self, core: &Core) {
         let awaits = core.led > core.committed.epoch.0;
         self.awaits_commit.send_if_modified(|known| std::mem::replace(known, awaits) != awaits);

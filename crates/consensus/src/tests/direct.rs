@@ -1,4 +1,4 @@
-//! A write that is answered where it was taken (R5b).
+//! Direct acknowledgement of a write by its gateway (R5b).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::{Ack, Application, Awaited, LeaseStatus, Proposed};
 
 const TICKET: [u8; 16] = [7; 16];
 
-/// Has leases last for longer than any of the tests.
+/// Configures leases that outlast any of these tests.
 async fn lengthen_leases(cluster: &Cluster) {
     let length = Some(Duration::from_secs(30));
     cluster.write(&[1], Command::ConfigureLeases(ConfigureLeases { length, ..<_>::default() })).await;
@@ -23,12 +23,12 @@ async fn lengthen_leases(cluster: &Cluster) {
         .await;
 }
 
-/// What the gateway is told; it would wait for ever for what is lost.
+/// Waits for the direct acknowledgement, with a timeout because a lost message would make it wait forever.
 async fn answered(cluster: &Cluster, awaited: &mut Awaited) -> Proposed {
     let answered = tokio::time::timeout(PATIENCE, awaited.answered()).await;
     answered.unwrap_or_else(|_| {
         let nodes = cluster.nodes.values().map(|node| (node.leader(), node.lease_status()));
-        panic!("the gateway was told nothing within {PATIENCE:?}: {:#?}", nodes.collect::<Vec<_>>())
+        panic!("the gateway could not acknowledge within {PATIENCE:?}: {:#?}", nodes.collect::<Vec<_>>())
     })
 }
 
@@ -37,13 +37,13 @@ fn tenant(id: &str) -> Command {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_gateway_answers_once_every_holder_has_it_as_the_leader_will() {
+async fn the_gateway_returns_the_leaders_outcome_once_every_holder_has_registered() {
     let cluster = Cluster::start().await;
     let (leader, gateway) = (&cluster.nodes[&1], &cluster.nodes[&2]);
     cluster.until_everybody_holds_a_lease().await;
     let (_, peer) = gateway.leader().unwrap();
     lengthen_leases(&cluster).await;
-    // What node 3 registers is heard by the gateway alone.
+    // Only the gateway receives node 3's registrations.
     cluster.wires.cut(3, 1);
     let mut writes = Vec::new();
     for ticket in [[1; 16], [2; 16]] {
@@ -65,7 +65,7 @@ async fn the_gateway_answers_once_every_holder_has_it_as_the_leader_will() {
         }
         answers.push(direct.reply);
     }
-    // The second finds what the first has made, which nobody may show yet.
+    // The second write sees the effect of the first, which is not yet visible.
     assert_ne!(answers[0].result.is_ok(), answers[1].result.is_ok(), "{answers:?}");
 
     cluster.wires.mend(3, 1);
@@ -75,7 +75,7 @@ async fn the_gateway_answers_once_every_holder_has_it_as_the_leader_will() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_gateway_never_answers_because_a_lease_must_have_run_out() {
+async fn the_gateway_never_acknowledges_based_on_lease_expiry() {
     let cluster = Cluster::start().await;
     let (leader, gateway) = (&cluster.nodes[&1], &cluster.nodes[&2]);
     cluster.until_everybody_holds_a_lease().await;
@@ -84,19 +84,19 @@ async fn the_gateway_never_answers_because_a_lease_must_have_run_out() {
     cluster.wires.part(2, 3);
     let mut awaited = gateway.await_direct(&peer, TICKET).unwrap();
     let envelope = envelope(tenant("a"));
-    // The leader waits until the lease of node 3 has run out, and answers.
+    // The leader waits until node 3's lease has expired, then acknowledges.
     leader.propose(&envelope, Ack::Everywhere, Some((NodeId(2), TICKET))).await.unwrap().reply.result.unwrap();
     assert!(awaited.answered().now_or_never().is_none(), "node 3 may have renewed it since");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_gateway_learns_of_the_commit_from_voters_and_whoever_reads_by_the_leader_waits_for_it() {
+async fn the_gateway_learns_of_the_commit_from_voters_and_the_read_index_covers_it() {
     let cluster = Cluster::start().await;
     let (leader, gateway) = (&cluster.nodes[&1], &cluster.nodes[&2]);
     cluster.until_everybody_holds_a_lease().await;
     let (_, peer) = gateway.leader().unwrap();
     lengthen_leases(&cluster).await;
-    // What followers have stored is not heard by the leader.
+    // The leader does not receive the followers' acknowledgements.
     let before = leader.status().last_log.unwrap();
     cluster.wires.stall(1, 2, before);
     cluster.wires.stall(1, 3, before);
@@ -107,22 +107,22 @@ async fn the_gateway_learns_of_the_commit_from_voters_and_whoever_reads_by_the_l
     });
     let answer = answered(&cluster, &mut awaited).await.reply;
     let index = answer.revision.0;
-    assert!(cluster.nodes.values().all(|node| node.lease_status().visible < index), "nobody may show it yet");
+    assert!(cluster.nodes.values().all(|node| node.lease_status().visible < index), "the write must not be visible yet");
 
     let fresh = fresh_by_the_leader(&cluster).await;
-    assert!(fresh >= index, "a node without a lease would read at {fresh} what was answered at {index}");
+    assert!(fresh >= index, "the read index {fresh} is below the write acknowledged at {index}");
     for follower in [2, 3] {
         cluster.wires.release(1, follower);
     }
     assert_eq!(proposed.await.unwrap().unwrap().reply, answer);
 }
 
-/// Up to where the leader tells others to read.
+/// Returns the read index that the leader gives to other nodes.
 async fn fresh_by_the_leader(cluster: &Cluster) -> u64 {
     let nothing: Application = Arc::new(|_, _| std::future::ready(Vec::new()).boxed());
     let answer = cluster.nodes[&1].answer(NodeId(3), &codec::encode(&Request::ReadIndex), &nothing).await.unwrap();
     match codec::decode(&answer).unwrap() {
         Response::ReadIndex(ReadIndexAnswer::Index(index)) => index,
-        other => panic!("the leader does not know: {other:?}"),
+        other => panic!("the leader returned no read index: {other:?}"),
     }
 }

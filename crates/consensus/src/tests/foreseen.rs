@@ -1,4 +1,4 @@
-//! What will come of entries that are appended and may be cut off.
+//! Speculative apply of entries that may be truncated.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ fn tenant(id: &str) -> Command {
 }
 
 #[test]
-fn what_was_cut_off_decides_nothing_of_what_takes_its_place() {
+fn truncated_entries_do_not_affect_the_outcome_of_their_replacements() {
     let folder = tempfile::tempdir().unwrap();
     let (log, store) = open(folder.path(), 1);
     let leases = Leases::new(
@@ -40,7 +40,7 @@ fn what_was_cut_off_decides_nothing_of_what_takes_its_place() {
     leases.appended(&[entry(1, 1, initialise()), entry(1, 2, tenant("a")), entry(1, 3, tenant("a"))], None);
     assert_eq!((succeeds(1, 2), succeeds(1, 3)), (Some(true), Some(false)), "the tenant exists then");
     leases.truncated_after(1);
-    assert_eq!(succeeds(1, 3), None, "it is cut off");
+    assert_eq!(succeeds(1, 3), None, "it is truncated");
     leases.appended(&[entry(2, 2, tenant("b")), entry(2, 3, tenant("a"))], None);
     assert_eq!(succeeds(1, 3), None, "another entry is there");
     assert_eq!((succeeds(2, 3), succeeds(2, 2)), (Some(true), Some(true)), "no tenant of that name exists then");

@@ -1,4 +1,4 @@
-//! Bytes that nodes send each other, and what entries hold: nodes of different builds read them.
+//! Golden encoding tests for peer messages and entry payloads, which nodes of different builds must be able to read.
 
 use std::time::Duration;
 
@@ -104,7 +104,7 @@ fn snapshot_after(previous: Option<&SnapshotAnswer>) -> Option<SnapshotAnswer> {
     })
 }
 
-/// These are on disks, too.
+/// Payloads are also stored on disk.
 fn payload_after(previous: Option<&Payload>) -> Option<Payload> {
     Some(match previous {
         None => Payload::Blank,
@@ -178,7 +178,7 @@ fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
 }
 
 #[test]
-fn messages_and_entries_are_frozen() {
+fn messages_and_entries_match_their_golden_encodings() {
     let mut frozen = Frozen::new(include_str!("../../frozen/peer-v1.txt"));
     frozen.chain("Request", request_after);
     frozen.chain("Response", response_after);

@@ -1,9 +1,10 @@
-//! The execution in which openraft's own read index serves a stale read, against our Confirm rounds.
+//! Runs the execution in which openraft's own read index serves a stale read against our Confirm rounds.
 //!
-//! Nodes 2 and 3 acknowledge an entry A of leader 1, and the answers stall. 1 is cut off; 2 or 3 is elected and
-//! acknowledges a newer write. A read starts at 1. Then the old answer of 3 arrives, so 1 commits A and tells 2, and then that
-//! of 2. An answer that was given before the read began must not count as proof that 1 still led when it began, so 1 has to
-//! refuse. Nodes that use openraft's read index serve it, or the execution would show nothing.
+//! Nodes 2 and 3 acknowledge entry A of leader 1, but their replies stall. Node 1 is partitioned; node 2 or 3 is
+//! elected and acknowledges a newer write. A read starts on node 1. Then node 3's old reply arrives, so node 1 commits
+//! A and notifies node 2, and then node 2's old reply arrives. A reply sent before the read began does not prove that
+//! node 1 was still the leader when it began, so node 1 must refuse the read. As a control, nodes that use openraft's
+//! read index must serve it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,12 +21,12 @@ fn tenant(id: &str) -> Command {
     Command::CreateTenant(CreateTenant { id: id.parse().unwrap() })
 }
 
-/// Until when a read may try that is expected to fail.
+/// The deadline for a read that is expected to fail.
 fn soon() -> Instant {
     Instant::now() + Duration::from_secs(2)
 }
 
-/// What a read at the old leader came to, and the write that it must not miss.
+/// Returns the result of a read on the old leader, and the index of the write that it must not miss.
 async fn read_while_answers_stall(cluster: &Cluster) -> (Result<(), ReadError>, u64) {
     let (wires, old) = (Arc::clone(&cluster.wires), Arc::clone(&cluster.nodes[&1]));
     old.wait_fresh(Instant::now() + PATIENCE).await.unwrap();
@@ -50,12 +51,12 @@ async fn read_while_answers_stall(cluster: &Cluster) -> (Result<(), ReadError>, 
         let old = Arc::clone(&old);
         async move { old.wait_fresh(soon()).await }
     });
-    // It has reached the leader when that has sent more than one heartbeat since.
+    // The read has reached the leader once that has sent more than one further heartbeat.
     let sent = wires.heartbeats(1, 2);
     until("heartbeats", || wires.heartbeats(1, 2) > sent + 2).await;
     wires.release(1, 3);
     until("the old leader commits A", || old.status().applied > Some(before)).await;
-    until("it tells the other follower", || wires.is_followed(1, 2)).await;
+    until("it notifies the other follower", || wires.is_followed(1, 2)).await;
     wires.release(1, 2);
     let served = read.await.unwrap();
     a.abort();
@@ -63,33 +64,33 @@ async fn read_while_answers_stall(cluster: &Cluster) -> (Result<(), ReadError>, 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_from_before_a_read_prove_nothing() {
+async fn replies_from_before_a_read_do_not_confirm_leadership() {
     let cluster = Cluster::start_electing(Faults::default()).await;
     let (refused, b) = read_while_answers_stall(&cluster).await;
     assert!(matches!(refused, Err(ReadError::DeadlineExceeded(_))), "the old leader served a read: {refused:?}");
 
-    // Whoever is with the majority serves it, and has seen the write.
+    // A node in the majority partition serves the read and has seen the write.
     let new = &cluster.nodes[&3];
     new.wait_fresh(Instant::now() + PATIENCE).await.unwrap();
     assert!(new.status().applied >= Some(b));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn openrafts_read_index_takes_them_for_proof() {
+async fn openrafts_read_index_accepts_stale_replies_as_confirmation() {
     let cluster = Cluster::start_electing(Faults::plant(Fault::ReadIndexOfRaft)).await;
     let (served, b) = read_while_answers_stall(&cluster).await;
     assert!(served.is_ok(), "the old leader refused: {served:?}");
-    assert!(cluster.nodes[&1].status().applied < Some(b), "what the old leader serves is not stale");
+    assert!(cluster.nodes[&1].status().applied < Some(b), "the old leader's state is not stale");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_cut_off_refuses_within_the_deadline() {
+async fn a_partitioned_node_refuses_reads_within_the_deadline() {
     let cluster = Cluster::start().await;
     cluster.nodes[&3].wait_fresh(Instant::now() + PATIENCE).await.unwrap();
     cluster.wires.part(1, 3);
     cluster.wires.part(2, 3);
     let deadline = soon();
     assert!(matches!(cluster.nodes[&3].wait_fresh(deadline).await, Err(ReadError::DeadlineExceeded(_))));
-    assert!(Instant::now() < deadline + Duration::from_secs(2), "the deadline was not kept");
+    assert!(Instant::now() < deadline + Duration::from_secs(2), "the deadline was exceeded");
     cluster.nodes[&2].wait_fresh(Instant::now() + PATIENCE).await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! openraft's own suite, on our log store and state machine.
+//! Runs openraft's storage test suite on our log store and state machine.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub(super) fn open(folder: &Path, node: u64) -> (log::Log, state::Store) {
     (log, store)
 }
 
-/// There is nobody else.
+/// A transport on which every peer is unreachable.
 pub(super) struct Nowhere;
 
 impl Transport for Nowhere {
@@ -70,7 +70,7 @@ impl StoreBuilder<Types, LogStore, StateMachine, TempDir> for Builder {
         let (published, _) = watch::channel(0);
         let origin = origin(NodeId(1), &log, &store, Faults::default()).unwrap();
         let leases = Leases::new(origin, Arc::new(SystemClock), Arc::new(Nowhere), Points::default());
-        // The suite applies what no leader has declared.
+        // The suite applies entries that no leader has declared visible.
         leases.proved_visible(u64::MAX);
         let machine = StateMachine::new(store, published, Arc::clone(&leases)).unwrap();
         Ok((folder, LogStore::new(log, leases), machine))

@@ -1,4 +1,4 @@
-//! Nodes in one process, joined by wires that a test can cut, and whose answers it can hold back.
+//! An in-process cluster whose links a test can cut and whose replies it can hold back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
@@ -21,37 +21,37 @@ use crate::clock::SystemClock;
 use crate::peer::Request;
 use crate::{Ack, Application, Group, Options, Parts, Peer, Proposed, Timing, Traffic, Transport, TransportError};
 
-/// How long a test waits for what has to happen.
+/// The timeout for conditions that a test waits for.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// How long a test waits between two looks. One that does not wait keeps the nodes that it looks at from working.
+/// The polling interval. Polling without a pause would starve the nodes.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
-/// Node 1 leads, however busy the machine is.
+/// Timing under which node 1 stays the leader, however busy the machine is.
 const LASTING: Timing = Timing {
     heartbeat: Duration::from_millis(200),
     election_min: Duration::from_mins(2),
     election_max: Duration::from_mins(3),
 };
 
-/// Another node leads soon after the leader was cut off.
+/// Timing under which another node is elected soon after the leader is partitioned.
 const ELECTING: Timing =
     Timing { election_min: Duration::from_millis(1_500), election_max: Duration::from_secs(3), ..LASTING };
 
-/// What became of the wires, from sender to receiver.
+/// The state of each link, keyed by sender and receiver.
 #[derive(Clone, Debug, Default)]
 struct Troubles {
-    /// Nothing passes.
+    /// Links that deliver nothing.
     cut: BTreeSet<(u64, u64)>,
-    /// The receiver acts, and its answers to entries behind this index wait.
+    /// Links on which the receiver processes requests, but its replies to entries after this index are held back.
     stalled: BTreeMap<(u64, u64), u64>,
-    /// Where something was sent behind entries whose answer waits.
+    /// Links on which a request was sent after entries whose reply is held back.
     followed: BTreeSet<(u64, u64)>,
-    /// How many heartbeats were sent.
+    /// The number of heartbeats sent.
     heartbeats: BTreeMap<(u64, u64), u64>,
 }
 
-/// All wires of a cluster.
+/// All links of a cluster.
 pub(super) struct Wires {
     groups: Mutex<BTreeMap<u64, Weak<Group>>>,
     faults: watch::Sender<Troubles>,
@@ -69,30 +69,30 @@ impl Wires {
         });
     }
 
-    /// Cuts a node off from another, both ways.
+    /// Partitions two nodes from each other in both directions.
     pub(super) fn part(&self, one: u64, other: u64) {
         self.cut(one, other);
         self.cut(other, one);
     }
 
-    /// Holds back the answers to entries behind an index.
+    /// Holds back the replies to entries after an index.
     pub(super) fn stall(&self, from: u64, to: u64, behind: u64) {
         self.faults.send_modify(|faults| faults.stalled.extend([((from, to), behind)]));
     }
 
-    /// Lets the answers go that were held back on one wire, which stays cut if it is.
+    /// Releases the held-back replies on one link. A cut link stays cut.
     pub(super) fn release(&self, from: u64, to: u64) {
         self.faults.send_modify(|faults| {
             faults.stalled.remove(&(from, to));
         });
     }
 
-    /// Whether a request without entries was sent behind those whose answers are held back.
+    /// Whether a request without entries was sent after those whose replies are held back.
     pub(super) fn is_followed(&self, from: u64, to: u64) -> bool {
         self.faults.borrow().followed.contains(&(from, to))
     }
 
-    /// How many heartbeats were sent, whatever became of them.
+    /// Returns the number of heartbeats sent, whether or not they were delivered.
     pub(super) fn heartbeats(&self, from: u64, to: u64) -> u64 {
         self.faults.borrow().heartbeats.get(&(from, to)).copied().unwrap_or_default()
     }
@@ -113,10 +113,10 @@ impl Wires {
     }
 }
 
-/// One node's end of the wires.
+/// One node's transport.
 struct End {
     me: u64,
-    /// Notes are sent from other threads, too.
+    /// One-way messages are also sent from other threads.
     runtime: Handle,
     wires: Arc<Wires>,
 }
@@ -142,7 +142,7 @@ impl Transport for End {
             let nothing: Application = Arc::new(|_, _| futures::future::ready(Vec::new()).boxed());
             let answer = group.answer(NodeId(me), &message, &nothing).await;
             let answer = answer.map_err(|error| TransportError::Refused { to, why: error.to_string() })?;
-            // An answer that was on its way when the wire was cut still arrives, once it is let go.
+            // A reply that was in flight when the link was cut still arrives once it is released.
             if let Ok(Request::Append(append)) = codec::decode(&message)
                 && let Some(last) = append.entries.last().map(|entry| entry.position.index)
             {
@@ -152,7 +152,7 @@ impl Transport for End {
             Ok(answer)
         };
         async move {
-            // Answers that are held back wait beyond their time on purpose, so time is not kept here.
+            // Held-back replies outlive their timeout on purpose, so it is ignored.
             let _ = timeout;
             carried.await
         }
@@ -174,7 +174,7 @@ impl Transport for End {
             return;
         }
         let (wires, me) = (Arc::clone(&self.wires), self.me);
-        // The receiver answers by a note of its own, and must not find the sender's lock held.
+        // The receiver replies with a message of its own, so the sender's lock must not be held during delivery.
         self.runtime.spawn(async move {
             let group = wires.groups.lock().unwrap().get(&to.0).and_then(Weak::upgrade);
             if let Some(group) = group {
@@ -192,12 +192,12 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts three voters, the first of which leads to the end.
+    /// Starts three voters. The first stays the leader throughout.
     pub(super) async fn start() -> Self {
         Self::start_with(LASTING, Faults::default()).await
     }
 
-    /// Starts three voters, the first of which leads until it is cut off. They may break a rule.
+    /// Starts three voters with the given mutants. The first is the leader until it is partitioned.
     pub(super) async fn start_electing(broken: Faults) -> Self {
         Self::start_with(ELECTING, broken).await
     }
@@ -236,7 +236,7 @@ impl Cluster {
         cluster
     }
 
-    /// Lets all nodes in, and waits until each of them holds a lease.
+    /// Admits all nodes and waits until each holds a lease.
     pub(super) async fn until_everybody_holds_a_lease(&self) {
         for id in [2, 3] {
             self.write(&[1], Command::AdmitNode(AdmitNode { node: NodeId(id) })).await;
@@ -244,7 +244,7 @@ impl Cluster {
         until("leases for all", || self.nodes.values().all(|node| node.lease_status().epoch.is_some())).await;
     }
 
-    /// Writes at the one of the nodes that leads, which one has to sooner or later, and returns where.
+    /// Writes on whichever of `nodes` is or becomes the leader, and returns the entry's index.
     pub(super) async fn write(&self, nodes: &[u64], command: Command) -> u64 {
         let until = Instant::now() + PATIENCE;
         for node in nodes.iter().cycle() {
@@ -253,11 +253,11 @@ impl Cluster {
                     reply.result.unwrap();
                     return reply.revision.0;
                 }
-                Err(error) => assert!(Instant::now() < until, "none of nodes {nodes:?} takes a write: {error}"),
+                Err(error) => assert!(Instant::now() < until, "none of nodes {nodes:?} accepts a write: {error}"),
             }
             tokio::time::sleep(LOOK_AGAIN).await;
         }
-        unreachable!("the nodes are tried again and again")
+        unreachable!("the loop cycles through the nodes forever")
     }
 }
 
@@ -283,7 +283,7 @@ pub(crate) fn envelope(command: Command) -> Envelope {
     }
 }
 
-/// Looks again and again, at most until patience ends.
+/// Polls a condition until it holds, for at most `PATIENCE`.
 pub(super) async fn until(what: &str, holds: impl Fn() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !holds() {
