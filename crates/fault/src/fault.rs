@@ -1,13 +1,13 @@
-//! Rules that can be broken on purpose, to show that the checker notices.
+//! Mutants: rules that can be broken on purpose, to show that the checkers detect the violation.
 //!
-//! Only a build with the feature `planted-faults` can break one, and no build without debug assertions has it.
+//! A mutant can be enabled only with the `planted-faults` feature, which requires debug assertions.
 
 #[cfg(all(feature = "planted-faults", not(debug_assertions)))]
 compile_error!("planted-faults is for checking only: build it with debug assertions");
 
 macro_rules! faults {
     ($($(#[doc = $doc:literal])+ $name:ident,)+) => {
-        /// A rule that is broken.
+        /// A mutant: one deliberately broken rule.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
         pub enum Fault {
             $($(#[doc = $doc])+ $name,)+
@@ -15,152 +15,152 @@ macro_rules! faults {
 
         #[cfg(feature = "planted-faults")]
         impl Fault {
-            /// Every one of them, with what it does.
+            /// All mutants, with their descriptions.
             pub const ALL: &[(Fault, &str)] = &[$((Fault::$name, concat!($($doc),+)),)+];
         }
     };
 }
 
 faults! {
-    /// Leases are granted without a proof that the leader leads.
+    /// Leases are granted without a leadership confirmation.
     GrantWithoutProof,
     /// A new leader does not wait for older leases.
     NoFence,
-    /// A holder counts its lease from the moment when the grant came in.
+    /// A holder measures its lease from the receipt of the grant.
     LeaseFromReceipt,
     /// A lease is used before its barrier is in the log.
     NoBarrier,
-    /// The barrier is the last declared entry in place of the leader's last.
+    /// The barrier is the last visible entry instead of the leader's last entry.
     BarrierAtVisible,
-    /// The barrier is compared by its index only.
+    /// The barrier is compared by index only.
     BarrierByIndex,
-    /// A renewal after a lapse keeps the old barrier.
+    /// A renewal of an expired lease keeps the old barrier.
     LapsedKeepsBarrier,
-    /// A node publishes what is committed before it is visible.
+    /// A node publishes committed entries before they are visible.
     PublishAtApplied,
-    /// A node that has started serves state that is not known to be visible.
+    /// A restarted node serves state that is not known to be visible.
     ServeAboveVisible,
-    /// A read looks at the state before it looks at the lease.
+    /// A read loads the View before the lease expiry.
     ViewBeforeExpiry,
-    /// A read reads the clock before it looks at the lease.
+    /// A read reads the clock before it loads the lease expiry.
     ClockBeforeExpiry,
-    /// A token says what an answer was given from, and not what it could have seen.
+    /// A consistency token names the View's base instead of its last registered entry.
     TokenAtBase,
-    /// What is applied, or would be if that did not wait, is not pending, visible or not.
+    /// Applied entries (committed ones, where apply waits for visibility) are not pending, even if not visible.
     PendingAboveApplied,
-    /// The log is purged of entries that are not visible, and what is purged is taken for visible at the next start.
+    /// Entries that are not visible are purged, and the purge point is treated as visible after a restart.
     PurgeAboveVisible,
     /// A read does not wait for pending entries.
     NoWait,
-    /// A read waits for what it knows to be visible in place of what is registered.
+    /// A read waits for the known visible index instead of the last registered entry.
     WaitForVisible,
-    /// A round counts from the moment when its answers came in.
+    /// A Confirm round is dated from the receipt of its replies.
     RoundFromReceipt,
-    /// An answer counts for the newest round, whichever it names.
+    /// A Confirm reply is credited to the newest round, whichever round it names.
     AnswerForNewest,
-    /// Grants for an earlier start of the process are taken.
+    /// Grants for an earlier incarnation are accepted.
     AnyIncarnation,
-    /// A holder takes grants of epochs older than its vote.
+    /// A holder accepts grants from epochs older than its vote.
     GrantBelowVote,
-    /// A lease that runs out is not told from one that lasts.
+    /// Lease expiry is not checked.
     NoExpiry,
-    /// A session ends with the lease, without a margin for clocks that drift apart.
+    /// A session ends with its lease, with no margin for clock drift.
     NoDrift,
-    /// The leader measures the age of its proof by the slower clock.
+    /// The leader measures the age of its leadership confirmation by the slower clock.
     LazyProof,
     /// The leader waits for sessions by the faster clock.
     SessionByEitherClock,
     /// Registrations are compared by index only.
     RegisteredByIndex,
-    /// Sessions are not waited for.
+    /// The leader does not wait for sessions.
     NoSessions,
-    /// A renewal does not prolong the session.
+    /// A renewal does not extend the session.
     SessionNotProlonged,
-    /// Grants under way survive a release.
+    /// Grants in flight survive a release.
     GrantSurvivesRelease,
     /// A late release ends a newer session.
     LateRelease,
-    /// A voter that led itself reports how long it has been silent.
+    /// A voter that was itself the leader reports a nonzero silent time.
     SilentLeader,
-    /// A voter that has started since reports a full silence.
+    /// A restarted voter reports a full silent time.
     SilentRestart,
-    /// An answer leaves without another look, whatever touches it, and lies for 5 ms before.
+    /// A response is delayed by 5 ms and then sent without revalidation, even if a new entry affects it.
     EmitTouched,
-    /// A node says that it dropped older leases before its vote is persisted.
+    /// A node reports that it dropped older leases before its vote is persisted.
     DroppedWithoutVote,
-    /// A node says that it dropped older leases and keeps them.
+    /// A node reports that it dropped older leases but keeps them.
     DroppedInWords,
-    /// The leader ends the fence without waiting for holders that are not voters.
+    /// The leader lifts the fence without waiting for holders that are not voters.
     FenceForgetsHolders,
-    /// The leader ends the fence without waiting for holders that were taken off the roster.
+    /// The leader lifts the fence without waiting for holders that were removed from the roster.
     FenceForgetsRemoved,
-    /// Who is taken off the roster is not waited for any more.
+    /// The leader stops waiting for a holder that is removed from the roster.
     RemovedSessionEnds,
-    /// Who is taken off the roster is granted leases.
+    /// A node that was removed from the roster is granted leases.
     GrantToRemoved,
-    /// The fence leaves out what entries configure that are not applied.
+    /// The fence ignores the configuration in unapplied entries.
     FenceIgnoresLog,
-    /// A leader grants leases of the length that it has applied, whatever entries behind say.
+    /// A leader grants leases of the applied length, ignoring later entries.
     GrantByApplied,
-    /// A shorter lease shortens the fence as soon as it is applied.
+    /// A shorter lease length shortens the fence as soon as it is applied.
     LoweredAtOnce,
-    /// A leader says at once that no longer lease is left.
+    /// A leader reports immediately that no lease of an earlier, longer length remains.
     SettledEarly,
-    /// What is said to be settled counts for changes that came after.
+    /// Settling one configuration change also settles later changes.
     SettledForLater,
-    /// The node that took a write stops to wait for leases that must have run out.
+    /// The gateway stops waiting for holders whose leases should have expired.
     AnswerByExpiry,
-    /// The leader lists its sessions before it has appended the entry, which it does three seconds later.
+    /// The leader lists its sessions three seconds before it appends the entry.
     ListedBeforeAppend,
-    /// The leader lists its sessions while leases of older epochs may be left.
+    /// The leader lists its sessions while leases of older epochs may remain.
     ListedWhileFenced,
-    /// The node that took a write counts what voters have stored of any epoch.
+    /// The gateway counts voters' stored entries from any epoch.
     StoredOfAnyEpoch,
-    /// A voter says that it has stored an entry which it has from another leader than the entry's own.
+    /// A voter reports an entry as stored that it received from a leader other than the entry's own.
     StoredFromAnybody,
-    /// A voter says that it has stored an entry before that is on its disk.
+    /// A voter reports an entry as stored before it is on disk.
     StoredBeforeSync,
-    /// The node that took a write counts learners.
+    /// The gateway counts learners towards the majority.
     LearnersCount,
-    /// The node that took a write counts voters as they were before the membership changed.
+    /// The gateway uses the voters from before a membership change.
     VotersBefore,
-    /// The leader takes for fresh what it knows to be committed, whatever else was answered.
+    /// The leader's read index is its commit index, ignoring writes that gateways may have acknowledged.
     FreshAsCommitted,
-    /// A leader that starts again goes on in its epoch, without a fence.
+    /// A restarted leader resumes its epoch without a fence.
     LeadsAgain,
-    /// An entry is acknowledged at once, and reads take it into account only when something else is shown.
+    /// An entry is acknowledged immediately, but reads see it only with the next published View.
     AckBeforeRegister,
-    /// The log says that something is on disk, and writes it 200 ms later.
+    /// The log reports a write as durable and performs it 200 ms later.
     AckBeforeSync,
-    /// A damaged log is opened as far as it is whole, whatever was acknowledged behind that.
+    /// A damaged log is opened up to the damage, even if later entries were acknowledged.
     RecoveryDropsRecords,
-    /// Outcomes of calls are not in a snapshot that was received.
+    /// A received snapshot lacks the idempotency records.
     SnapshotForgetsOutcomes,
-    /// What is held up is frozen in a snapshot before it is visible, and what is in a snapshot is taken for visible.
+    /// A blocked entry is included in a snapshot before it is visible, and snapshot contents are treated as visible.
     SnapshotAboveVisible,
-    /// A node that tries a write again does so without its idempotency key.
+    /// A node retries a write without its idempotency key.
     RetryWithoutKey,
-    /// The outcome of a call that was made before is told as soon as it is committed again, visible or not.
+    /// The stored outcome of a retried call is returned as soon as the retry commits, even if it is not visible.
     OutcomeBeforeVisible,
-    /// The node that takes a revocation by filter says which grants match, by what it shows.
+    /// The gateway of a revocation by filter selects the matching grants from its own state.
     FilterByTaker,
-    /// A watcher is not told what comes right behind the first entry of a new leader.
+    /// A watcher misses the change immediately after a new leader's first entry.
     WatchSkipsFailover,
-    /// The leader's word is openraft's read index, in place of a round of our own, and entries are sent before others are answered.
+    /// Reads use openraft's read index instead of a Confirm round, with pipelined appends.
     ReadIndexOfRaft,
-    /// The leader's word is openraft's lease, and a node that has started votes at once.
+    /// Reads use openraft's leader lease, and a restarted node votes immediately.
     LeaseReadOfRaft,
-    /// A lease runs out by the wall clock of its holder alone.
+    /// A lease expires by its holder's wall clock alone.
     LeaseByWallClock,
     /// The state hash depends on which entries were written together.
     HashByBatch,
-    /// A node says that a grant has ended as soon as its own wall clock does, whether that is visible or not.
+    /// A node treats a grant as ended by its own wall clock, whether or not the end is visible.
     GrantEndsByLocalClock,
-    /// The leaf of a change is not in its batch: it waits in memory for the next one.
+    /// A change's audit leaf is not written in its batch but waits in memory for the next one.
     LeafOutsideBatch,
 }
 
-/// The rules that are broken in one value: none, outside of checks.
+/// The enabled mutants. Empty outside of test builds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Faults {
     #[cfg(feature = "planted-faults")]
@@ -170,20 +170,20 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// Breaks one rule.
+    /// Enables one mutant.
     #[cfg(feature = "planted-faults")]
     pub fn plant(fault: Fault) -> Self {
         Self { planted: Some(fault), without_gates: false }
     }
 
-    /// Lets a checker leave out who makes progress and who has held up writes: it only refuses leases, and to refuse one
-    /// never makes an answer wrong.
+    /// Disables the progress gate and the quarantine, for the model checker. They only refuse leases, and refusing a
+    /// lease never makes a read incorrect.
     #[cfg(feature = "planted-faults")]
     pub fn without_gates(self) -> Self {
         Self { without_gates: true, ..self }
     }
 
-    /// Returns whether leases are refused to who makes no progress or has held up writes.
+    /// Returns whether leases are refused to holders that make no progress or have blocked writes.
     pub fn has_gates(self) -> bool {
         #[cfg(feature = "planted-faults")]
         return !self.without_gates;
@@ -191,13 +191,13 @@ impl Faults {
         true
     }
 
-    /// Returns whether a rule is broken.
+    /// Returns whether a mutant is enabled.
     #[cfg(feature = "planted-faults")]
     pub fn has(self, fault: Fault) -> bool {
         self.planted == Some(fault)
     }
 
-    /// Returns whether a rule is broken.
+    /// Returns whether a mutant is enabled.
     #[cfg(not(feature = "planted-faults"))]
     pub fn has(self, _: Fault) -> bool {
         false

@@ -1,10 +1,10 @@
-//! Rules that a node can be told to break, and points at which it can be stopped, so that what checks it can show that it notices.
+//! Mutants and failpoints, which let the checkers show that they detect faults.
 //!
-//! That a check finds nothing means something only if it finds what is there. [`Faults`] and [`Points`] are values like any other
-//! that are handed to a node when it starts: in every build for users they are empty and cannot be anything else.
+//! A passing check is meaningful only if the check can fail. [`Faults`] and [`Points`] are ordinary values that are
+//! passed to a node at startup. In release builds they are always empty.
 //!
-//! INVARIANT: no build without debug assertions can break a rule, or is told of a point. The feature `planted-faults` does not
-//! compile in one.
+//! INVARIANT: a build without debug assertions cannot enable a mutant or observe a failpoint. The `planted-faults`
+//! feature does not compile in such a build.
 
 mod fault;
 mod plan;

@@ -1,4 +1,4 @@
-//! What is to happen at which points, as text: `log.batch.before-sync=sleep:200ms:10%,vote.saved=exit:1%`.
+//! Parses failpoint plans such as `log.batch.before-sync=sleep:200ms:10%,vote.saved=exit:1%`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,50 +6,51 @@ use std::time::Duration;
 
 use crate::point::{Kind, Point};
 
-/// What happens at a point.
+/// The action at a failpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// The machine dies: `exit`.
+    /// The machine crashes: `exit`.
     Exit,
-    /// The task waits, or its thread: `sleep:200ms`.
+    /// The task or its thread sleeps: `sleep:200ms`.
     Sleep(Duration),
-    /// What is being done fails: `error`. Only where something can.
+    /// The current operation fails: `error`. Valid only at failpoints that can fail.
     Error,
 }
 
-/// What happens at a point, and how often.
+/// An action at a failpoint, and its probability.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// Where.
+    /// The failpoint.
     pub point: Point,
-    /// What.
+    /// The action.
     pub act: Act,
-    /// Of a million times that the point is passed.
+    /// The probability per pass, in parts per million.
     pub chance_ppm: u32,
 }
 
-/// Why a text is no plan.
+/// An error from parsing a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PlanError {
-    /// No point is called so.
+    /// No failpoint has this name.
     NoSuchPoint(String),
-    /// It does not read `point=act` or `point=act:chance%`.
+    /// The text is not of the form `point=act` or `point=act:chance%`.
     Malformed(String),
-    /// Nothing can fail there.
+    /// The failpoint does not support `error`.
     CannotFail(Point),
 }
 
 impl fmt::Display for PlanError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoSuchPoint(name) => write!(f, "no point is called `{name}`"),
+            Self::NoSuchPoint(name) => write!(f, "no failpoint is named `{name}`"),
             Self::Malformed(text) => {
                 write!(
                     f,
-                    "`{text}` is not `point=exit`, `point=sleep:200ms` or `point=error`, perhaps with `:10%` behind it"
+                    "`{text}` is not `point=exit`, `point=sleep:200ms` or `point=error`, optionally followed \
+                     by `:10%`"
                 )
             }
-            Self::CannotFail(point) => write!(f, "nothing can fail at `{point}`"),
+            Self::CannotFail(point) => write!(f, "failpoint `{point}` does not support `error`"),
         }
     }
 }
@@ -57,7 +58,7 @@ impl fmt::Display for PlanError {
 impl std::error::Error for PlanError {}
 
 impl Plan {
-    /// Reads plans that are separated by commas.
+    /// Parses a comma-separated list of plans.
     pub fn list(text: &str) -> Result<Vec<Self>, PlanError> {
         text.split(',').map(str::trim).filter(|plan| !plan.is_empty()).map(str::parse).collect()
     }
@@ -92,7 +93,7 @@ impl FromStr for Plan {
     }
 }
 
-/// Millionths of a number of hundredths, which may have up to four digits behind its point.
+/// Converts a percentage with up to four decimal places to parts per million.
 fn millionths(percent: &str) -> Option<u32> {
     let (whole, part) = percent.split_once('.').unwrap_or((percent, ""));
     if part.len() > 4 || !part.bytes().all(|digit| digit.is_ascii_digit()) {
@@ -107,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plans_are_read() {
+    fn plans_are_parsed() {
         let plans =
             Plan::list("log.batch.before-sync=sleep:200ms:10%, vote.saved=exit:0.5%,log.batch.synced=error").unwrap();
         let sleep = Act::Sleep(Duration::from_millis(200));
@@ -123,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_plan_is_refused() {
+    fn malformed_plans_are_rejected() {
         assert_eq!(Plan::list("vote=exit"), Err(PlanError::NoSuchPoint("vote".into())));
         assert_eq!(Plan::list("vote.saved=error"), Err(PlanError::CannotFail(Point::VoteSaved)));
         for text in ["vote.saved", "vote.saved=", "vote.saved=exit:101%", "vote.saved=sleep:1", "vote.saved=exit:1%:2"]

@@ -1,17 +1,17 @@
-//! Points that a node passes: moments at which something may be half done. A test says what happens at one: nothing, a wait, an
-//! error, or the death of the machine.
+//! Failpoints: places where an operation may be half done. A test chooses what happens at each: nothing, a delay, an
+//! error, or a crash of the machine.
 //!
-//! A name says what has just been done, or what is about to be (`before-`).
+//! A failpoint's name says what has just happened or, with `before-`, what is about to happen.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// What a test can have happen at a point besides that the machine dies there.
+/// The actions that a failpoint supports besides a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Nothing else: the code there can neither wait nor fail.
+    /// None: the code there can neither wait nor fail.
     Plain,
-    /// What is being done can fail.
+    /// The current operation can fail.
     Fails,
     /// The task can wait.
     Waits,
@@ -19,31 +19,31 @@ pub enum Kind {
 
 macro_rules! points {
     ($($(#[doc = $doc:literal])+ $kind:ident $point:ident = $name:literal,)+) => {
-        /// A point that a node passes.
+        /// A failpoint.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
         pub enum Point {
             $($(#[doc = $doc])+ $point,)+
         }
 
         impl Point {
-            /// Every one of them.
+            /// All failpoints.
             pub const ALL: &[Self] = &[$(Self::$point,)+];
 
-            /// Its name.
+            /// Returns the failpoint's name.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Self::$point => $name,)+
                 }
             }
 
-            /// What can happen there.
+            /// Returns the actions that the failpoint supports.
             pub fn kind(self) -> Kind {
                 match self {
                     $(Self::$point => Kind::$kind,)+
                 }
             }
 
-            /// What it is, in a sentence.
+            /// Returns a one-sentence description.
             pub fn about(self) -> &'static str {
                 match self {
                     $(Self::$point => concat!($($doc),+).trim_ascii(),)+
@@ -55,241 +55,241 @@ macro_rules! points {
 
 points! {
     // The log.
-    /// The log is open and read, and `ACKED` does not yet say how far it reaches.
+    /// The log is open and read, but `ACKED` does not yet record its end.
     Plain LogOpenRead = "log.open.read",
-    /// `ACKED` says how far the log reaches, and the number of this start is not in the log.
+    /// `ACKED` records the log's end, but this incarnation's number is not yet in the log.
     Plain LogOpenAcked = "log.open.acked",
-    /// The log is open and its writer not started.
+    /// The log is open, but its writer has not started.
     Plain LogOpenNumbered = "log.open.numbered",
-    /// Entries are part of a batch that is not written.
+    /// Entries are in a batch that is not yet written.
     Plain LogAppendBatched = "log.append.batched",
-    /// A vote is part of a batch that is not written.
+    /// A vote is in a batch that is not yet written.
     Plain LogVoteBatched = "log.vote.batched",
-    /// A truncation is part of a batch that is not written.
+    /// A truncation is in a batch that is not yet written.
     Plain LogTruncateBatched = "log.truncate.batched",
-    /// A purge is part of a batch that is not written.
+    /// A purge is in a batch that is not yet written.
     Plain LogPurgeBatched = "log.purge.batched",
-    /// Nothing of a batch is on disk.
+    /// No part of a batch is on disk yet.
     Fails LogBatchBeforeSync = "log.batch.before-sync",
-    /// `ACKED` is lowered for a truncation, and the batch is not on disk.
+    /// `ACKED` is lowered for a truncation, but the batch is not yet on disk.
     Fails LogAckedLowered = "log.acked.lowered",
-    /// A batch is synced, and `ACKED` does not say so.
+    /// A batch is synced, but `ACKED` does not yet record it.
     Fails LogBatchSynced = "log.batch.synced",
-    /// `ACKED` is synced, and nobody is told.
+    /// `ACKED` is synced, but no caller has been notified.
     Fails LogAckedWritten = "log.acked.written",
-    /// Entries are registered, and the log is not asked to write them.
+    /// Entries are registered, but not yet submitted to the log.
     Waits LogAppendRegistered = "log.append.registered",
-    /// Entries are on disk, and consensus is not told.
+    /// Entries are on disk, but consensus has not been notified.
     Plain LogAppendBeforeCallback = "log.append.before-callback",
-    /// Consensus is told that entries are on disk, and the leases are not.
+    /// Consensus knows that entries are on disk, but the leases do not.
     Plain LogAppendCalledBack = "log.append.called-back",
-    /// The leases have forgotten entries that the log still has.
+    /// The leases have unregistered entries that are still in the log.
     Waits LogTruncateBefore = "log.truncate.before",
-    /// Entries are cut off, and consensus is not told.
+    /// Entries are truncated, but consensus has not been notified.
     Waits LogTruncateDone = "log.truncate.done",
     /// The log is about to be purged.
     Waits LogPurgeBefore = "log.purge.before",
-    /// The log is purged, and consensus is not told.
+    /// The log is purged, but consensus has not been notified.
     Waits LogPurgeDone = "log.purge.done",
-    /// A vote is decided on and not on disk.
+    /// A vote is decided, but not yet on disk.
     Waits VoteBeforeSave = "vote.before-save",
-    /// A vote is on disk, and nobody is told.
+    /// A vote is on disk, but has not been reported.
     Waits VoteSaved = "vote.saved",
 
     // The state.
-    /// An entry is visible, and about to be applied.
+    /// An entry is visible and about to be applied.
     Waits StateEntryBeforeApply = "state.entry.before-apply",
     /// An entry is applied in memory.
     Waits StateEntryApplied = "state.entry.applied",
-    /// A batch of the state is not written.
+    /// A state batch is about to be written.
     Plain StateBatchBeforeWrite = "state.batch.before-write",
-    /// A batch of the state is written, and readers do not see it.
+    /// A state batch is written, but not yet published to readers.
     Plain StateBatchWritten = "state.batch.written",
-    /// Readers see a batch, and the leases do not know it.
+    /// A batch is published to readers, but the leases have not been notified.
     Plain StateViewPublished = "state.view.published",
-    /// The leases know a batch, and its writers are not answered.
+    /// The leases know of a batch, but its writers have no reply yet.
     Plain StateBeforeAnswers = "state.before-answers",
 
     // Snapshots.
-    /// A snapshot is about to be made.
+    /// A snapshot is about to be built.
     Plain SnapshotBuildBegun = "snapshot.build.begun",
-    /// What goes into a snapshot is synced, and not frozen.
+    /// A snapshot's data is synced, but its checkpoint is not yet created.
     Plain SnapshotBuildSynced = "snapshot.build.synced",
-    /// A snapshot is frozen.
+    /// A snapshot's checkpoint is created.
     Plain SnapshotBuildFrozen = "snapshot.build.frozen",
-    /// A piece of a snapshot is about to be sent, or the question where the receiver is.
+    /// A snapshot chunk, or the query for the receiver's progress, is about to be sent.
     Waits SnapshotSendBeforePiece = "snapshot.send.before-piece",
-    /// A receiver has a whole snapshot, and consensus of the sender is not told.
+    /// The receiver has a whole snapshot, but the sender's consensus has not been notified.
     Waits SnapshotSendDone = "snapshot.send.done",
-    /// The database that a snapshot is received into is open.
+    /// The database that receives a snapshot is open.
     Fails SnapshotReceiveBegun = "snapshot.receive.begun",
-    /// A piece has come in and is not written.
+    /// A chunk has arrived, but is not yet written.
     Fails SnapshotReceiveBeforePiece = "snapshot.receive.before-piece",
-    /// A piece is written, and the sender does not know.
+    /// A chunk is written, but not yet acknowledged to the sender.
     Fails SnapshotReceivePiece = "snapshot.receive.piece",
-    /// A snapshot is found to be whole, and what it is of is not written.
+    /// A snapshot is verified as complete, but its metadata is not yet written.
     Fails SnapshotReceiveChecked = "snapshot.receive.checked",
     /// A snapshot is received, synced and closed.
     Plain SnapshotReceiveFinished = "snapshot.receive.finished",
-    /// A snapshot is said to be visible, and is not installed.
+    /// A snapshot is recorded as visible, but not yet installed.
     Waits SnapshotInstallBefore = "snapshot.install.before",
-    /// A snapshot has its place among the generations, and is not opened.
+    /// A snapshot is renamed to a new generation, but not yet opened.
     Plain SnapshotInstallRenamed = "snapshot.install.renamed",
-    /// A snapshot is opened, and the generation before still counts.
+    /// A snapshot is open, but the previous generation is still current.
     Plain SnapshotInstallLoaded = "snapshot.install.loaded",
-    /// Which generation counts is written beside the file that says so.
+    /// The new generation number is written next to the file that names the current one.
     Plain SnapshotGenerationWritten = "snapshot.generation.written",
-    /// Another generation counts, and readers see the one before.
+    /// The new generation is current, but readers still see the previous one.
     Plain SnapshotInstallSwitched = "snapshot.install.switched",
-    /// Readers see a snapshot, and the leases do not know it.
+    /// Readers see a snapshot, but the leases have not been notified.
     Plain SnapshotInstallShown = "snapshot.install.shown",
 
     // Leases.
-    /// A lease is about to be asked for.
+    /// A lease request is about to be sent.
     Plain LeaseRequestBeforeSend = "lease.request.before-send",
-    /// A leader is asked for a lease.
+    /// A leader has received a lease request.
     Plain LeaseRequestReceived = "lease.request.received",
     /// A leader has decided to grant a lease.
     Plain LeaseGrantBuilt = "lease.grant.built",
-    /// A grant is on its way.
+    /// A lease grant is in flight.
     Plain LeaseGrantSent = "lease.grant.sent",
-    /// A grant has come in and does not count yet.
+    /// A lease grant has arrived, but is not yet accepted.
     Plain LeaseGrantReceived = "lease.grant.received",
-    /// A grant counts, and reads do not see it.
+    /// A lease grant is accepted, but not yet published to reads.
     Plain LeaseGrantTaken = "lease.grant.taken",
-    /// A lease is given up, and the leader does not know.
+    /// A lease is released, but the leader has not been notified.
     Plain LeaseReleaseBeforeSend = "lease.release.before-send",
-    /// A leader hears that a lease is given up.
+    /// A leader has received a lease release.
     Plain LeaseReleaseReceived = "lease.release.received",
-    /// Entries are registered, and the leader does not know.
+    /// Entries are registered, but the leader has not been notified.
     Plain LeaseRegistrationBeforeSend = "lease.registration.before-send",
-    /// A leader hears what a holder has registered.
+    /// A leader has received a holder's registration.
     Plain LeaseRegistrationReceived = "lease.registration.received",
-    /// Something is known to be committed, and not looked at whether it may be declared.
+    /// A commit is recorded, but not yet considered for being declared visible.
     Plain LeaseCommitNoted = "lease.commit.noted",
-    /// A leader has decided that something is visible, and nobody sees it.
+    /// A leader has declared entries visible, but has not published or announced that.
     Plain LeaseVisibleDeclared = "lease.visible.declared",
-    /// That something is visible is on its way.
+    /// A visibility announcement is in flight.
     Plain LeaseVisibleSent = "lease.visible.sent",
-    /// A node hears what is visible, and does not show it yet.
+    /// A node has received a visibility announcement, but has not published it.
     Plain LeaseVisibleReceived = "lease.visible.received",
-    /// A node begins to lead: it has been elected and has said nothing.
+    /// A node has been elected leader and has sent no lease message yet.
     Plain LeaseLeadBegun = "lease.lead.begun",
-    /// A promise has come with a vote.
+    /// A promise has arrived with a vote.
     Plain LeasePromiseReceived = "lease.promise.received",
-    /// A promise is about to go out with a vote that is on disk.
+    /// A promise is about to be sent with a persisted vote.
     Plain LeasePromiseBeforeSend = "lease.promise.before-send",
-    /// A node holds no lease of older leaders, and the new one does not know.
+    /// A node holds no lease from earlier leaders, but has not notified the new leader.
     Plain LeaseDropBeforeSend = "lease.drop.before-send",
-    /// A new leader hears that a node holds no lease of older ones: the last of these ends the fence.
+    /// A new leader learns that a node holds no older lease. The last such report lifts the fence.
     Plain LeaseDropReceived = "lease.drop.received",
-    /// A round to prove leadership has begun, and nobody is asked.
+    /// A Confirm round has begun, but no request has been sent.
     Plain LeaseRoundBegun = "lease.round.begun",
-    /// A round has proved leadership, and nobody is granted anything by it.
+    /// A Confirm round has completed, but no lease has been granted under it.
     Plain LeaseRoundProved = "lease.round.proved",
-    /// Entries are on disk, and those who watch are not told.
+    /// Entries are on disk, but the watching gateways have not been notified.
     Plain LeaseStoredBeforeSend = "lease.stored.before-send",
-    /// A leader is about to tell the node that took a write who has to have it.
+    /// A leader is about to send a write's listing to the gateway.
     Plain LeaseListingBeforeSend = "lease.listing.before-send",
-    /// The node that took a write hears who has to have it.
+    /// The gateway has received a write's listing.
     Plain LeaseListingReceived = "lease.listing.received",
-    /// The node that took a write has found that it may answer.
+    /// The gateway has determined that it may acknowledge a write.
     Plain LeaseDirectBeforeAnswer = "lease.direct.before-answer",
-    /// It is about to be proposed that leases of an earlier configuration are settled.
+    /// The entry that settles an earlier lease configuration is about to be proposed.
     Waits LeaseSettleBeforePropose = "lease.settle.before-propose",
 
-    // What nodes say to each other.
-    /// Entries, or a heartbeat, are about to be sent.
+    // Messages between nodes.
+    /// Entries or a heartbeat are about to be sent.
     Waits TransportAppendBeforeSend = "transport.append.before-send",
-    /// Somebody is about to be asked for a vote.
+    /// A vote request is about to be sent.
     Waits TransportVoteBeforeSend = "transport.vote.before-send",
-    /// Somebody is about to be asked whether it would vote.
+    /// A pre-vote request is about to be sent.
     Waits TransportPreVoteBeforeSend = "transport.pre-vote.before-send",
-    /// A part of a snapshot is about to be sent.
+    /// A snapshot part is about to be sent.
     Waits TransportSnapshotBeforeSend = "transport.snapshot.before-send",
-    /// Leadership is about to be handed over.
+    /// A leadership transfer request is about to be sent.
     Waits TransportTransferBeforeSend = "transport.transfer.before-send",
-    /// Voters are about to be asked whether this node leads.
+    /// Confirm requests are about to be sent to the voters.
     Plain TransportConfirmBeforeSend = "transport.confirm.before-send",
-    /// The leader is about to be asked how far a read has to wait.
+    /// A read index request is about to be sent to the leader.
     Plain TransportReadIndexBeforeSend = "transport.read-index.before-send",
-    /// A message of the layer above consensus is about to be sent.
+    /// An application-layer message is about to be sent.
     Plain TransportApplicationBeforeSend = "transport.application.before-send",
-    /// A note about leases is about to be sent.
+    /// A one-way lease message is about to be sent.
     Plain TransportNoteBeforeSend = "transport.note.before-send",
-    /// Entries, or a heartbeat, have come in.
+    /// Entries or a heartbeat have arrived.
     Waits TransportAppendReceived = "transport.append.received",
-    /// A vote is asked for.
+    /// A vote request has arrived.
     Waits TransportVoteReceived = "transport.vote.received",
-    /// It is asked whether a vote would be given.
+    /// A pre-vote request has arrived.
     Waits TransportPreVoteReceived = "transport.pre-vote.received",
-    /// A part of a snapshot has come in.
+    /// A snapshot part has arrived.
     Waits TransportSnapshotReceived = "transport.snapshot.received",
-    /// Leadership is handed over to this node.
+    /// A leadership transfer request has arrived.
     Waits TransportTransferReceived = "transport.transfer.received",
-    /// A leader asks whether it leads.
+    /// A Confirm request has arrived.
     Waits TransportConfirmReceived = "transport.confirm.received",
-    /// A reader asks how far it has to wait.
+    /// A read index request has arrived.
     Waits TransportReadIndexReceived = "transport.read-index.received",
-    /// A message of the layer above consensus has come in.
+    /// An application-layer message has arrived.
     Waits TransportApplicationReceived = "transport.application.received",
-    /// A note about leases has come in.
+    /// A one-way lease message has arrived.
     Plain TransportNoteReceived = "transport.note.received",
-    /// An answer to another node is about to be sent.
+    /// A reply to another node is about to be sent.
     Waits TransportAnswerBeforeSend = "transport.answer.before-send",
 
     // Writes.
-    /// A write is about to be sent to the leader.
+    /// A write is about to be forwarded to the leader.
     Waits WriteForwardBeforeSend = "write.forward.before-send",
-    /// The answer to a write that was sent to the leader has come in.
+    /// The reply to a forwarded write has arrived.
     Plain WriteForwardAnswered = "write.forward.answered",
     /// A write is about to be proposed.
     Waits WriteBeforePropose = "write.before-propose",
     /// A write is proposed.
     Waits WriteProposed = "write.proposed",
-    /// The leader knows what came of a write, and has not answered.
+    /// The leader knows a write's outcome, but has not replied.
     Waits WriteBeforeAnswer = "write.before-answer",
-    /// It is about to be decided ahead what will come of a write.
+    /// A write is about to be speculatively applied.
     Plain ForesightBeforeDecide = "foresight.before-decide",
-    /// A write is about to be answered by what will come of it.
+    /// A write is about to be acknowledged with its speculative outcome.
     Plain ForesightBeforeAnswer = "foresight.before-answer",
 
-    // Watching.
-    /// A watch begins, or goes on from a position.
+    // Watches.
+    /// A watch starts, or resumes from a position.
     Waits WatchBegun = "watch.begun",
-    /// Records of changes were read for watchers.
+    /// Change records have been read for watchers.
     Waits WatchRecordsRead = "watch.records.read",
-    /// A watcher is about to be told of a commit.
+    /// A commit is about to be sent to a watcher.
     Plain WatchBeforeCommit = "watch.before-commit",
-    /// A watcher is about to be told how far everything was told.
+    /// A checkpoint is about to be sent to a watcher.
     Plain WatchBeforeCheckpoint = "watch.before-checkpoint",
 
-    // Members, and history.
-    /// The id of a node is taken, and the node is no member.
+    // Membership and history retention.
+    /// A node's ID is reserved, but the node is not yet a member.
     Waits MembershipAdmitted = "membership.admitted",
     /// A node was added.
     Waits MembershipAdded = "membership.added",
-    /// A node was let vote.
+    /// A node was promoted to voter.
     Waits MembershipPromoted = "membership.promoted",
-    /// The id of a node is used up, and its lease is waited for.
+    /// A node's ID is retired, and the leader is waiting for its lease to end.
     Waits MembershipRetired = "membership.retired",
-    /// A node holds no lease any more, and is about to be removed.
+    /// A node no longer holds a lease and is about to be removed.
     Waits MembershipBeforeRemoval = "membership.before-removal",
     /// A node was removed.
     Waits MembershipRemoved = "membership.removed",
-    /// It is about to be proposed where history begins.
+    /// A new start of the retained history is about to be proposed.
     Waits RetentionBeforePropose = "retention.before-propose",
-    /// It is known what came of a proposal where history begins.
+    /// The proposal of a new start of the retained history has completed.
     Waits RetentionProposed = "retention.proposed",
 }
 
-/// There is no point of this name.
+/// No failpoint has the given name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NoSuchPoint;
 
 impl fmt::Display for NoSuchPoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("there is no such point")
+        f.write_str("there is no such failpoint")
     }
 }
 
@@ -316,7 +316,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_found_and_not_given_twice() {
+    fn names_are_unique_and_can_be_parsed() {
         let names: BTreeSet<&str> = Point::ALL.iter().map(|point| point.name()).collect();
         assert_eq!(names.len(), Point::ALL.len());
         for point in Point::ALL {

@@ -1,4 +1,4 @@
-//! What happens at the points that a node passes: nothing, unless a test is told of them.
+//! Failpoint dispatch. A failpoint does nothing unless a test has installed a hook.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -6,29 +6,29 @@ use std::sync::Arc;
 
 use crate::point::Point;
 
-/// Told of every point that a node passes. A machine that is to die there is ended by it.
+/// Observes every failpoint that a node passes. The hook itself performs any crash.
 pub trait Hook: Send + Sync {
-    /// Called at a point, before the node goes on.
+    /// Called at a failpoint, before the node continues.
     fn pass(&self, point: Point) -> Deed;
 }
 
-/// What a hook has happen at a point.
+/// The action that a hook chooses at a failpoint.
 pub enum Deed {
-    /// The node goes on.
+    /// The node continues.
     Nothing,
-    /// What is being done fails, where it can ([`Kind::Fails`](crate::Kind::Fails)).
+    /// The current operation fails, if the failpoint supports it ([`Kind::Fails`](crate::Kind::Fails)).
     Fail,
-    /// The task waits, where it can ([`Kind::Waits`](crate::Kind::Waits)).
+    /// The task waits, if the failpoint supports it ([`Kind::Waits`](crate::Kind::Waits)).
     Wait(Pin<Box<dyn Future<Output = ()> + Send>>),
 }
 
-/// A test had something fail.
+/// A failure injected by a test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failed(pub Point);
 
 impl std::fmt::Display for Failed {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "a test had `{}` fail", self.0)
+        write!(f, "a test injected a failure at `{}`", self.0)
     }
 }
 
@@ -40,7 +40,7 @@ impl From<Failed> for std::io::Error {
     }
 }
 
-/// Who is told of points: nobody, outside of tests.
+/// Holds the failpoint hook. Empty outside of tests.
 #[derive(Clone, Default)]
 pub struct Points {
     #[cfg(feature = "planted-faults")]
@@ -55,22 +55,22 @@ impl std::fmt::Debug for Points {
 
 #[cfg(feature = "planted-faults")]
 impl Points {
-    /// Whether anybody can be told.
+    /// Whether this build supports a hook.
     pub const CAN_BE_TOLD: bool = true;
 
-    /// Has somebody told of every point.
+    /// Installs a hook that observes every failpoint.
     pub fn told(hook: Arc<dyn Hook>) -> Self {
         Self { hook: Some(hook) }
     }
 
-    /// Passes a point.
+    /// Passes a failpoint.
     pub fn pass(&self, point: Point) {
         if let Some(hook) = &self.hook {
             hook.pass(point);
         }
     }
 
-    /// Passes a point at which something can fail.
+    /// Passes a failpoint at which the operation can fail.
     pub fn fail(&self, point: Point) -> Result<(), Failed> {
         match self.hook.as_ref().map(|hook| hook.pass(point)) {
             Some(Deed::Fail) => Err(Failed(point)),
@@ -78,7 +78,7 @@ impl Points {
         }
     }
 
-    /// Passes a point at which the task can wait.
+    /// Passes a failpoint at which the task can wait.
     pub fn wait(&self, point: Point) -> impl Future<Output = ()> + Send + use<> {
         let deed = self.hook.as_ref().map(|hook| hook.pass(point));
         async move {
@@ -90,33 +90,33 @@ impl Points {
 }
 
 #[cfg(not(feature = "planted-faults"))]
-#[expect(clippy::unused_self, reason = "a build that is tested tells somebody")]
+#[expect(clippy::unused_self, reason = "test builds use `self` to call the hook")]
 impl Points {
-    /// Whether anybody can be told.
+    /// Whether this build supports a hook.
     pub const CAN_BE_TOLD: bool = false;
 
-    /// Tells nobody.
+    /// Ignores the hook.
     pub fn told(_: Arc<dyn Hook>) -> Self {
         Self::default()
     }
 
-    /// Passes a point.
+    /// Passes a failpoint.
     #[inline]
     pub fn pass(&self, _: Point) {}
 
-    /// Passes a point at which something can fail.
+    /// Passes a failpoint at which the operation can fail.
     #[inline]
     pub fn fail(&self, _: Point) -> Result<(), Failed> {
         Ok(())
     }
 
-    /// Passes a point at which the task can wait.
+    /// Passes a failpoint at which the task can wait.
     #[inline]
     pub fn wait(&self, _: Point) -> impl Future<Output = ()> + Send + use<> {
         std::future::ready(())
     }
 }
 
-// INVARIANT: a build for users carries nothing of this along.
+// INVARIANT: failpoints take no space in a release build.
 #[cfg(not(feature = "planted-faults"))]
 const _: () = assert!(size_of::<Points>() == 0);

@@ -1,8 +1,8 @@
-//! No build for users can break a rule: cargo is asked for one that can, and refuses.
+//! Checks that cargo refuses to compile a release build with mutants.
 
 use std::process::{Command, Output};
 
-/// Compiles this crate as it is for users, with these flags more, in a folder of its own.
+/// Compiles this crate in release mode with extra flags, in a separate target directory.
 fn compile_for_users(flags: &[&str]) -> Output {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args([
@@ -17,7 +17,7 @@ fn compile_for_users(flags: &[&str]) -> Output {
 }
 
 #[test]
-fn no_release_can_break_a_rule() {
+fn a_release_build_cannot_enable_mutants() {
     let sound = compile_for_users(&[]);
     assert!(sound.status.success(), "{}", String::from_utf8_lossy(&sound.stderr));
     let broken = compile_for_users(&["--features", "planted-faults"]);
