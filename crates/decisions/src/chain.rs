@@ -1,7 +1,7 @@
-//! How entries hold together: each is hashed with the hash before it.
+//! The hash chain: each entry is hashed together with the previous hash.
 //!
-//! A line is `{"entry":…,"hash":"…"}`, so that it can be read by itself. What is hashed are the bytes of the entry as they stand
-//! there, and never an entry that was read and written anew.
+//! A line is `{"entry":…,"hash":"…"}`, so it can be parsed on its own. The hash covers the entry's bytes exactly as
+//! they appear in the line, never a re-serialized entry.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -12,24 +12,24 @@ use crate::entry::{Entry, Kind};
 /// A SHA-256 hash.
 pub(crate) type Hash = [u8; 32];
 
-/// How a line begins, what stands between entry and hash, and how it ends.
+/// The prefix of a line. `HASH` separates the entry from its hash, and `END` closes the line.
 const ENTRY: &[u8] = br#"{"entry":"#;
 const HASH: &[u8] = br#","hash":""#;
 const END: &[u8] = b"\"}";
-/// How long a hash is in base 64.
+/// The length of a hash in base64.
 const HASH_DIGITS: usize = 44;
 
-/// Where a log stands. The default is where it begins.
+/// The head of the hash chain. The default is the start of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Chain {
     /// The number of the next entry.
     pub(crate) next: u64,
-    /// The hash of the last one.
+    /// The hash of the last entry.
     pub(crate) hash: Hash,
 }
 
 impl Chain {
-    /// Writes the next entry behind `lines`.
+    /// Appends the next entry to `lines`.
     pub(crate) fn append(&mut self, time: String, kind: Kind, lines: &mut Vec<u8>) {
         lines.extend_from_slice(ENTRY);
         let from = lines.len();
@@ -42,26 +42,26 @@ impl Chain {
         lines.push(b'\n');
     }
 
-    /// Where the log stands behind an entry.
+    /// Returns the head of the chain after an entry.
     pub(crate) fn behind(&self, entry: &[u8]) -> Self {
         let hash = Sha256::new().chain_update(self.hash).chain_update(entry).finalize().into();
         Self { next: self.next + 1, hash }
     }
 
-    /// The hash in base 64.
+    /// Returns the hash in base64.
     pub(crate) fn told(&self) -> String {
         STANDARD.encode(self.hash)
     }
 }
 
-/// The entry and the hash of a line without its end, if it has the form of one.
+/// Splits a line, without its newline, into the entry and its hash. Returns `None` if it is malformed.
 pub(crate) fn split(line: &[u8]) -> Option<(&[u8], Hash)> {
     let line = line.strip_prefix(ENTRY)?.strip_suffix(END)?;
     let (entry, hash) = line.split_at_checked(line.len().checked_sub(HASH_DIGITS)?)?;
     Some((entry.strip_suffix(HASH)?, parse(hash)?))
 }
 
-/// A hash in base 64.
+/// Parses a base64 hash.
 pub(crate) fn parse(hash: &[u8]) -> Option<Hash> {
     STANDARD.decode(hash).ok()?.try_into().ok()
 }

@@ -1,113 +1,113 @@
-//! What stands in the log.
+//! The entries of the decision log.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// One entry of the log of a node.
+/// One entry in a node's decision log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Its number in the log of the node, from 0 on and without a gap.
+    /// The sequence number in the node's log, starting at 0 and without gaps.
     pub number: u64,
-    /// When that was, by the clock of the node: RFC 3339, in UTC.
+    /// The time on the node's clock, in RFC 3339 format and UTC.
     pub time: String,
-    /// What it says.
+    /// The content.
     #[serde(flatten)]
     pub kind: Kind,
 }
 
-/// What an entry says.
+/// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum Kind {
-    /// A segment begins.
+    /// The start of a segment.
     Begin {
         /// The node.
         node: u64,
-        /// The hash of the entry before, in base 64.
+        /// The hash of the previous entry, in base64.
         previous: String,
-        /// Where the node did not come to seal the segment before: the time of the last entry that is there. Those of about a
-        /// second behind it may be missing.
+        /// If the previous segment was not sealed, the time of its last entry. Entries from about one second after that
+        /// time may be missing.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         missing_since: Option<String>,
     },
-    /// Something was decided.
+    /// A decision.
     Decision(Box<Recorded>),
-    /// Decisions are missing here, because there were too many at a time or the disk did not take them.
+    /// Decisions were dropped here, because the queue was full or a disk write failed.
     Dropped {
-        /// How many.
+        /// The number of dropped decisions.
         count: u64,
     },
-    /// The segment ends.
+    /// The end of a segment.
     Seal {},
 }
 
-/// A decision, with what is needed to make it again.
+/// A decision, with the inputs needed to replay it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Recorded {
     /// The tenant.
     pub tenant: String,
-    /// Who was asked about.
+    /// The subject of the check.
     pub subject: String,
-    /// What was to be done.
+    /// The permission that was checked.
     pub permission: String,
-    /// With what.
+    /// The resource that was checked.
     pub resource: String,
-    /// What was known for the caveats on the way.
+    /// The caveat context.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<serde_json::Value>,
-    /// What was decided.
+    /// The decision.
     pub decision: Answer,
-    /// The parameters on which it depends.
+    /// The missing parameters on which a conditional decision depends.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<Arc<str>>,
-    /// The revision that it was decided at.
+    /// The revision at which the check was evaluated.
     pub revision: u64,
-    /// The time that counted, where that was not the present.
+    /// The evaluation time, if the check was about the past.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_of: Option<String>,
-    /// The grant that an allow rests on, if the schema alone does not give it.
+    /// The grant that allowed access, if the schema alone did not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grant: Option<String>,
-    /// How that grant came about; not there if the node could not tell.
+    /// How the grant was obtained. Absent if the node could not determine it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access: Option<Access>,
-    /// Whether a lock took away what would be allowed without it.
+    /// Whether a lock denied access that would otherwise be allowed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub locked: bool,
-    /// Whether it is a denial only because the answer was changing, and its caller did not want to wait.
+    /// Whether access was denied only because a pending write affected the result and the caller chose not to wait.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_doubt: bool,
-    /// Who asked.
+    /// The caller.
     pub caller: String,
-    /// For whom, where a trusted service acts for somebody else.
+    /// The subject that a trusted service acted for, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_behalf_of: Option<String>,
-    /// How it was established who asked.
+    /// How the caller was authenticated.
     pub verified: String,
 }
 
-/// What was decided.
+/// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Answer {
-    /// The subject may.
+    /// Access is allowed.
     Allow,
-    /// The subject may not.
+    /// Access is denied.
     Deny,
-    /// It depends on parameters that the question did not give.
+    /// The result depends on parameters that the request did not supply.
     Conditional,
 }
 
-/// How somebody came to a grant.
+/// How a grant was obtained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Access {
-    /// It was given without a request.
+    /// It was granted without an access request.
     Standing,
-    /// It was asked for.
+    /// It was granted through an access request.
     Elevated,
-    /// It was taken in an emergency, to be reviewed after its use.
+    /// It is emergency access, which is reviewed after use.
     Emergency,
 }

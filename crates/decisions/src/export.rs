@@ -1,4 +1,4 @@
-//! A log as others read it.
+//! Exports the decision log in formats that other tools read.
 
 mod ocsf;
 mod otlp;
@@ -12,40 +12,40 @@ use crate::chain;
 use crate::entry::{Access, Answer, Entry, Kind};
 use crate::verify::{End, Flaw, Intact, Line, Verifier, next_line};
 
-/// How what `CloudEvents` calls the type of an event begins.
+/// The prefix of the `CloudEvents` event type.
 const TYPE: &str = "portcullis.decision-log";
 
-/// How a log is written.
+/// An export format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// Its own lines, which a [`Verifier`] reads.
+    /// The log's native lines, which a [`Verifier`] reads.
     Lines,
-    /// An event of `CloudEvents` 1.0 on each line, in JSON.
+    /// One `CloudEvents` 1.0 JSON event per line.
     CloudEvents,
-    /// A request to export logs on each line, as OTLP has it in JSON.
+    /// One OTLP/JSON log export request per line.
     Otlp,
-    /// An event of the Open Cybersecurity Schema Framework on each line, in JSON.
+    /// One Open Cybersecurity Schema Framework JSON event per line.
     Ocsf,
 }
 
-/// A copy of a log, segment by segment. What is damaged is copied, too, as far as the format has room for it.
+/// Exports a log segment by segment. Damaged entries are exported too, if the format can represent them.
 pub struct Export<W> {
     out: W,
     format: Format,
     verifier: Verifier,
-    /// What was wrong first.
+    /// The first verification error.
     flaw: Option<Flaw>,
-    /// The node whose log it is, as the last segment said.
+    /// The node ID from the most recent segment.
     node: u64,
 }
 
 impl<W: Write> Export<W> {
-    /// Begins a copy.
+    /// Starts an export.
     pub fn new(out: W, format: Format) -> Self {
         Self { out, format, verifier: Verifier::default(), flaw: None, node: 0 }
     }
 
-    /// Copies the next segment. The rest of a line that is still being written is left out.
+    /// Exports the next segment. An incomplete last line is skipped.
     pub fn segment(&mut self, mut segment: impl BufRead) -> io::Result<()> {
         self.verifier.turn_to_segment();
         let mut line = Vec::new();
@@ -58,7 +58,8 @@ impl<W: Write> Export<W> {
         Ok(())
     }
 
-    /// Ends the copy at a time, with a seal if the log has none yet. The error is the first thing that was wrong with the log.
+    /// Finishes the export, adding a seal at `time` if the log has none. The inner error is the first verification
+    /// error.
     pub fn finish(mut self, time: String) -> io::Result<(W, Result<Intact, Flaw>)> {
         if self.flaw.is_none() {
             let seal = self.verifier.seal(time);
@@ -91,17 +92,17 @@ impl<W: Write> Export<W> {
     }
 }
 
-/// The log of a node as others name it.
+/// Returns the event source that identifies a node's log.
 fn source(node: u64) -> String {
     format!("/nodes/{node}/decisions")
 }
 
-/// When it was, in milliseconds since 1970-01-01 UTC.
+/// Returns the entry's time in milliseconds since the Unix epoch.
 fn time_ms(entry: &Entry) -> i64 {
     entry.time.parse().map_or(0, |Timestamp(ms)| ms)
 }
 
-/// Whether somebody may want to look at it: something is missing, a lock was met, or access was taken in an emergency.
+/// Returns whether an entry deserves attention: decisions are missing, a lock applied, or emergency access was used.
 fn is_notable(entry: &Entry) -> bool {
     match &entry.kind {
         Kind::Begin { missing_since, .. } => missing_since.is_some(),
@@ -111,7 +112,7 @@ fn is_notable(entry: &Entry) -> bool {
     }
 }
 
-/// An entry in words.
+/// Returns the human-readable message for an entry.
 fn words(entry: &Entry) -> String {
     match &entry.kind {
         Kind::Begin { missing_since: None, .. } => "a file of decisions begins".to_owned(),
@@ -131,7 +132,8 @@ fn words(entry: &Entry) -> String {
     }
 }
 
-/// An entry as an event. Source and id together are of one entry only, however often it is exported.
+/// Converts an entry to a `CloudEvents` event. The source and ID identify the entry uniquely and are the same in every
+/// export.
 fn event(node: u64, entry: &Entry) -> serde_json::Value {
     let (kind, subject) = match &entry.kind {
         Kind::Begin { .. } => ("begin", None),

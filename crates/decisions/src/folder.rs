@@ -1,8 +1,8 @@
-//! The folder with the segments of a node.
+//! The directory that holds a node's segments.
 //!
-//! A segment is written as `0000000001.jsonl`, and compressed beside that while it is; once it is sealed the compressed file takes its
-//! name with `.gz` and the other one goes. So there is never a moment at which a segment has to be compressed as a whole, and whoever
-//! reads finds one of the two.
+//! A segment is written as `0000000001.jsonl` and compressed into a second file at the same time. When the segment is
+//! sealed, the compressed file is renamed to the same name plus `.gz` and the plain file is removed. A segment
+//! therefore never has to be compressed all at once, and a reader always finds one of the two files.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read as _};
@@ -16,35 +16,35 @@ use crate::entry::{Entry, Kind};
 use crate::segment::SEGMENT_BYTES;
 use crate::verify::{Line, next_line};
 
-/// The name of the folder, in the data folder of a node.
+/// The name of the directory inside a node's data directory.
 pub const NAME: &str = "decisions";
-/// How the files are called.
+/// The file extensions.
 const PLAIN: &str = "jsonl";
 const PACKED: &str = "jsonl.gz";
 const UNFINISHED: &str = "jsonl.gz.new";
 
-/// How long decisions are kept. Whole segments are removed, the oldest first.
+/// The retention limits. Whole segments are removed, oldest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keep {
-    /// For how long, from when a segment was sealed.
+    /// The maximum age, measured from when a segment was sealed.
     pub age: Duration,
-    /// How much of the disk they may take, in bytes.
+    /// The maximum disk usage in bytes.
     pub bytes: u64,
 }
 
-/// A segment in a folder.
+/// The location of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
     folder: PathBuf,
     pub(crate) nth: u64,
 }
 
-/// Where the last segment of a folder ends.
+/// The end of the last segment in a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Tail {
     pub(crate) nth: u64,
     pub(crate) chain: Chain,
-    /// The time of the last entry, if that is no seal.
+    /// The time of the last entry, if it is not a seal.
     pub(crate) unsealed_since: Option<String>,
 }
 
@@ -69,7 +69,7 @@ impl Place {
         self.folder.join(format!("{:010}.{extension}", self.nth))
     }
 
-    /// The file, as it is called now.
+    /// Returns the current path of the segment's file.
     pub fn path(&self) -> PathBuf {
         Some(self.packed()).filter(|path| path.exists()).unwrap_or_else(|| self.plain())
     }
@@ -77,7 +77,7 @@ impl Place {
     /// Opens the segment for reading.
     pub fn open(&self) -> io::Result<Box<dyn BufRead>> {
         match open(&self.plain()) {
-            // It was sealed a moment ago, or long before.
+            // The segment has been sealed, possibly just now.
             Err(error) if error.kind() == ErrorKind::NotFound => open(&self.packed()),
             opened => opened,
         }
@@ -88,7 +88,7 @@ impl Place {
     }
 }
 
-/// Opens a file with entries for reading, compressed or not. What a node writes to it from now on is not read, so that there is an end.
+/// Opens a plain or compressed log file for reading. Data appended later is not read, so reading always terminates.
 pub fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
     let file = File::open(path)?;
     let bytes = file.metadata()?.len();
@@ -97,7 +97,7 @@ pub fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
     Ok(if is_packed { Box::new(BufReader::new(MultiGzDecoder::new(file))) } else { Box::new(file) })
 }
 
-/// The segments of a folder, from the oldest on.
+/// Returns the segments in a directory, oldest first.
 pub fn segments(folder: &Path) -> io::Result<Vec<Place>> {
     let mut found = Vec::new();
     for file in fs::read_dir(folder)? {
@@ -114,7 +114,7 @@ pub fn segments(folder: &Path) -> io::Result<Vec<Place>> {
     Ok(found.into_iter().map(|nth| Place::new(folder, nth)).collect())
 }
 
-/// Removes what a process left behind that was killed while it sealed a segment, and finds out where the last one ends.
+/// Removes files left by a process that was killed while sealing a segment, and finds the end of the last segment.
 pub(crate) fn tail(folder: &Path) -> io::Result<Option<Tail>> {
     for place in segments(folder)?.iter().rev() {
         remove_if_there(&place.unfinished())?;
@@ -123,24 +123,25 @@ pub(crate) fn tail(folder: &Path) -> io::Result<Option<Tail>> {
         }
         let (mut last, mut line) = (Vec::new(), Vec::new());
         let mut segment = place.open()?;
-        // What cannot be read is told by whoever verifies; the log goes on without it.
+        // The verifier reports unreadable data; the log continues without it.
         while let Ok(Line::Whole) = next_line(&mut segment, &mut line) {
             std::mem::swap(&mut last, &mut line);
         }
         if !last.is_empty() {
             return Ok(Some(end(place.nth, &last)));
         }
-        // Its process was killed before it had written anything.
+        // The process was killed before it wrote anything to this segment.
         place.remove()?;
     }
     Ok(None)
 }
 
-/// Where a segment ends by its last line. What is behind one that was changed is another log, and a verifier says so.
+/// Derives the end of a segment from its last line. If that line is malformed, a new chain starts, which the verifier
+/// reports.
 fn end(nth: u64, last: &[u8]) -> Tail {
     let read = chain::split(last).and_then(|(entry, hash)| Some((serde_json::from_slice::<Entry>(entry).ok()?, hash)));
     let Some((entry, hash)) = read else {
-        tracing::warn!(segment = nth, "the decision log was changed: it begins anew behind this segment");
+        tracing::warn!(segment = nth, "the decision log was changed: starting a new hash chain after this segment");
         return Tail { nth, chain: Chain::default(), unsealed_since: None };
     };
     let chain = Chain { next: entry.number + 1, hash };
@@ -154,7 +155,8 @@ fn remove_if_there(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes the oldest segments, until the others and one more are within what is kept. The last stays.
+/// Removes the oldest segments until the rest, plus one new segment, fit the retention limits. The last segment is
+/// never removed.
 pub(crate) fn prune(folder: &Path, keep: Keep, now: SystemTime) -> io::Result<()> {
     let mut places = segments(folder)?;
     places.pop();
@@ -162,7 +164,7 @@ pub(crate) fn prune(folder: &Path, keep: Keep, now: SystemTime) -> io::Result<()
         places.iter().map(|place| Ok((place, fs::metadata(place.path())?))).collect::<io::Result<_>>()?;
     let mut bytes = files.iter().map(|(_, file)| file.len()).sum::<u64>() + SEGMENT_BYTES;
     for (place, file) in files {
-        // A clock that was set back makes nothing older.
+        // If the clock was set back, the age is zero.
         let age = now.duration_since(file.modified()?).unwrap_or_default();
         if bytes <= keep.bytes && age <= keep.age {
             return Ok(());

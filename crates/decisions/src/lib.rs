@@ -1,13 +1,13 @@
-//! The decision log: what a node has decided, chained so that nobody can edit it unnoticed.
+//! The decision log: a tamper-evident, hash-chained record of a node's decisions.
 //!
-//! Checks are far too many for the log that nodes share, so each node keeps its own, in [`segments`](folder) of lines. Every
-//! [`Entry`] is hashed together with the hash before it ([`Verifier`]), a segment names the hash that it goes on from, and ends
-//! with a seal. A node that was killed leaves no seal, and says so when it comes back.
+//! Checks are far too frequent for the replicated log, so each node keeps its own log in [`segments`](folder) of lines.
+//! Every [`Entry`] is hashed together with the previous hash (see [`Verifier`]). A segment starts with the hash that it
+//! continues from and ends with a seal. A node that was killed leaves no seal, and records that when it restarts.
 //!
-//! INVARIANT: a check never waits for the log. Whoever decides builds a small value and tries to hand it over ([`Log::note`]); what
-//! finds no room is counted, and the count is an entry itself.
+//! INVARIANT: a check never waits for the log. The check builds a small value and tries to enqueue it ([`Log::note`]).
+//! If the queue is full, the decision is dropped and counted, and the count is logged as an entry.
 //!
-//! Everything but the files and the thread that writes them is values in, values out.
+//! Apart from the files and the writer thread, this crate is pure.
 
 mod chain;
 mod entry;

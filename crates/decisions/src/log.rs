@@ -1,4 +1,4 @@
-//! The log as those see it who decide, and the queue between them and the thread that writes.
+//! The handle through which checks record decisions, and the queue to the writer thread.
 
 use std::fmt;
 use std::io;
@@ -19,35 +19,35 @@ use crate::policy::Policy;
 use crate::standing::Standing;
 use crate::writer::Writer;
 
-/// How many decisions wait to be written, at most: those of some hundredths of a second at the highest rate.
+/// The queue's capacity, which is a few tens of milliseconds of decisions at the peak rate.
 pub(crate) const QUEUE_MAX: usize = 8_192;
 
-/// Says how a grant came about, if that can be told. It may block on the disk.
+/// Returns how a grant was obtained, if known. May block on disk I/O.
 pub type AccessOf = Box<dyn Fn(&TenantId, &GrantId) -> Option<Access> + Send>;
 
 /// Returns the time, if it is certain enough to delete segments by their age.
 pub type ConfirmedTime = Box<dyn Fn() -> Option<SystemTime> + Send>;
 
-/// How a log is kept.
+/// Decision log configuration.
 pub struct Options {
-    /// The folder for its segments.
+    /// The directory for the segments.
     pub folder: PathBuf,
-    /// The node whose log it is.
+    /// The node that owns the log.
     pub node: NodeId,
-    /// What is recorded beside decisions under elevated grants and denials by locks.
+    /// Which decisions to record in addition to those under elevated grants and denials caused by locks.
     pub policy: Policy,
-    /// For how long.
+    /// The retention limits.
     pub keep: Keep,
 }
 
-/// The decision log of a node. The default is none, and costs nothing.
+/// A node's decision log. The default is disabled and has no cost.
 #[derive(Clone, Default)]
 pub struct Log(Option<Arc<Open>>);
 
-/// What whoever decides shares with the thread that writes.
+/// State shared between checks and the writer thread.
 pub(crate) struct Open {
     pub(crate) standing: Standing,
-    /// Decisions that are missing in the log, and that no entry says so of yet.
+    /// The number of dropped decisions not yet reported in an entry.
     pub(crate) dropped: AtomicU64,
     pub(crate) stopped: AtomicBool,
     pub(crate) meter: Meter,
@@ -56,14 +56,14 @@ pub(crate) struct Open {
     writer: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// What is counted.
+/// The log's metrics.
 pub(crate) struct Meter {
     pub(crate) written: Counter,
     pub(crate) dropped: Counter,
 }
 
 impl Log {
-    /// Starts the thread that writes the log. Begin with this once metrics are collected.
+    /// Starts the writer thread. Call this after the metrics recorder is installed.
     pub fn start(options: Options, access_of: AccessOf, time: ConfirmedTime) -> io::Result<Self> {
         let (queue, noted) = sync_channel(QUEUE_MAX);
         let group = GroupId::FIRST.to_string();
@@ -87,12 +87,13 @@ impl Log {
         Ok(Self(Some(open)))
     }
 
-    /// Whether there is one.
+    /// Returns whether the log is enabled.
     pub fn is_on(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Records a decision, if it is to be recorded. Never waits: where there is no room it is counted.
+    /// Records a decision if the policy requires it. Never blocks: if the queue is full, the decision is dropped and
+    /// counted.
     #[inline]
     pub fn note(&self, decided: &Decided<'_>) {
         if let Some(open) = &self.0 {
@@ -100,7 +101,7 @@ impl Log {
         }
     }
 
-    /// Writes what is left, and seals the log. What is noted later is lost.
+    /// Flushes the queue and seals the log. Decisions recorded later are lost.
     pub fn stop(&self) {
         let Some(open) = &self.0 else { return };
         open.stopped.store(true, Ordering::Release);
@@ -122,7 +123,8 @@ impl Open {
         let Decided { tenant, grant, locked, .. } = *decided;
         let permission = (&decided.resource.object_type, decided.permission);
         let wanted = locked || self.policy.wants(permission, decided.answer, rand::random);
-        // Whether a grant was asked for is known to the thread that writes, until it has told that it was not.
+        // Only the writer thread can determine whether a grant is elevated, so enqueue unless it has cached the grant
+        // as standing.
         if !wanted && grant.is_none_or(|grant| self.standing.has(tenant, grant)) {
             return;
         }
@@ -131,7 +133,7 @@ impl Open {
         }
     }
 
-    /// Counts decisions that the log will not have.
+    /// Counts dropped decisions.
     pub(crate) fn lose(&self, count: u64) {
         self.dropped.fetch_add(count, Ordering::Relaxed);
         self.meter.dropped.increment(count);

@@ -1,4 +1,4 @@
-//! A decision on its way from whoever makes it to the log.
+//! A decision on its way from the check to the writer thread.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,44 +7,44 @@ use portcullis_model::{Actor, Context, GrantId, Object, PermissionName, Revision
 
 use crate::entry::{Access, Answer, Recorded};
 
-/// A decision, as whoever made it has it at hand.
+/// A decision, borrowed from the check that made it.
 #[derive(Clone, Copy, Debug)]
 pub struct Decided<'a> {
     /// The tenant.
     pub tenant: &'a TenantId,
-    /// Who was asked about.
+    /// The subject of the check.
     pub subject: &'a Subject,
-    /// What was to be done.
+    /// The permission that was checked.
     pub permission: &'a PermissionName,
-    /// With what.
+    /// The resource that was checked.
     pub resource: &'a Object,
-    /// What was known for the caveats on the way.
+    /// The caveat context.
     pub context: &'a Context,
-    /// What was decided.
+    /// The decision.
     pub answer: Answer,
-    /// The parameters on which it depends, if it does.
+    /// The missing parameters on which a conditional decision depends.
     pub missing: Option<&'a BTreeSet<Arc<str>>>,
-    /// The grant that an allow rests on, if the schema alone does not give it.
+    /// The grant that allowed access, if the schema alone did not.
     pub grant: Option<&'a GrantId>,
-    /// Whether a lock took away what would be allowed without it.
+    /// Whether a lock denied access that would otherwise be allowed.
     pub locked: bool,
-    /// Whether it is a denial only because the answer was changing, and its caller did not want to wait.
+    /// Whether access was denied only because a pending write affected the result and the caller chose not to wait.
     pub in_doubt: bool,
-    /// The revision that it was decided at.
+    /// The revision at which the check was evaluated.
     pub revision: Revision,
-    /// The time that counted, where that was not the present.
+    /// The evaluation time, if the check was about the past.
     pub as_of: Option<Timestamp>,
-    /// Who asked.
+    /// The caller.
     pub actor: &'a Actor,
 }
 
-/// The same, to be kept. Names are shared, so this copies no text.
+/// An owned decision for the queue. Names are reference-counted, so no text is copied.
 #[derive(Debug)]
 pub(crate) struct Noted {
     pub(crate) time: Timestamp,
     pub(crate) tenant: TenantId,
     pub(crate) grant: Option<GrantId>,
-    /// Whether it is recorded whatever the grant is.
+    /// Whether the decision is recorded regardless of the kind of grant.
     pub(crate) wanted: bool,
     subject: Subject,
     permission: PermissionName,
@@ -80,7 +80,7 @@ impl Noted {
         }
     }
 
-    /// What stands in the log of it, with how its grant came about.
+    /// Converts the decision to its logged form, adding how its grant was obtained.
     pub(crate) fn recorded(self, access: Option<Access>) -> Recorded {
         let context = (self.context != Context::default()).then(|| self.context.to_string());
         Recorded {

@@ -1,4 +1,4 @@
-//! Which decisions are recorded beside those that always are.
+//! Selects the decisions to record in addition to those that are always recorded.
 
 use std::str::FromStr;
 
@@ -6,57 +6,60 @@ use portcullis_model::{NameError, PermissionName, PermissionPattern, TypeName};
 
 use crate::entry::Answer;
 
-/// What a policy is that has no rules.
+/// The name of the policy with no rules.
 const ELEVATED: &str = "elevated";
-/// What stands for every permission.
+/// The wildcard for all permissions.
 const ALL: &str = "*";
 
-/// Rules, of which the first that fits a decision counts. What none fits is not recorded.
+/// A list of rules. The first rule that matches a decision applies; a decision that matches none is not recorded.
 ///
-/// `elevated` is none at all. Others are separated by commas, each `PERMISSION[:ANSWER][=SHARE]`: `*:deny,document#view=0.01`.
+/// `elevated` is the empty list. Otherwise rules are separated by commas, each `PERMISSION[:ANSWER][=SHARE]`:
+/// `*:deny,document#view=0.01`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Policy(Vec<Rule>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Rule {
-    /// Without one it is for all permissions.
+    /// `None` matches all permissions.
     permission: Option<PermissionPattern>,
-    /// Without one it is for all answers.
+    /// `None` matches all results.
     answer: Option<Answer>,
     share: Share,
 }
 
-/// Of 2^32 decisions, how many are recorded.
+/// A sampling rate: the number of decisions recorded out of 2^32.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Share(u64);
 
-/// Why something is no policy.
+/// The reason a policy is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyError {
-    /// A rule is for no permission.
-    #[error("`{rule}` is no rule: it begins with `*`, or a permission such as `document#view` or `document#*`")]
+    /// A rule has an invalid permission.
+    #[error("`{rule}` is not a valid rule: it must begin with `*` or a permission such as `document#view` or \
+     `document#*`")]
     Permission {
         /// The rule.
         rule: String,
-        /// Why not.
+        /// The parse error.
         source: NameError,
     },
-    /// A rule is for no answer.
-    #[error("`{given}` is no answer: give `allow`, `deny` or `conditional`")]
+    /// A rule has an invalid decision.
+    #[error("`{given}` is not a valid decision: give `allow`, `deny` or `conditional`")]
     Answer {
-        /// What was given.
+        /// The invalid value.
         given: String,
     },
-    /// A share is none.
-    #[error("`{given}` is no share: give a number from 0 to 1, such as `0.01` for one of a hundred")]
+    /// A rule has an invalid sampling rate.
+    #[error("`{given}` is not a valid sampling rate: give a number from 0 to 1, such as `0.01` for one in a hundred")]
     Share {
-        /// What was given.
+        /// The invalid value.
         given: String,
     },
 }
 
 impl Policy {
-    /// Whether a decision is recorded. `draw` gives a number that is chance, and is asked only where a share says so.
+    /// Returns whether to record a decision. `draw` returns a random number and is called only if the matching rule
+    /// samples.
     pub fn wants(
         &self,
         (object_type, permission): (&TypeName, &PermissionName),
@@ -137,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_rule_that_fits_counts() {
+    fn the_first_matching_rule_applies() {
         use Answer::{Allow, Conditional, Deny};
         for (policy, permission, answer, expected) in [
             ("elevated", "document#view", Deny, false),
@@ -157,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_is_that_of_all_draws() {
+    fn the_sampling_rate_is_a_fraction_of_all_draws() {
         for (share, drawn, expected) in [
             ("0", 0, false),
             ("0.25", (1 << 30) - 1, true),
@@ -174,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_policy_is_named() {
+    fn an_invalid_policy_is_quoted_in_the_error() {
         for (bad, named) in [
             ("", "``"),
             ("view", "`view`"),

@@ -1,57 +1,57 @@
-//! Whether a decision would be made again.
+//! Compares a logged decision with its replay.
 //!
-//! A decision is made from the state of its revision. The time plays no part in it that could not be made up for: where something
-//! that ends by itself may have been over, there was no answer until its end was visible, and that is a later revision. So the same
-//! question as of the revision has the same answer, with two exceptions, which are told apart here: a denial of somebody who did not
-//! want to wait for a change, and a leader whose clock was ahead of that of the node.
+//! A decision is determined by the state at its revision. Time does not affect the replay: if an item may have expired,
+//! the check waited until the expiry was visible, which is a later revision. The same check at the same revision
+//! therefore has the same result, with two exceptions that are reported separately: a denial for a caller that chose
+//! not to wait for a pending write, and a leader whose clock was ahead of the node's.
 
 use portcullis_model::Timestamp;
 
 use crate::entry::{Answer, Recorded};
 
-/// As of when decisions are made again. They are asked for together where it is the same.
+/// The point at which a decision is replayed. Decisions with the same point are replayed in one batch.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Moment {
     /// The tenant.
     pub tenant: String,
     /// The revision.
     pub revision: u64,
-    /// The time that counted, where that was not the present.
+    /// The evaluation time, if the check was about the past.
     pub as_of: Option<String>,
 }
 
-/// What the same question is answered now.
+/// The result of a replayed check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Again {
     /// The decision.
     pub decision: Answer,
-    /// The parameters on which it depends.
+    /// The missing parameters on which a conditional decision depends.
     pub missing: Vec<String>,
-    /// The time that counted.
+    /// The evaluation time.
     pub as_of: Option<Timestamp>,
 }
 
-/// How the two compare.
+/// How a logged decision compares with its replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compared {
     /// They are the same.
     Same,
-    /// They are not, so the decision was not made so, or the history is another.
+    /// They differ, so either the logged decision is false or the history has changed.
     Differs,
-    /// It was a denial only because the answer was changing, which no later question can find so.
+    /// Access was denied only because of a pending write, which a replay cannot reproduce.
     InDoubt,
-    /// By the clock of the leader the revision is later than the decision by that of the node, so what ended between the two may have
-    /// made the difference.
+    /// The revision's time on the leader's clock is later than the decision's time on the node's clock, so an expiry
+    /// between the two may explain the difference.
     ClockAhead,
 }
 
 impl Recorded {
-    /// As of when it was decided.
+    /// Returns the point at which the decision was made.
     pub fn moment(&self) -> Moment {
         Moment { tenant: self.tenant.clone(), revision: self.revision, as_of: self.as_of.clone() }
     }
 
-    /// Compares what was decided at a time with what is decided now.
+    /// Compares the decision, logged at `time`, with its replay.
     pub fn compare(&self, time: &str, again: &Again) -> Compared {
         if self.decision == again.decision && self.missing.iter().map(AsRef::as_ref).eq(&again.missing) {
             return Compared::Same;
@@ -72,7 +72,7 @@ mod tests {
 
     const TIME: &str = "2026-12-01T09:00:00.25Z";
 
-    /// An allow of the present that depends on nothing.
+    /// Returns an unconditional allow of a check about the present.
     fn recorded() -> Recorded {
         let lines = include_str!("chain/version_1.jsonl").lines();
         let entries = lines.filter_map(|line| chain::split(line.as_bytes()));
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_the_same_with_the_same_parameters_only() {
+    fn decisions_match_only_with_the_same_missing_parameters() {
         let allowed = recorded();
         assert_eq!(allowed.compare(TIME, &again(Answer::Allow, &[], TIME)), Compared::Same);
         assert_eq!(allowed.compare(TIME, &again(Answer::Deny, &[], TIME)), Compared::Differs);
@@ -98,13 +98,13 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_asked_again_is_no_difference_and_not_the_same() {
+    fn irreproducible_decisions_are_reported_separately() {
         let denied = Recorded { decision: Answer::Deny, in_doubt: true, ..recorded() };
         assert_eq!(denied.compare(TIME, &again(Answer::Allow, &[], TIME)), Compared::InDoubt);
         assert_eq!(denied.compare(TIME, &again(Answer::Deny, &[], TIME)), Compared::Same);
         let later = again(Answer::Deny, &[], "2026-12-01T09:00:00.251Z");
         assert_eq!(recorded().compare(TIME, &later), Compared::ClockAhead);
-        // Of the past a node has asked by the same time.
+        // A check about the past is replayed at the same time, so clock skew explains nothing.
         let past = Recorded { as_of: Some(TIME.to_owned()), ..recorded() };
         assert_eq!(past.compare(TIME, &later), Compared::Differs);
     }

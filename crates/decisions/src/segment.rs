@@ -1,4 +1,4 @@
-//! A segment while it is written.
+//! The segment that is being written.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -11,10 +11,10 @@ use flate2::write::GzEncoder;
 
 use crate::folder::Place;
 
-/// How long a segment gets, in bytes before it is compressed.
+/// The target size of a segment in uncompressed bytes.
 pub(crate) const SEGMENT_BYTES: u64 = 16 * 1_024 * 1_024;
 
-/// A segment that is being written, and what it will be compressed.
+/// An open segment and its compressed copy.
 pub(crate) struct Segment {
     pub(crate) place: Place,
     pub(crate) bytes: u64,
@@ -24,7 +24,7 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    /// Makes a segment, and its folder where there is none. Nobody but the user of the node can read either.
+    /// Creates a segment, and its directory if needed. Both are readable only by the node's user.
     pub(crate) fn create(folder: &Path, nth: u64) -> io::Result<Self> {
         // Never the parent: a data folder that was moved away could not be moved back onto a new one.
         match DirBuilder::new().mode(0o700).create(folder) {
@@ -39,7 +39,7 @@ impl Segment {
         Ok(Self { place, bytes: 0, begun: Instant::now(), plain, packed })
     }
 
-    /// Adds lines. They outlive this process from then on.
+    /// Appends lines. After this call they survive a process crash.
     pub(crate) fn write(&mut self, lines: &[u8]) -> io::Result<()> {
         self.plain.write_all(lines)?;
         self.packed.write_all(lines)?;
@@ -47,12 +47,12 @@ impl Segment {
         Ok(())
     }
 
-    /// Has what was written outlive the machine's power, too.
+    /// Syncs the written lines so that they survive a power loss.
     pub(crate) fn sync(&self) -> io::Result<()> {
         self.plain.sync_data()
     }
 
-    /// Ends a segment whose seal was written: the compressed file takes the place of the other.
+    /// Closes a sealed segment by replacing the plain file with the compressed one.
     pub(crate) fn finish(self, folder: &Path) -> io::Result<()> {
         self.packed.finish()?.sync_all()?;
         fs::rename(self.place.unfinished(), self.place.packed())?;

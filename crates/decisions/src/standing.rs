@@ -1,9 +1,9 @@
-//! Grants that nobody asked for, as far as is known.
+//! A cache of grants known to be standing, that is, not obtained through an access request.
 //!
-//! Decisions under elevated grants are always recorded, and only the state says which grants those are. To look there is the affair of
-//! the thread that writes; it tells here which grants are others, so that a check under one of these costs a hash and a read of memory.
+//! Decisions under elevated grants are always recorded, and only the state shows which grants are elevated. The writer
+//! thread looks that up and caches standing grants here, so that a check under one costs a hash and a memory read.
 //!
-//! A place holds one grant, and the next one that belongs there replaces it: what is forgotten is looked up again.
+//! The cache is direct-mapped: each slot holds one grant, and an evicted grant is looked up again.
 
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,12 +11,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use foldhash::fast::RandomState;
 use portcullis_model::{GrantId, TenantId};
 
-/// How many grants are known at a time, at most: 128 KiB.
+/// The number of slots, which take 128 KiB in total.
 const PLACES: usize = 16_384;
 
 pub(crate) struct Standing {
     hasher: RandomState,
-    /// The hashes of grants. Two have the same as often as somebody guesses a number of 64 bits.
+    /// The 64-bit hashes of the grants. Two grants collide with probability 2^-64.
     places: Box<[AtomicU64]>,
 }
 
@@ -35,7 +35,7 @@ impl Standing {
         self.place(hash).store(hash, Ordering::Relaxed);
     }
 
-    /// Forgets all: whoever deletes a tenant and makes it anew can have the same ids again, for other grants.
+    /// Clears the cache. A tenant that is deleted and recreated can reuse IDs for different grants.
     pub(crate) fn forget(&self) {
         self.places.iter().for_each(|place| place.store(0, Ordering::Relaxed));
     }
@@ -51,14 +51,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_learnt_is_known_until_it_is_forgotten() {
+    fn grants_stay_cached_until_the_cache_is_cleared() {
         let (standing, tenant) = (Standing::new(), TenantId::default_tenant());
         let grants: Vec<GrantId> = (0..100).map(|nth| format!("g{nth}").parse().unwrap()).collect();
         assert!(grants.iter().all(|grant| !standing.has(&tenant, grant)));
         for grant in &grants {
             standing.learn(&tenant, grant);
             assert!(standing.has(&tenant, grant));
-            assert!(!standing.has(&TenantId::system(), grant), "a grant of another tenant is another");
+            assert!(!standing.has(&TenantId::system(), grant), "the same ID in another tenant is a different grant");
         }
         standing.forget();
         assert!(grants.iter().all(|grant| !standing.has(&tenant, grant)));

@@ -1,134 +1,134 @@
-//! Whether a log is as it was written.
+//! Verifies the integrity of a decision log.
 
 use std::io::{self, BufRead, Read};
 
 use crate::chain::{self, Chain};
 use crate::entry::{Entry, Kind};
 
-/// The longest line that is read, in bytes: longer than any entry.
+/// The maximum line length in bytes, which exceeds the size of any entry.
 const LINE_BYTES_MAX: u64 = 1_024 * 1_024;
 
-/// Reads a log, one segment after the other, and says where it is not as it was written.
+/// Reads a log segment by segment and reports where it was modified.
 #[derive(Debug, Default)]
 pub struct Verifier {
     chain: Chain,
     place: Place,
-    /// The line that is being read, from 1 in each segment.
+    /// The current line number, starting at 1 in each segment.
     line: u64,
-    /// A line without an end, if the last segment ended with one.
+    /// The number of the torn line, if the previous segment ended with one.
     torn: Option<u64>,
     found: Intact,
 }
 
-/// What was read last.
+/// The verifier's position in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Place {
-    /// Nothing yet: whatever comes first is believed what it goes on from.
+    /// Nothing has been read. The previous hash in the first entry is trusted.
     #[default]
     Nowhere,
-    /// Something within a segment.
+    /// Inside a segment.
     Within,
-    /// The seal of one.
+    /// After a seal.
     Sealed,
 }
 
-/// How a log may end.
+/// How a log is allowed to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// With a seal, and nothing else.
+    /// Only with a seal.
     Sealed,
-    /// Anywhere: a node still writes it, or was killed and did not come back.
+    /// Anywhere: the node is still writing, or was killed and has not restarted.
     Open,
 }
 
-/// What was found in a log that is intact.
+/// The summary of an intact log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Intact {
     /// The number of the first entry.
     pub from: u64,
-    /// How many entries there are.
+    /// The number of entries.
     pub entries: u64,
-    /// How many of them are decisions.
+    /// The number of decision entries.
     pub decisions: u64,
-    /// How many decisions are missing because there was no room for them.
+    /// The number of dropped decisions.
     pub dropped: u64,
-    /// How often a node was killed, so that what it had decided last may be missing.
+    /// The number of times the node was killed and may have lost its latest decisions.
     pub gaps: u64,
-    /// Whether it ends with a seal.
+    /// Whether the log ends with a seal.
     pub sealed: bool,
-    /// The hash of the last entry, in base 64.
+    /// The hash of the last entry, in base64.
     pub hash: String,
 }
 
-/// What is wrong with a log. Lines are those of the segment that was being read, from 1.
+/// The reason a log failed verification. Line numbers start at 1 in the segment being read.
 #[derive(Debug, thiserror::Error)]
 pub enum Flaw {
-    /// It cannot be read.
+    /// The log cannot be read.
     #[error("line {line}, which should hold entry {entry}, cannot be read")]
     Unreadable {
-        /// The entry that should come.
+        /// The expected entry number.
         entry: u64,
-        /// Its line.
+        /// The line number.
         line: u64,
-        /// Why not.
+        /// The I/O error.
         source: io::Error,
     },
-    /// A line is not one of a log.
-    #[error("line {line}, which should hold entry {entry}, is not one of a decision log: it was changed, or cut off")]
+    /// A line is malformed.
+    #[error("line {line}, which should hold entry {entry}, is not a decision log line: it was modified or truncated")]
     Malformed {
-        /// The entry that should come.
+        /// The expected entry number.
         entry: u64,
-        /// Its line.
+        /// The line number.
         line: u64,
     },
-    /// Entries are missing, repeated, or in another order.
+    /// Entries are missing, repeated or out of order.
     #[error("entry {entry} is missing: line {line} holds entry {found}")]
     Missing {
-        /// What should have come.
+        /// The expected entry number.
         entry: u64,
-        /// What came.
+        /// The entry number that was found.
         found: u64,
-        /// Its line.
+        /// The line number.
         line: u64,
     },
-    /// An entry is not the one that was written.
-    #[error("entry {entry}, on line {line}, was changed, or is of another log: it does not have its hash")]
+    /// An entry does not match its hash.
+    #[error("entry {entry}, on line {line}, was changed or belongs to another log: it does not match its hash")]
     Changed {
-        /// The entry.
+        /// The entry number.
         entry: u64,
-        /// Its line.
+        /// The line number.
         line: u64,
     },
-    /// Something was cut off, and the next segment does not say that it is missing.
-    #[error("the segment before entry {entry} has no seal: it was cut off")]
+    /// A segment has no seal, and the next segment does not record a gap.
+    #[error("the segment before entry {entry} has no seal: it was truncated")]
     Unsealed {
         /// The first entry of the next segment.
         entry: u64,
     },
-    /// Something stands between a seal and the next segment.
-    #[error("entry {entry}, on line {line}, stands outside of any segment")]
+    /// An entry lies between a seal and the next segment.
+    #[error("entry {entry}, on line {line}, is outside any segment")]
     Outside {
-        /// The entry.
+        /// The entry number.
         entry: u64,
-        /// Its line.
+        /// The line number.
         line: u64,
     },
-    /// There is no seal at the end.
-    #[error("the log ends before entry {entry}, without a seal: it was cut off, or a node is still writing it")]
+    /// The log does not end with a seal.
+    #[error("the log ends before entry {entry}, without a seal: it was truncated, or a node is still writing it")]
     CutOff {
-        /// What would come next.
+        /// The number of the next expected entry.
         entry: u64,
     },
 }
 
 impl Verifier {
-    /// Reads the next segment, or several that follow each other.
+    /// Verifies the next segment, or several concatenated segments.
     pub fn read(&mut self, segment: impl BufRead) -> Result<(), Flaw> {
         self.entries(segment).try_for_each(|entry| entry.map(|_| ()))
     }
 
-    /// The entries of the next segment, or of several that follow each other. Each is as it was written; what comes behind an error
-    /// means nothing.
+    /// Returns the verified entries of the next segment, or of several concatenated segments. Items after an error are
+    /// meaningless.
     pub fn entries(&mut self, mut segment: impl BufRead) -> impl Iterator<Item = Result<Entry, Flaw>> {
         self.turn_to_segment();
         let mut line = Vec::new();
@@ -146,12 +146,12 @@ impl Verifier {
         }
     }
 
-    /// Counts lines anew.
+    /// Resets the line counter.
     pub(crate) fn turn_to_segment(&mut self) {
         self.line = 0;
     }
 
-    /// Ends the log.
+    /// Verifies the end of the log and returns its summary.
     pub fn finish(self, end: End) -> Result<Intact, Flaw> {
         let (sealed, entry) = (self.place == Place::Sealed, self.chain.next);
         if let Some(line) = self.torn.filter(|_| sealed || end == End::Sealed) {
@@ -163,7 +163,7 @@ impl Verifier {
         Ok(Intact { sealed, hash: self.chain.told(), ..self.found })
     }
 
-    /// The line that seals what was read, if nothing does: so that a copy has an end.
+    /// Returns a line that seals the open segment, if there is one, so that an export has a verifiable end.
     pub(crate) fn seal(&mut self, time: String) -> Vec<u8> {
         let mut line = Vec::new();
         if self.place == Place::Within {
@@ -173,7 +173,7 @@ impl Verifier {
         line
     }
 
-    /// Reads the next line, without its end.
+    /// Verifies the next line, given without its newline.
     pub(crate) fn take(&mut self, text: &[u8]) -> Result<Entry, Flaw> {
         self.line += 1;
         let (expected, line) = (self.chain.next, self.line);
@@ -182,7 +182,7 @@ impl Verifier {
         let (bytes, hash) = chain::split(text).ok_or_else(malformed)?;
         let entry: Entry = serde_json::from_slice(bytes).map_err(|_| malformed())?;
         let number = entry.number;
-        // Only a node that was killed leaves half a line, and says so.
+        // Only a killed node leaves a torn line, and its next segment records the gap.
         if let (Some(line), false) = (torn, matches!(entry.kind, Kind::Begin { missing_since: Some(_), .. })) {
             return Err(Flaw::Malformed { entry: expected, line });
         }
@@ -220,14 +220,14 @@ impl Verifier {
     }
 }
 
-/// What was read of a segment.
+/// The result of reading a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Line {
-    /// A line, without its end.
+    /// A complete line, without its newline.
     Whole,
-    /// The beginning of one.
+    /// An incomplete line.
     Torn,
-    /// Nothing is left.
+    /// The end of the segment.
     None,
 }
 

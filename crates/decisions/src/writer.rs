@@ -1,7 +1,6 @@
-//! The thread that writes the log.
+//! The writer thread.
 //!
-//! It looks into the queue again and again instead of waiting for it: whoever hands something to a thread that waits has to wake it,
-//! which costs more than the whole rest of a check.
+//! It polls the queue instead of blocking on it, because waking a blocked thread costs more than the rest of a check.
 
 use std::io;
 use std::path::PathBuf;
@@ -19,15 +18,15 @@ use crate::log::{AccessOf, ConfirmedTime, Open, QUEUE_MAX, now};
 use crate::noted::Noted;
 use crate::segment::{SEGMENT_BYTES, Segment};
 
-/// How often the queue is looked into. What waits there when the process is killed is missing.
+/// The queue polling interval. Decisions still queued when the process is killed are lost.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// How often what was written is made to outlive the machine's power.
+/// The interval between syncs to disk.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
-/// How long a segment is written to at the most, so that what is old can be removed.
+/// The maximum time that a segment stays open, so that old entries can be removed.
 const SEGMENT_AGE_MAX: Duration = Duration::from_hours(24);
-/// How much is written at a time, in bytes.
+/// The size of one write, in bytes.
 const BATCH_BYTES: usize = 256 * 1_024;
-/// How long a disk is left alone that took nothing.
+/// The delay before retrying after a disk error.
 const TRY_AGAIN: Duration = Duration::from_secs(1);
 
 pub(crate) struct Writer {
@@ -35,19 +34,19 @@ pub(crate) struct Writer {
     noted: Receiver<Noted>,
     access_of: AccessOf,
     time: ConfirmedTime,
-    /// Whether old segments wait for a confirmed time to be deleted.
+    /// Whether pruning by age is waiting for a confirmed time.
     is_pruning_due: bool,
     folder: PathBuf,
     node: NodeId,
     keep: Keep,
-    /// Where the log stands; without a segment that is yet to be found out.
+    /// The head of the hash chain. It is unknown while no segment is open.
     chain: Chain,
     segment: Option<Segment>,
-    /// Lines that are yet to be written, how many decisions they hold, and how many they say are missing.
+    /// Buffered lines. `held` is the number of decisions in them, and `missing` the number that they report as dropped.
     lines: Vec<u8>,
     held: u64,
     missing: u64,
-    /// When what was written was last synced, and whether something was since.
+    /// The time of the last sync. `is_synced` is false if anything was written since.
     synced: Instant,
     is_synced: bool,
     failed: Option<Instant>,
@@ -80,10 +79,10 @@ impl Writer {
         }
     }
 
-    /// Writes until the log is stopped, and seals it.
+    /// Writes until the log is stopped, then seals it.
     pub(crate) fn run(mut self) {
         loop {
-            // Whatever was noted before the log was stopped is in the queue by then.
+            // Every decision recorded before the stop is in the queue by the time the flag is seen.
             let is_last = self.open.stopped.load(Ordering::Acquire);
             let is_due = self.failed.is_none_or(|failed| failed.elapsed() >= TRY_AGAIN);
             if is_last || is_due {
@@ -103,7 +102,7 @@ impl Writer {
         if self.segment.is_none() {
             self.go_on()?;
         }
-        // No more than have room, since others may come as fast as these are written.
+        // Take at most one queue's worth, because new decisions may arrive as fast as they are written.
         for _ in 0..QUEUE_MAX {
             let Ok(noted) = self.noted.try_recv() else { break };
             self.take(noted);
@@ -125,7 +124,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Begins a segment behind those that are there.
+    /// Starts a new segment after the existing ones.
     fn go_on(&mut self) -> io::Result<()> {
         let tail = if self.folder.exists() { folder::tail(&self.folder)? } else { None };
         let (nth, unsealed_since) = match tail {
@@ -144,12 +143,12 @@ impl Writer {
         self.chain.append(now().to_string(), begin, &mut self.lines);
         self.segment = Some(segment);
         self.write()?;
-        // A segment in which nothing stands has held nothing, whatever the machine went through.
+        // Sync immediately, so that an empty segment found after a crash never held any entries.
         self.sync()?;
         self.prune((self.time)())
     }
 
-    /// Deletes old segments. Without a confirmed time, only the limit on their size applies.
+    /// Deletes old segments. Without a confirmed time, only the size limit applies.
     fn prune(&mut self, now: Option<SystemTime>) -> io::Result<()> {
         self.is_pruning_due = now.is_none();
         folder::prune(&self.folder, self.keep, now.unwrap_or(SystemTime::UNIX_EPOCH))
@@ -166,7 +165,7 @@ impl Writer {
             }
             access
         });
-        // What cannot be told may be elevated.
+        // A grant of unknown kind may be elevated, so record it.
         if noted.wanted || access != Some(Access::Standing) {
             let time = noted.time.to_string();
             self.chain.append(time, Kind::Decision(Box::new(noted.recorded(access))), &mut self.lines);
@@ -174,7 +173,7 @@ impl Writer {
         }
     }
 
-    /// Writes the lines, and goes on with another segment if this one is full.
+    /// Writes the buffered lines, and rotates the segment if it is full or too old.
     fn write(&mut self) -> io::Result<()> {
         let segment = self.segment.as_mut().expect("INVARIANT: lines are made for a segment");
         if !self.lines.is_empty() {
@@ -210,12 +209,12 @@ impl Writer {
         self.lines.clear();
         let nth = segment.place.nth;
         segment.finish(&self.folder)?;
-        // Whoever keeps the log of the node elsewhere can show by this that nobody wrote the decisions anew.
+        // If the node's process log is stored elsewhere, this hash proves that the decisions were not rewritten.
         tracing::info!(segment = nth, entries = self.chain.next, hash = self.chain.told(), "decisions were sealed");
         Ok(())
     }
 
-    /// Leaves a segment as it is that could not be written to. The next one says that something is missing.
+    /// Abandons a segment after a write error. The next segment records the gap.
     fn give_up(&mut self, error: &io::Error) {
         if self.failed.replace(Instant::now()).is_none() {
             tracing::warn!(%error, folder = %self.folder.display(), "decisions are not recorded");

@@ -1,25 +1,26 @@
-//! Entries as events of the Open Cybersecurity Schema Framework.
+//! Converts entries to Open Cybersecurity Schema Framework (OCSF) events.
 //!
-//! A decision is API Activity, seen from who wants to do something: the actor is the subject, the operation the permission, and the
-//! action of the profile `security_control` what was decided. Authorize Session would be about what somebody is given when they log
-//! in. What the framework has no place for is under `unmapped`, by the names of the entry.
+//! A decision maps to API Activity from the subject's point of view: the actor is the subject, the operation is the
+//! permission, and the action of the `security_control` profile is the decision. Authorize Session does not fit,
+//! because it describes privileges assigned at login. Fields without an OCSF equivalent go under `unmapped` with their
+//! original names.
 
 use serde_json::{Value, json};
 
 use super::{is_notable, source, time_ms, words};
 use crate::entry::{Answer, Entry, Kind, Recorded};
 
-/// The version whose classes these are.
+/// The OCSF version of the classes used here.
 const VERSION: &str = "1.3.0";
-/// The category Application Activity, and its class API Activity.
+/// The Application Activity category and its API Activity class.
 const APPLICATION: u32 = 6;
 const API_ACTIVITY: u32 = 6_003;
-/// An activity that the class has no number for.
+/// The ID for an activity that the class does not define.
 const OTHER: u32 = 99;
-/// Fields that have a place of their own.
+/// Entry fields that have an OCSF equivalent.
 const MAPPED: [&str; 7] = ["kind", "tenant", "subject", "permission", "resource", "decision", "caller"];
 
-/// An entry as an event. What is no decision is a Base Event.
+/// Converts an entry to an event. Entries other than decisions become a Base Event.
 pub(super) fn event(node: u64, entry: &Entry) -> Value {
     let mut event = json!({
         "metadata": {
@@ -54,7 +55,7 @@ fn decision(event: &mut Value, recorded: &Recorded) {
     let Recorded { tenant, subject, permission, resource, caller, .. } = recorded;
     event["metadata"]["tenant_uid"] = tenant.as_str().into();
     event["metadata"]["profiles"] = json!(["security_control"]);
-    // Allowed, blocked, or not known yet; in both lists of numbers alike.
+    // Allowed, blocked or unknown. `action_id` and `disposition_id` use the same numbers.
     let action = match recorded.decision {
         Answer::Allow => 1,
         Answer::Deny => 2,

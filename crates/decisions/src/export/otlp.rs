@@ -1,14 +1,14 @@
-//! Entries as log records of OpenTelemetry, in the JSON of its protocol (OTLP).
+//! Converts entries to OpenTelemetry log records in OTLP/JSON.
 
 use serde_json::{Value, json};
 
 use super::{is_notable, source, time_ms, words};
 use crate::entry::{Entry, Kind};
 
-/// How the names of what is of this program alone begin.
+/// The prefix of Portcullis-specific names.
 const OWN: &str = "portcullis";
 
-/// An entry as the one record of a request to export logs.
+/// Converts an entry to a log export request with one record.
 pub(super) fn request(node: u64, entry: &Entry) -> Value {
     let time = (i128::from(time_ms(entry)) * 1_000_000).to_string();
     let (number, text) = if is_notable(entry) { (13, "WARN") } else { (9, "INFO") };
@@ -33,7 +33,8 @@ pub(super) fn request(node: u64, entry: &Entry) -> Value {
     }]})
 }
 
-/// What OpenTelemetry has a name for goes under that; all else is called as it is in the entry.
+/// Returns an entry's attributes. Fields use the OpenTelemetry name if there is one, and otherwise their own name with
+/// a prefix.
 fn attributes(node: u64, entry: &Entry, fields: &Value) -> Vec<Value> {
     let uid = format!("{}/{}", source(node), entry.number);
     let mut attributes = vec![attribute("log.record.uid", &uid.into())];
@@ -50,7 +51,7 @@ fn attribute(key: &str, value: &Value) -> Value {
     json!({"key": key, "value": any(value)})
 }
 
-/// A value as the protocol has it: numbers of 64 bits are texts in JSON.
+/// Converts a value to an OTLP `AnyValue`, whose JSON form encodes 64-bit integers as strings.
 fn any(value: &Value) -> Value {
     match value {
         Value::String(text) => json!({"stringValue": text}),
@@ -66,7 +67,7 @@ fn any(value: &Value) -> Value {
     }
 }
 
-/// `onBehalfOf` as `on_behalf_of`, which is how attributes are written.
+/// Converts a name such as `onBehalfOf` to `on_behalf_of`, the convention for attributes.
 fn snake(name: &str) -> String {
     let mut snake = String::new();
     for letter in name.chars() {

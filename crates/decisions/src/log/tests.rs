@@ -12,7 +12,7 @@ use crate::{chain, folder};
 
 const KEEP: Keep = Keep { age: Duration::from_hours(24), bytes: 1 << 30 };
 
-/// Starts a log in a folder. Grants whose ids begin with `e` were asked for.
+/// Starts a log in a directory. Grants with IDs that start with `e` are elevated.
 fn start(folder: &Path, policy: &str) -> Log {
     let options =
         Options { folder: folder.join(folder::NAME), node: NodeId(1), policy: policy.parse().unwrap(), keep: KEEP };
@@ -69,14 +69,14 @@ fn recorded(folder: &Path) -> Vec<Recorded> {
     found
 }
 
-/// Waits until the log holds so many decisions.
+/// Waits until the log holds the given number of decisions.
 fn until(folder: &Path, decisions: u64) {
     while !folder.join(folder::NAME).exists() || verify(folder).decisions < decisions {
         std::thread::yield_now();
     }
 }
 
-/// What a process leaves behind that is killed now.
+/// Returns a copy of the files as a process killed at this moment would leave them.
 fn killed(folder: &Path) -> TempDir {
     let left = tempfile::tempdir().unwrap();
     let (from, to) = (folder.join(folder::NAME), left.path().join(folder::NAME));
@@ -111,7 +111,7 @@ fn elevated_access_and_locks_are_always_recorded_and_others_by_the_rules() {
 }
 
 #[test]
-fn a_log_goes_on_where_it_was_sealed() {
+fn a_restarted_log_continues_from_its_seal() {
     let folder = tempfile::tempdir().unwrap();
     for times in 1..=3 {
         let log = start(folder.path(), "*");
@@ -128,14 +128,14 @@ fn a_log_goes_on_where_it_was_sealed() {
 }
 
 #[test]
-fn what_a_killed_process_may_have_lost_is_marked() {
+fn a_gap_after_a_killed_process_is_marked() {
     let folder = tempfile::tempdir().unwrap();
     let log = start(folder.path(), "*");
     note(&log, "user:a", Answer::Deny, None, false);
     until(folder.path(), 1);
     let left = killed(folder.path());
     log.stop();
-    // It was in the middle of a line, too.
+    // Simulate a torn last line as well.
     let segment = folder::segments(&left.path().join(folder::NAME)).unwrap().remove(0);
     let torn = [std::fs::read(segment.plain()).unwrap(), b"{\"entry\":".to_vec()].concat();
     std::fs::write(segment.plain(), torn).unwrap();
@@ -147,7 +147,7 @@ fn what_a_killed_process_may_have_lost_is_marked() {
 }
 
 #[test]
-fn what_finds_no_room_is_counted_in_the_log() {
+fn dropped_decisions_are_counted_in_the_log() {
     let (folder, many) = (tempfile::tempdir().unwrap(), 20 * QUEUE_MAX);
     let log = start(folder.path(), "*");
     note_often(&log, ("user:a", Answer::Deny, None, false), many);
@@ -158,7 +158,7 @@ fn what_finds_no_room_is_counted_in_the_log() {
 }
 
 #[test]
-fn a_folder_that_cannot_be_written_to_holds_up_nobody_and_is_tried_again() {
+fn an_unwritable_directory_blocks_no_checks_and_is_retried() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join(folder::NAME);
     std::fs::write(&path, "no folder").unwrap();
@@ -191,7 +191,7 @@ fn the_oldest_segments_are_removed_and_the_rest_is_intact() {
 }
 
 #[test]
-fn without_a_log_nothing_is_noted() {
+fn a_disabled_log_records_nothing() {
     let log = Log::default();
     note(&log, "user:a", Answer::Allow, Some("elevated"), false);
     log.stop();

@@ -6,7 +6,7 @@ use crate::entry::Answer;
 use crate::entry::Recorded;
 use crate::export::{Export, Format};
 
-/// A log that is written in memory.
+/// Builds a log in memory.
 #[derive(Default)]
 struct Writing {
     chain: Chain,
@@ -49,7 +49,7 @@ impl Writing {
     }
 }
 
-/// Three segments, of which the second was left without a seal: entries 0 to 4, 5 to 7, and 8 to 11.
+/// Returns three segments, with entries 0 to 4, 5 to 7 and 8 to 11. The second has no seal.
 fn log() -> Vec<Vec<u8>> {
     let mut log = Writing::default();
     log.begin(false);
@@ -70,7 +70,7 @@ fn check<S: AsRef<[u8]>>(segments: &[S], end: End) -> Result<Intact, Flaw> {
     verifier.finish(end)
 }
 
-/// The lines of a segment, each with its end.
+/// Returns the lines of a segment, with their newlines.
 fn lines(segment: &[u8]) -> Vec<&[u8]> {
     segment.split_inclusive(|byte| *byte == b'\n').collect()
 }
@@ -80,21 +80,21 @@ fn told(found: Result<Intact, Flaw>) -> String {
 }
 
 #[test]
-fn a_log_that_is_as_it_was_written_is_intact() {
+fn an_unmodified_log_is_intact() {
     let log = log();
     let whole = check(&log, End::Sealed).unwrap();
     let expected =
         Intact { from: 0, entries: 12, decisions: 6, dropped: 3, gaps: 1, sealed: true, hash: whole.hash.clone() };
     assert_eq!(whole, expected);
     assert_eq!(check(&[log.concat()], End::Sealed).unwrap(), expected, "as one file");
-    // The oldest segments are removed when they are too old.
+    // Retention removes the oldest segments.
     let later = check(&log[1..], End::Sealed).unwrap();
     assert_eq!((later.from, later.entries, later.hash), (5, 7, whole.hash));
     assert!(!check(&log[..2], End::Open).unwrap().sealed);
 }
 
 #[test]
-fn every_flipped_byte_is_found_and_named() {
+fn every_flipped_byte_is_detected_and_located() {
     let (log, mut entry) = (log(), 0);
     for (nth, segment) in log.iter().enumerate() {
         let mut line = 1;
@@ -116,15 +116,15 @@ fn every_flipped_byte_is_found_and_named() {
 }
 
 #[test]
-fn what_was_cut_off_is_missed() {
+fn truncation_is_detected() {
     let log = log();
-    // Wherever the end is cut off, there is no seal; and what a node still writes may end anywhere.
+    // A truncated last segment has no seal, but a log that is still being written may end anywhere.
     for bytes in 0..log[2].len() {
         let cut = [&log[0], &log[1], &log[2][..bytes]];
         assert!(check(&cut, End::Sealed).is_err(), "{bytes} bytes are left");
         assert!(check(&cut, End::Open).is_ok(), "{bytes} bytes are left");
     }
-    // In the middle of a log nothing can be cut off, sealed or not.
+    // Truncating an earlier segment is always detected, whether or not it was sealed.
     for nth in 0..2 {
         for bytes in 0..log[nth].len() {
             let mut cut = log.clone();
@@ -146,16 +146,16 @@ fn what_was_cut_off_is_missed() {
 }
 
 #[test]
-fn what_a_killed_node_left_half_written_is_no_flaw() {
+fn a_torn_line_from_a_killed_node_is_accepted() {
     let mut log = log();
     log[1].extend_from_slice(br#"{"entry":{"num"#);
     assert_eq!(check(&log, End::Sealed).unwrap().gaps, 1);
     log[0].extend_from_slice(br#"{"entry":{"num"#);
-    assert!(told(check(&log, End::Sealed)).starts_with("line 6, which should hold entry 5, is not one"));
+    assert!(told(check(&log, End::Sealed)).starts_with("line 6, which should hold entry 5, is not a decision log line"));
 }
 
 #[test]
-fn what_was_left_out_repeated_moved_or_spliced_in_is_found() {
+fn missing_repeated_reordered_or_spliced_entries_are_detected() {
     let log = log();
     let first = lines(&log[0]);
     let with =
@@ -164,12 +164,12 @@ fn what_was_left_out_repeated_moved_or_spliced_in_is_found() {
     assert_eq!(told(with(&[0, 1, 3, 4])), "entry 2 is missing: line 3 holds entry 3");
     assert_eq!(told(with(&[0, 1, 1, 2, 3, 4])), "entry 2 is missing: line 3 holds entry 1");
     assert_eq!(told(with(&[0, 2, 1, 3, 4])), "entry 1 is missing: line 2 holds entry 2");
-    assert_eq!(told(with(&[1, 2, 3, 4])), "entry 1, on line 1, stands outside of any segment");
+    assert_eq!(told(with(&[1, 2, 3, 4])), "entry 1, on line 1, is outside any segment");
     for order in [[0, 2, 1], [1, 0, 2], [2, 0, 1]] {
         assert!(check(&order.map(|nth| &log[nth]), End::Open).is_err(), "{order:?}");
     }
     assert!(check(&[&log[0], &log[2]], End::Open).is_err(), "a segment is missing");
-    // The same entries, of a node that has decided something else before.
+    // The same entries, from a log with a different earlier history.
     let mut other = Writing::default();
     other.begin(false);
     other.entry(Kind::Dropped { count: 9 });
@@ -178,7 +178,7 @@ fn what_was_left_out_repeated_moved_or_spliced_in_is_found() {
     other.entry(Kind::Seal {});
     let other = other.segments.concat();
     let spliced = [&first[..3], &lines(&other)[3..]].concat().concat();
-    assert!(told(check(&[spliced], End::Sealed)).starts_with("entry 3, on line 4, was changed, or is of another log"));
+    assert!(told(check(&[spliced], End::Sealed)).starts_with("entry 3, on line 4, was changed or belongs to another log"));
     assert!(check(&[&other, &log[1]], End::Open).is_err(), "a segment of another log");
 }
 
@@ -192,17 +192,17 @@ fn export(segments: &[Vec<u8>], format: Format) -> (String, Result<Intact, Flaw>
 }
 
 #[test]
-fn an_export_ends_with_a_seal_and_holds_what_was_there() {
+fn an_export_contains_every_entry_and_ends_with_a_seal() {
     let log = log();
     let (whole, found) = export(&log, Format::Lines);
     assert_eq!((whole.into_bytes(), found.unwrap().entries), (log.concat(), 12));
-    // A node is still writing, and in the middle of a line.
+    // The node is in the middle of writing a line.
     let mut open = log[..2].to_vec();
     open[1].extend_from_slice(b"{");
     let (copied, found) = export(&open, Format::Lines);
     assert!(found.unwrap().sealed);
     assert_eq!(check(&[copied], End::Sealed).unwrap().entries, 9);
-    // What is damaged is copied too, and is found to be.
+    // Damaged entries are exported too, and the damage is reported.
     let damaged: Vec<Vec<u8>> = log
         .iter()
         .map(|segment| String::from_utf8(segment.clone()).unwrap().replace("u1", "u2").into_bytes())
@@ -213,7 +213,7 @@ fn an_export_ends_with_a_seal_and_holds_what_was_there() {
 }
 
 #[test]
-fn an_entry_becomes_an_event() {
+fn an_entry_becomes_a_cloudevents_event() {
     let (events, found) = export(&log(), Format::CloudEvents);
     assert!(found.is_ok());
     let events: Vec<serde_json::Value> = events.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -233,7 +233,7 @@ fn an_entry_becomes_an_event() {
 }
 
 #[test]
-fn an_entry_becomes_a_record_of_otlp() {
+fn an_entry_becomes_an_otlp_record() {
     let (requests, found) = export(&log(), Format::Otlp);
     assert!(found.is_ok());
     let requests: Vec<serde_json::Value> = requests.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -265,7 +265,7 @@ fn an_entry_becomes_a_record_of_otlp() {
 }
 
 #[test]
-fn an_entry_becomes_an_event_of_ocsf() {
+fn an_entry_becomes_an_ocsf_event() {
     let (events, found) = export(&log(), Format::Ocsf);
     assert!(found.is_ok());
     let events: Vec<serde_json::Value> = events.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
