@@ -1,47 +1,47 @@
-//! Whether the clocks of one node run alike.
+//! Checks that a node's own clocks run at the same rate.
 //!
-//! Everything rests on clocks that drift apart by no more than a bound, and that cannot be seen from inside one clock. But
-//! each machine has two that are driven differently: one follows the clock daemon, and one does not. Where these two drift
-//! apart by more than the bound, one of them is wrong, and nobody knows which.
+//! Lease safety assumes bounded clock drift, which a single clock cannot reveal. However, each machine has two clocks
+//! that are driven differently: the time daemon adjusts one and not the other. If they drift apart by more than the
+//! bound, one of them is wrong, and there is no way to know which.
 //!
-//! A step of one clock alone is another matter: a machine was suspended, or a clock was set. Leases are counted by the clock
-//! that went further, so a step says nothing about how clocks run, and is left out.
+//! A step in only one clock is different: the machine was suspended, or a clock was set. Leases expire by the clock
+//! that advanced further, and a step says nothing about clock rates, so steps are excluded from the comparison.
 
 use std::time::Duration;
 
 use crate::clock::Reading;
 use crate::parameters::Drift;
 
-/// The shortest time over which clocks are compared. Looking at both takes time, too.
+/// The shortest interval over which the clocks are compared, because reading both also takes time.
 const COMPARED_MIN: Duration = Duration::from_secs(5);
-/// The longest, so that what was long ago does not hide what is now.
+/// The longest interval, so that old history does not mask recent drift.
 const COMPARED_MAX: Duration = Duration::from_mins(1);
-/// What may lie between looking at one clock and at the other, on a busy machine.
+/// The tolerated delay between reading one clock and the other on a busy machine.
 const BETWEEN_LOOKS_MAX: Duration = Duration::from_millis(100);
 
-/// How the clocks of this node have run.
+/// Tracks the relative rate of this node's clocks.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Agreement {
-    /// From when on they are compared.
+    /// The start of the current comparison interval.
     since: Option<Reading>,
-    /// The last look.
+    /// The latest reading.
     seen: Option<Reading>,
     found: Option<Disagreement>,
 }
 
-/// The clocks drift apart by more than they may.
+/// The clocks have drifted apart by more than the bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the clocks of this node disagree: {boot:?} by CLOCK_BOOTTIME are {raw:?} by CLOCK_MONOTONIC_RAW")]
 pub struct Disagreement {
-    /// The time that has passed by one clock.
+    /// The elapsed time by `CLOCK_BOOTTIME`.
     pub boot: Duration,
-    /// The same by the other.
+    /// The elapsed time by `CLOCK_MONOTONIC_RAW`.
     pub raw: Duration,
 }
 
 impl Agreement {
-    /// Looks at the clocks, and says whether they agree as far as is known. To be called often: what passes between two looks
-    /// counts as a step of one clock if it is more than [`BETWEEN_LOOKS_MAX`].
+    /// Records a reading and returns whether the clocks agree as far as is known. Must be called often: if the clocks
+    /// diverge by more than [`BETWEEN_LOOKS_MAX`] between two calls, that is treated as a step.
     pub fn look(&mut self, now: &Reading, drift: Drift) -> Result<(), Disagreement> {
         let is_step = self.seen.replace(*now).and_then(|seen| passed(&seen, now)).is_none_or(|passed| {
             let Disagreement { boot, raw } = passed;
@@ -68,7 +68,7 @@ impl Agreement {
     }
 }
 
-/// What has passed by each clock; `None` if one went backwards.
+/// Returns the elapsed time by each clock; `None` if one went backwards.
 fn passed(since: &Reading, now: &Reading) -> Option<Disagreement> {
     Some(Disagreement { boot: now.boot.checked_sub(since.boot)?, raw: now.raw.checked_sub(since.raw)? })
 }
@@ -79,7 +79,7 @@ mod tests {
 
     const LOOK_EVERY_MS: u64 = 100;
 
-    /// Clocks that run at rates in hundredths, looked at for so long.
+    /// Simulated clocks whose rates are given in percent.
     struct Clocks {
         agreement: Agreement,
         now: Reading,
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_that_run_alike_again_agree_again() {
+    fn clocks_agree_again_once_their_rates_match() {
         let mut clocks = Clocks::new();
         assert!(clocks.run(20, 110, 100).is_err());
         assert_eq!(clocks.run(130, 100, 100), Ok(()));
@@ -123,10 +123,10 @@ mod tests {
     fn a_step_of_one_clock_is_no_disagreement() {
         let mut clocks = Clocks::new();
         assert_eq!(clocks.run(20, 100, 100), Ok(()));
-        // The machine was suspended, which one of them does not see.
+        // The machine was suspended, which only one clock counts.
         clocks.now.boot += Duration::from_hours(1);
         assert_eq!(clocks.run(20, 100, 100), Ok(()));
-        // It was set back.
+        // One clock was set back.
         clocks.now.raw -= Duration::from_secs(5);
         assert_eq!(clocks.run(20, 100, 100), Ok(()));
         assert!(clocks.run(20, 100, 107).is_err(), "it is noticed afterwards, too");

@@ -1,4 +1,4 @@
-//! The right to lead (R2): how old the last proof is that nobody else can.
+//! Leadership confirmation (R2): tracks the age of the latest proof that no newer leader existed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,14 +8,14 @@ use portcullis_fault::{Fault, Faults};
 use crate::clock::{Limit, Reading};
 use crate::round::Rounds;
 
-/// What a leader knows of its own right to grant leases.
+/// A leader's evidence that it may grant leases.
 ///
-/// It comes only from rounds of its own. Nothing that the consensus library says about reads, leases or acknowledgement
-/// times counts: those may credit a late answer to a newer question.
+/// It comes only from the leader's own Confirm rounds. The consensus library's read index, leader lease and
+/// acknowledgement times are never used, because they may credit a late reply to a newer request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Authority {
     rounds: Rounds,
-    /// When the newest round that a majority confirmed began.
+    /// The start time of the newest round that a majority confirmed.
     proved: Option<Reading>,
     faults: Faults,
 }
@@ -26,19 +26,20 @@ impl Authority {
         self.rounds.begin(now, voters)
     }
 
-    /// Counts an answer that came in at `now`. Returns whether it completed its round.
+    /// Records a reply that arrived at `now`. Returns whether it completed its round.
     pub fn confirmed(&mut self, now: &Reading, number: u64, voter: u64) -> bool {
         let began = self.rounds.confirmed(now, number, voter);
         self.proved = began.or(self.proved);
         began.is_some()
     }
 
-    /// Returns whether an answer to round `number` still counts for anything.
+    /// Returns whether a reply to round `number` would still be used.
     pub fn awaits(&self, number: u64) -> bool {
         self.rounds.is_open(number)
     }
 
-    /// How long a lease of `length` granted at `now` may last: less by the eager age of the proof. `None` without one.
+    /// Returns how long a lease granted at `now` may last: `length` minus the eager age of the confirmation. Returns
+    /// `None` if there is no confirmation or no time is left.
     pub fn left(&self, now: &Reading, length: Duration) -> Option<Duration> {
         if self.faults.has(Fault::GrantWithoutProof) {
             return Some(length);
@@ -52,12 +53,12 @@ impl Authority {
         (!left.is_zero()).then_some(left)
     }
 
-    /// Moved into the past; see [`Reading::aged`].
+    /// Shifts all times into the past; see [`Reading::aged`].
     pub fn aged(self, by: &Reading) -> Self {
         Self { rounds: self.rounds.aged(by), proved: self.proved.map(|proved| proved.aged(by)), ..self }
     }
 
-    /// Drops what proves nothing at `now` for leases of `length`.
+    /// Drops rounds and confirmations that are too old at `now` to support a lease of `length`.
     pub fn forget(&mut self, now: &Reading, length: Duration) {
         self.rounds.forget(now, length);
         if self.left(now, length).is_none() {
@@ -65,7 +66,7 @@ impl Authority {
         }
     }
 
-    /// The same with a rule broken, if `faults` says so.
+    /// Enables the mutants in `faults`.
     pub fn broken_by(self, faults: Faults) -> Self {
         Self { rounds: self.rounds.broken_by(faults), faults, ..self }
     }
@@ -81,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn the_proof_is_as_old_as_the_question() {
+    fn a_confirmation_is_dated_from_the_start_of_its_round() {
         let mut authority = Authority::default();
         let round = authority.begin(at(10, 10), vec![BTreeSet::from([1, 2, 3])]);
         assert!(!authority.confirmed(&at(11, 11), round, 1));

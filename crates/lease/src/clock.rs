@@ -1,36 +1,38 @@
-//! Elapsed time, measured in two ways, and what is bounded by it.
+//! Two measures of elapsed time, and the deadlines based on them.
 //!
-//! Nothing is synchronised: readings of different nodes are never compared. *Eager* time since an event is the longer of
-//! what the clocks say and counts wherever time limits what a node may do; *lazy* time is the shorter and counts
-//! wherever a node waits for others. A clock daemon may run the monotonic clock fast, and a suspended machine stops it.
+//! Clocks are not synchronised, and readings from different nodes are never compared. The *eager* time since an event
+//! is the larger of two clocks' elapsed times, and is used wherever time limits what a node may do. The *lazy* time is
+//! the smaller of two, and is used wherever a node waits for other nodes. Both are needed because a time daemon may run
+//! the monotonic clock fast, and suspending the machine stops it.
 
 use std::time::Duration;
 
-/// One reading of the clocks of one node that measure elapsed time.
+/// One reading of a node's elapsed-time clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Reading {
-    /// Counts on while the machine is suspended.
+    /// `CLOCK_BOOTTIME`, which keeps running while the machine is suspended.
     pub boot: Duration,
-    /// Never steered by the clock daemon.
+    /// `CLOCK_MONOTONIC_RAW`, which the time daemon never adjusts.
     pub raw: Duration,
-    /// What timers run by.
+    /// `CLOCK_MONOTONIC`, which drives timers.
     pub monotonic: Duration,
 }
 
 impl Reading {
-    /// The longest that may have passed since `earlier`. `None` when a clock went backwards.
+    /// Returns the eager (longest) elapsed time since `earlier`, or `None` if a clock went backwards.
     pub fn eager_since(&self, earlier: &Self) -> Option<Duration> {
         Some(self.boot.checked_sub(earlier.boot)?.max(self.raw.checked_sub(earlier.raw)?))
     }
 
-    /// The shortest that may have passed since `earlier`. Zero when a clock went backwards.
+    /// Returns the lazy (shortest) elapsed time since `earlier`, or zero if a clock went backwards.
     pub fn lazy_since(&self, earlier: &Self) -> Duration {
         let monotonic = self.monotonic.saturating_sub(earlier.monotonic);
         monotonic.min(self.raw.saturating_sub(earlier.raw))
     }
 
-    /// This reading moved into the past, each clock by its reading in `by`. What follows from readings follows from
-    /// their differences, so values that are aged alike decide alike; a checker may so let the present stand still.
+    /// Shifts this reading into the past, each clock by its value in `by`. Decisions depend only on differences between
+    /// readings, so shifting all values equally changes no decision. This lets the model checker keep the current time
+    /// fixed.
     pub fn aged(self, by: &Self) -> Self {
         Self {
             boot: self.boot.saturating_sub(by.boot),
@@ -40,9 +42,10 @@ impl Reading {
     }
 }
 
-/// Until when a node may do something: eager time since an event stays below a length.
+/// A deadline on what a node may do. It holds while the eager time since an event is below a length.
 ///
-/// It is one value, so that readers that race with a renewal see one expiry and never half of two. The default never holds.
+/// It is a single value, so that a reader racing with a renewal sees one expiry and never parts of two. The default
+/// never holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Limit {
     event: Reading,
@@ -50,34 +53,34 @@ pub struct Limit {
 }
 
 impl Limit {
-    /// Begins at the event, not at the moment when its answer came back.
+    /// Creates a limit that starts at the event, such as sending a request, and not when the reply arrives.
     pub fn new(event: Reading, length: Duration) -> Self {
         Self { event, length }
     }
 
-    /// Returns whether `now` is within the limit. A clock that reads earlier than the event proves nothing: not within.
+    /// Returns whether `now` is within the limit. False if a clock reads earlier than the event.
     pub fn holds(&self, now: &Reading) -> bool {
         now.eager_since(&self.event).is_some_and(|age| age < self.length)
     }
 
-    /// What is left of it at `now`; zero when nothing is.
+    /// Returns the remaining time at `now`, or zero if the limit does not hold.
     pub fn left(&self, now: &Reading) -> Duration {
         now.eager_since(&self.event).map_or(Duration::ZERO, |age| self.length.saturating_sub(age))
     }
 
-    /// Returns whether this limit ends no earlier than `other` by every clock, so that it may take its place.
+    /// Returns whether this limit ends no earlier than `other` by both eager clocks, so that it may replace it.
     pub fn outlasts(&self, other: &Self) -> bool {
         self.event.boot + self.length >= other.event.boot + other.length
             && self.event.raw + self.length >= other.event.raw + other.length
     }
 
-    /// Moved into the past; see [`Reading::aged`].
+    /// Shifts the limit into the past; see [`Reading::aged`].
     pub fn aged(self, by: &Reading) -> Self {
         Self { event: self.event.aged(by), ..self }
     }
 }
 
-/// How long a node waits for others: lazy time since an event reaches a length. The default is over.
+/// A wait for other nodes. It is over when the lazy time since an event reaches a length. The default is already over.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Wait {
     monotonic: Duration,
@@ -85,12 +88,12 @@ pub struct Wait {
 }
 
 impl Wait {
-    /// Waits for `length` from `event` on.
+    /// Creates a wait of `length` from `event`.
     pub fn new(event: &Reading, length: Duration) -> Self {
         Self { monotonic: event.monotonic + length, raw: event.raw + length }
     }
 
-    /// Waits for what is left of `length` when `credit` of it had passed before `event`.
+    /// Creates a wait for the rest of `length`, of which `credit` had elapsed before `event`.
     pub fn with_credit(event: &Reading, credit: Duration, length: Duration) -> Self {
         Self::new(event, length.saturating_sub(credit))
     }
@@ -100,22 +103,22 @@ impl Wait {
         now.monotonic >= self.monotonic && now.raw >= self.raw
     }
 
-    /// Returns whether the wait is over by the faster clock, which is too early.
+    /// Returns whether the wait is over by the faster clock. That is too early, so only a mutant uses it.
     pub(crate) fn is_over_by_either(&self, now: &Reading) -> bool {
         now.monotonic >= self.monotonic || now.raw >= self.raw
     }
 
-    /// What is left of it at `now`; zero when it is over.
+    /// Returns the remaining time at `now`, or zero if the wait is over.
     pub fn left(&self, now: &Reading) -> Duration {
         self.monotonic.saturating_sub(now.monotonic).max(self.raw.saturating_sub(now.raw))
     }
 
-    /// Moved into the past; see [`Reading::aged`].
+    /// Shifts the wait into the past; see [`Reading::aged`].
     pub fn aged(self, by: &Reading) -> Self {
         Self { monotonic: self.monotonic.saturating_sub(by.monotonic), raw: self.raw.saturating_sub(by.raw) }
     }
 
-    /// The wait that is over when both are.
+    /// Returns the wait that is over when both are.
     pub fn and(self, other: Self) -> Self {
         Self { monotonic: self.monotonic.max(other.monotonic), raw: self.raw.max(other.raw) }
     }
@@ -154,7 +157,7 @@ mod tests {
         let start = reading(0, 0, 0);
         let (limit, wait) = (Limit::new(start, ms(100)), Wait::new(&start, ms(100)));
         assert!(limit.holds(&reading(99, 99, 500)));
-        // A suspended machine: only the boot clock went on.
+        // A suspended machine: only the boot clock advanced.
         assert!(!limit.holds(&reading(100, 20, 20)));
         assert!(!wait.is_over(&reading(100, 20, 20)));
         assert_eq!(wait.left(&reading(100, 20, 30)), ms(80));
@@ -180,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn time_that_has_passed_before_counts_once() {
+    fn time_already_elapsed_is_credited_to_a_wait() {
         let now = reading(0, 0, 0);
         assert_eq!(Wait::with_credit(&now, ms(30), ms(100)).left(&now), ms(70));
         assert!(Wait::with_credit(&now, ms(300), ms(100)).is_over(&now));

@@ -1,4 +1,5 @@
-//! The fence (R8): how long a new leader declares nothing, so that every lease of the leaders before it has run out.
+//! The fence (R8): the period in which a new leader declares nothing visible, until all leases from earlier leaders
+//! have expired.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,62 +7,64 @@ use std::time::Duration;
 use crate::clock::{Reading, Wait};
 use crate::terms::Terms;
 
-/// What a granted vote promises, and when it came in.
+/// The promise carried by a granted vote, and when it arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Promise {
-    /// The new leader's clocks when the vote came in.
+    /// The new leader's clock reading when the vote arrived.
     pub received: Reading,
-    /// The lazy time, by the voter, since it last answered any leader of an older epoch. Zero when it led itself, or has
-    /// started since: it cannot know then.
+    /// The lazy time, on the voter's clocks, since it last replied to any leader of an older epoch. Zero if the voter
+    /// was itself a leader or has restarted since, because it then cannot know.
     pub silent: Duration,
 }
 
-/// What a new leader waits for before it may declare anything. It may replicate, commit and grant at once.
+/// The condition that a new leader waits for before it may declare anything visible. It may replicate, commit and grant
+/// leases immediately.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Fence {
     wait: Wait,
-    /// Who still has to drop older leases for the fence to fall early.
+    /// The nodes that must still drop their older leases for the fence to be lifted early.
     holding: BTreeSet<u64>,
 }
 
 impl Fence {
-    /// A fence from the moment of becoming leader. `terms` bound what is applied, what is not settled, and what any entry
-    /// of the own log configures. `holding` are all voters, and all who are rostered by any roster of which leases may be
-    /// left.
+    /// Creates a fence that starts when the node became leader. `terms` must bound the applied configuration, all
+    /// unsettled ones, and the configuration in any entry of the leader's log. `holding` must contain all voters and
+    /// every node on any roster under which leases may remain.
     pub fn new(became: &Reading, terms: Terms, holding: BTreeSet<u64>) -> Self {
         Self { wait: Wait::new(became, terms.fence()), holding }
     }
 
-    /// A fence that is shorter by what all voters who elected this leader promise. `None` when there is no promise.
+    /// Creates a fence that is shortened as far as the promises of all voters that elected this leader allow. Returns
+    /// `None` if there are no promises.
     pub fn promised(promises: &[Promise], terms: Terms, holding: BTreeSet<u64>) -> Option<Self> {
         let silent = |vote: &Promise| terms.drift.shortest(vote.silent);
         let waits = promises.iter().map(|vote| Wait::with_credit(&vote.received, silent(vote), terms.fence()));
         Some(Self { wait: waits.reduce(Wait::and)?, holding })
     }
 
-    /// Counts that `node` has, for this epoch, a persisted vote no lower than it and no lease of an older one.
+    /// Records that `node` has persisted a vote of at least this epoch and holds no lease of an older one.
     pub fn dropped_by(&mut self, node: u64) {
         self.holding.remove(&node);
     }
 
-    /// Moved into the past; see [`Reading::aged`].
+    /// Shifts the fence into the past; see [`Reading::aged`].
     pub fn aged(self, by: &Reading) -> Self {
         Self { wait: self.wait.aged(by), ..self }
     }
 
-    /// Drops what no longer matters once the fence is over.
+    /// Clears the fence's state once it is over.
     pub fn forget(&mut self, now: &Reading) {
         if self.is_over(now) {
             *self = Self { wait: Wait::default(), holding: BTreeSet::new() };
         }
     }
 
-    /// Returns whether the leader may declare.
+    /// Returns whether the leader may declare entries visible.
     pub fn is_over(&self, now: &Reading) -> bool {
         self.holding.is_empty() || self.wait.is_over(now)
     }
 
-    /// What is left of it at `now`.
+    /// Returns the remaining time at `now`.
     pub fn left(&self, now: &Reading) -> Duration {
         if self.holding.is_empty() { Duration::ZERO } else { self.wait.left(now) }
     }
@@ -77,7 +80,7 @@ mod tests {
         Reading { boot: time, raw: time, monotonic: time }
     }
 
-    /// They last 2.02 s by a slow clock.
+    /// Lease bounds whose fence is 2.02 s, including the drift margin.
     fn terms() -> Terms {
         Parameters::local().terms()
     }
@@ -94,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn the_voter_that_was_silent_for_the_shortest_time_counts() {
+    fn the_voter_with_the_shortest_silence_determines_the_fence() {
         let vote = |received, silent| Promise { received: at(received), silent: Duration::from_millis(silent) };
         let promises = [vote(1_000, 1_000), vote(1_010, 500)];
         let fence = Fence::promised(&promises, terms(), everyone()).unwrap();
@@ -103,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fence_falls_when_everyone_has_dropped_older_leases() {
+    fn the_fence_is_lifted_when_all_nodes_have_dropped_older_leases() {
         let mut fence = Fence::new(&at(0), terms(), everyone());
         fence.dropped_by(1);
         fence.dropped_by(2);

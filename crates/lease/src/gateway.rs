@@ -1,31 +1,36 @@
-//! Direct acknowledgements (R5b): when the node that took a write may answer it, without waiting to be told that it is
-//! visible, nor by the leader that it is committed.
+//! Direct acknowledgement (R5b): when the gateway, which is the node that received a write, may acknowledge it without
+//! waiting to hear that the entry is visible, or to hear from the leader that it is committed.
 //!
-//! **Who could miss it.** Whoever could still answer without the entry was live at the leader when the leader had appended it,
-//! or has been granted a lease since, and such a lease is of no use before its holder has the entry. So the gateway waits for
-//! those that the leader lists. It never stops to wait for one of them because a lease must have run out: the holder may have
-//! renewed it, and keeps its old barrier. Who cannot get the acknowledgements waits until the entry is visible.
+//! **Which holders could miss the entry.** Any holder that could still serve a read without the entry either had a live
+//! session at the leader after the append, or has been granted a lease since. A lease of the second kind is unusable
+//! until its holder has the entry. So the gateway waits for the sessions that the leader lists. It never stops waiting
+//! for one because its lease should have expired: the holder may have renewed the lease, which keeps the old barrier.
+//! If the gateway cannot get the acknowledgements, it waits until the entry is visible.
 //!
-//! **Whether it lasts.** Voters say what they have on disk ([`Stored`]), and the gateway counts as the leader would: an entry of
-//! epoch e is committed once a majority of the voters, of both sets while they change, has taken it or a later entry of e from
-//! the leader of e, onto its disk. It is committed whether its leader knows it or not, still leads or not, since it rests on
-//! nothing but what those voters did, in this order: each had the entry on its way to disk before it gave any vote of a newer
-//! epoch. A later leader needs a vote of one of them, who refuses it to a log that ends before the entry; so every later leader
-//! has it, and nobody ever cuts it off. What voters do afterwards, to vote, to restart, to lose their power, changes nothing of
-//! that, so a note of theirs may come however late.
+//! **Whether the entry is committed.** Voters report what they have on disk ([`Stored`]), and the gateway counts as the
+//! leader would. An entry of epoch e is committed once a majority of the voters (of both sets, in a joint membership)
+//! has received it or a later entry of e from the leader of e and written it to disk. This holds whether or not that
+//! leader knows it or is still the leader, because it depends only on the order of those voters' actions: each
+//! submitted the entry to its disk before it granted any vote in a newer epoch. A later leader needs a vote from one of
+//! them, and that voter rejects any candidate whose log ends before the entry. So every later leader has the entry, and
+//! it is never truncated. Nothing that the voters do afterwards (voting, restarting, losing power) changes this, so
+//! their reports may arrive arbitrarily late.
 //!
-//! A voter that has got the entry from a leader of a *newer* epoch is no proof: it may have voted before, for somebody who
-//! lacks it. Nor is an entry of a newer epoch at that place, which may be another one.
+//! A voter that received the entry from the leader of a *newer* epoch proves nothing, because it may have voted earlier
+//! for a candidate that lacks the entry. Nor does a stored entry of a newer epoch, because the entry at that index may
+//! be a different one.
 //!
-//! **Who votes** is what the leader's log says up to the entry. The leader may look later, as it may when it commits the entry
-//! itself. While both sets vote, it asks for more. When the new one alone votes, that both do is committed: an entry before that
-//! is committed with it, and one behind it is safe, since whoever is elected from then on needs a majority of the new set. It
-//! must not look earlier.
+//! **Which nodes are voters** is determined by the leader's log up to the entry. The leader may read the membership
+//! later, just as it may when it commits the entry itself. If the membership is joint by then, that only requires more
+//! acknowledgements. If the new set alone votes by then, the joint membership is committed. An entry before the joint
+//! membership is committed with it, and an entry after it is safe, because any leader elected from then on needs a
+//! majority of the new set. The leader must not read the membership before the append.
 //!
-//! An answer declares nothing. What is visible is still for the leader to say. But the leader may then lead without knowing that
-//! an entry is committed of which somebody was told, so whoever asks it how far a fresh answer reaches is told of everything that
-//! it has listed ([`Leader::answerable`](crate::Leader::answerable)). A later leader knows nothing of that and need not: it says
-//! nothing before an entry of its own is committed, which comes behind.
+//! A direct acknowledgement declares nothing visible; only the leader does that. However, the leader may then be
+//! unaware that an entry already acknowledged to a client is committed. Its read index therefore covers every entry
+//! that it has listed ([`Leader::answerable`](crate::Leader::answerable)). A later leader does not know these listings
+//! and does not need to: it returns no read index until an entry of its own is committed, and that entry comes after
+//! them.
 
 use std::collections::BTreeSet;
 
@@ -36,71 +41,74 @@ use crate::holder::Registered;
 use crate::log::{Epoch, Position};
 use crate::round::is_majority;
 
-/// What the leader says of an entry after it has appended it.
+/// The listing that the leader sends to the gateway after it has appended an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Listed {
     /// The entry.
     pub entry: Position,
-    /// The sessions that were live then: node and incarnation of each.
+    /// The sessions that were live at that time, as pairs of node and incarnation.
     pub sessions: BTreeSet<(u64, u64)>,
-    /// Who votes: one set, or two while that changes. Looked at after the append.
+    /// The voters: one set, or two in a joint membership. Read after the append.
     pub voters: Vec<BTreeSet<u64>>,
 }
 
-/// What a voter says of its disk. It is true for ever, so it names no start of its process.
+/// A voter's report of what is on its disk. It stays valid across restarts, so it names no incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Stored {
-    /// Who.
+    /// The reporting node.
     pub node: u64,
-    /// Everything up to this entry is on its disk, and came from the leader of the entry's epoch.
+    /// The log is on disk up to this entry, as received from the leader of the entry's epoch.
     pub entry: Position,
 }
 
 impl Stored {
-    /// What `node` may say once entries up to `last` are on its disk, which it took from the leader of `leader`: nothing, where
-    /// they are of an older epoch. `None` as well where its vote was for no leader at that time.
+    /// Returns the report that `node` may send once entries up to `last`, received from the leader of epoch `leader`,
+    /// are on its disk. Returns `None` if `last` is from an older epoch, or if the node's vote named no leader at the
+    /// time.
     pub fn new(node: u64, leader: Option<Epoch>, last: Position, faults: Faults) -> Option<Self> {
         let is_own = leader == Some(last.epoch) || leader.is_some() && faults.has(Fault::StoredFromAnybody);
         (is_own && last.index > 0).then_some(Self { node, entry: last })
     }
 }
 
-/// What a node keeps of one write that it took.
+/// The gateway's state for one write.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Gateway {
     entry: Position,
-    /// Those listed that have not acknowledged it.
+    /// The listed sessions that have not acknowledged the entry.
     lacking: BTreeSet<(u64, u64)>,
     voters: Vec<BTreeSet<u64>>,
-    /// Who has it on disk.
+    /// The nodes that have the entry on disk.
     stored_by: BTreeSet<u64>,
     is_committed: bool,
     faults: Faults,
 }
 
 impl Gateway {
-    /// Begins with what the leader lists. What was said before counts if it is noted again.
+    /// Starts from the leader's listing. The caller must replay any reports that arrived before it.
     pub fn new(listed: Listed) -> Self {
         let Listed { entry, sessions, voters } = listed;
         let (stored_by, faults) = (BTreeSet::new(), Faults::default());
         Self { entry, lacking: sessions, voters, stored_by, is_committed: false, faults }
     }
 
-    /// The entry of the write.
+    /// Returns the write's entry.
     pub fn entry(&self) -> Position {
         self.entry
     }
 
-    /// Notes what a holder has registered. Another start of its process acknowledges nothing for the one that is listed.
+    /// Records a holder's registration. A registration by another incarnation does not apply to the listed one.
     ///
-    /// An entry of a newer epoch counts, too: if this one is committed in its epoch, it precedes all entries of newer ones.
+    /// Registering an entry of a newer epoch also suffices: if this entry is committed in its epoch, it precedes all
+    /// entries of newer epochs.
     pub fn registered(&mut self, registered: Registered) {
         if registered.entry >= self.entry {
             self.lacking.remove(&(registered.node, registered.incarnation));
         }
     }
 
-    /// Notes what a node has on disk. Only voters count, and only entries of this epoch: a newer one proves nothing here.
+    /// Records what a node has on disk. Only voters and only entries of this epoch are counted; a newer epoch proves
+    /// nothing here.
     pub fn stored(&mut self, stored: Stored) {
         let Stored { node, entry } = stored;
         let is_of_epoch = entry.epoch == self.entry.epoch || self.faults.has(Fault::StoredOfAnyEpoch);
@@ -116,23 +124,23 @@ impl Gateway {
         };
     }
 
-    /// Notes that everything up to `entry` is committed, where the leader of its epoch has said so. A commit of another
-    /// epoch proves nothing: what lies at the index may be another entry.
+    /// Records a leader's report that everything up to `entry`, which is of that leader's epoch, is committed. A commit
+    /// in another epoch proves nothing, because the index may hold a different entry.
     pub fn committed(&mut self, entry: Position) {
         self.is_committed |= entry.epoch == self.entry.epoch && entry.index >= self.entry.index;
     }
 
-    /// Returns whether the writer may be answered: no read that begins from now on can miss the entry.
+    /// Returns whether the write may be acknowledged, because no read that begins from now on can miss the entry.
     pub fn may_answer(&self) -> bool {
         self.is_committed && self.lacking.is_empty()
     }
 
-    /// Node and incarnation of those that have not acknowledged the entry.
+    /// Returns the node and incarnation of each session that has not acknowledged the entry.
     pub fn lacking(&self) -> impl Iterator<Item = (u64, u64)> {
         self.lacking.iter().copied()
     }
 
-    /// The same with a rule broken, if `faults` says so.
+    /// Enables the mutants in `faults`.
     pub fn broken_by(self, faults: Faults) -> Self {
         Self { faults, ..self }
     }
@@ -142,7 +150,7 @@ impl Gateway {
 mod tests {
     use super::*;
 
-    /// Of entry 2.5, which nodes 1 and 3 have to acknowledge, each in its seventh start.
+    /// A gateway for entry 2.5, which incarnation 7 of nodes 1 and 3 must acknowledge.
     fn gateway() -> Gateway {
         gateway_of(&[(1, 7), (3, 7)], &[&[1, 2, 3]])
     }
@@ -161,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn r5b_a_write_is_answered_once_all_listed_have_it_and_it_is_committed() {
+    fn r5b_a_write_is_acknowledged_once_committed_and_registered_by_all_listed() {
         let mut gateway = gateway();
         gateway.registered(registered(1, 7, Position::new(2, 5)));
         gateway.committed(Position::new(2, 6));
@@ -172,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn r5b_what_is_not_committed_is_not_answered() {
+    fn r5b_an_uncommitted_write_is_not_acknowledged() {
         let mut gateway = gateway_of(&[], &[&[1, 2, 3]]);
         assert!(!gateway.may_answer());
         gateway.committed(Position::new(2, 4));
@@ -184,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn r5b_acknowledgements_count_by_epoch_and_index() {
+    fn r5b_registrations_are_compared_by_epoch_and_index() {
         let mut gateway = gateway();
         gateway.committed(Position::new(2, 5));
         gateway.registered(registered(1, 7, Position::new(1, 9)));
@@ -195,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn r5b_another_start_of_a_process_acknowledges_nothing() {
+    fn r5b_a_registration_by_another_incarnation_is_ignored() {
         let mut gateway = gateway();
         gateway.registered(registered(1, 8, Position::new(2, 5)));
         assert_eq!(gateway.lacking().count(), 2);
@@ -218,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn r5b_while_voters_change_both_sets_are_asked() {
+    fn r5b_a_joint_membership_needs_a_majority_of_both_sets() {
         let mut gateway = gateway_of(&[], &[&[1, 2, 3], &[3, 4, 5]]);
         (1..=3).for_each(|node| gateway.stored(stored(node, Position::new(2, 5))));
         assert!(!gateway.may_answer());
@@ -230,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn r5b_a_voter_speaks_of_entries_that_it_has_from_their_leader() {
+    fn r5b_a_voter_reports_only_entries_received_from_their_own_leader() {
         let new = |leader, last| Stored::new(1, leader, last, Faults::default());
         let entry = Position::new(2, 5);
         assert_eq!(new(Some(Epoch(2)), entry), Some(stored(1, entry)));

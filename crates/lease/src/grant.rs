@@ -6,91 +6,92 @@ use serde::{Deserialize, Serialize};
 
 use crate::log::{Epoch, Position};
 
-/// A holder asks for a lease.
+/// A holder's request for a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Request {
-    /// Who asks.
+    /// The requesting node.
     pub node: u64,
-    /// Which start of its process asks.
+    /// The incarnation of its process.
     pub incarnation: u64,
-    /// Counts the requests of this incarnation.
+    /// The request's sequence number within this incarnation.
     pub number: u64,
-    /// The last entry that it has registered.
+    /// The last entry that the holder has registered.
     pub registered: Position,
-    /// The index up to which its answers reach.
+    /// The index of the state from which the holder serves reads.
     pub base: u64,
 }
 
-/// The leader grants a lease.
+/// A lease granted by the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Grant {
-    /// Of the leader.
+    /// The leader's epoch.
     pub epoch: Epoch,
-    /// Of the request.
+    /// The incarnation in the request.
     pub incarnation: u64,
-    /// Of the request.
+    /// The request's number.
     pub number: u64,
-    /// How long it lasts from the moment when the holder sent its request.
+    /// The lease's duration, measured from when the holder sent its request.
     pub length: Duration,
-    /// The last entry in the leader's log. The lease is of no use before the holder's log contains it.
+    /// The last entry in the leader's log. The lease is unusable until the holder's log contains it.
     pub barrier: Position,
     /// The highest index declared visible.
     pub visible: u64,
 }
 
-/// Why the leader granted nothing. The holder asks again at the next renewal.
+/// The reason why the leader refused a lease. The holder retries at its next renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error, Serialize, Deserialize)]
 pub enum Refusal {
-    /// No majority has confirmed the leader for as long as a lease lasts.
+    /// No majority has confirmed the leader within the last lease length.
     #[error("the leader has not been confirmed by a majority within the lease length")]
     Unconfirmed,
-    /// The roster does not name the node.
+    /// The node is not on the roster.
     #[error("node {node} is not on the lease roster")]
     NotRostered {
-        /// Who asked.
+        /// The requesting node.
         node: u64,
     },
-    /// Its answers would wait for too many entries.
+    /// The node's reads would wait for too many entries.
     #[error("node {node} is {behind} entries behind")]
     BaseBehind {
-        /// Who asked.
+        /// The requesting node.
         node: u64,
-        /// Entries between its base and what is committed.
+        /// The number of entries between its base and the commit index.
         behind: u64,
     },
-    /// It does not acknowledge what it is sent, so with a lease it would hold up writes.
+    /// The node is not acknowledging entries, so it would block writes if it held a lease.
     #[error("node {node} has left an entry unacknowledged for {since:?}")]
     NoProgress {
-        /// Who asked.
+        /// The requesting node.
         node: u64,
         /// How long ago the entry was appended.
         since: Duration,
     },
-    /// It was lost while it held up writes, or acknowledged slowly again and again. It may ask again once the time is over.
+    /// The node's session expired while it was blocking writes, or it repeatedly acknowledged slowly. It may request a
+    /// lease again after the quarantine.
     #[error("node {node} has held up writes and gets no lease for another {left:?}")]
     Quarantined {
-        /// Who asked.
+        /// The requesting node.
         node: u64,
-        /// For how much longer.
+        /// The remaining quarantine time.
         left: Duration,
     },
-    /// A request that the leader has answered before, or a session that was released since.
+    /// The request is no newer than one already granted, or a release has voided it.
     #[error("request {number} of node {node} is no newer than one that was answered")]
     Stale {
-        /// Who asked.
+        /// The requesting node.
         node: u64,
-        /// Of the request.
+        /// The request's number.
         number: u64,
     },
 }
 
-/// A holder gives its lease back.
+/// A holder's release of its lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Release {
-    /// Who gives it back.
+    /// The releasing node.
     pub node: u64,
-    /// Which start of its process.
+    /// The incarnation of its process.
     pub incarnation: u64,
-    /// Grants of requests up to this number are void at the holder.
+    /// The holder has voided the grants for all requests up to this number.
     pub up_to: u64,
 }

@@ -1,4 +1,4 @@
-//! The holder's side: it registers entries, keeps leases and says whether a read may be answered (R1, R4, R6, R7, R9).
+//! The holder's side: registers entries, keeps leases and decides whether a read may be served (R1, R4, R6, R7, R9).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use crate::grant::{Grant, Release, Request};
 use crate::log::{Epoch, LogShape, Position};
 use crate::read::Mark;
 
-/// Requests that may be under way at once; answers to older ones come too late to be of use.
+/// The maximum number of outstanding requests. Replies to older ones would arrive too late to be useful.
 pub const REQUESTS_MAX: usize = 64;
 
-/// One replica since the start of its process.
+/// The lease state of one incarnation of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Holder {
     node: u64,
@@ -25,12 +25,12 @@ pub struct Holder {
     visible: u64,
     base: u64,
     last_request: u64,
-    /// When each request that may still be answered was sent.
+    /// The send time of each outstanding request.
     sent: BTreeMap<u64, Reading>,
     lease: Option<Lease>,
-    /// Of a newer epoch; it takes over once it is usable.
+    /// A lease of a newer epoch, which takes over once it is usable.
     next: Option<Lease>,
-    /// The newest reading seen, by which a clock that goes backwards shows.
+    /// The latest reading, kept to detect a clock that goes backwards.
     seen: Option<Reading>,
     faults: Faults,
 }
@@ -42,52 +42,54 @@ struct Lease {
     barrier: Position,
 }
 
-/// What a holder says once it has registered an entry. It leaves with the append, before the entry is on disk.
+/// A holder's acknowledgement that it has registered an entry. It is sent during the append, before the entry is on
+/// disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Registered {
-    /// Who.
+    /// The holder.
     pub node: u64,
-    /// Which start of its process.
+    /// The incarnation of its process.
     pub incarnation: u64,
     /// The last entry registered.
     pub entry: Position,
 }
 
-/// Why a grant was not taken. What the holder has stays as it was.
+/// The reason why a holder rejected a grant. Its leases are unaffected by the grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Refused {
-    /// It answers a request of another start of the process.
+    /// The grant is for a request from another incarnation.
     #[error("a grant for incarnation {granted}, and this is {own}")]
     Incarnation {
-        /// Of the grant.
+        /// The grant's incarnation.
         granted: u64,
-        /// Of this process.
+        /// This process's incarnation.
         own: u64,
     },
-    /// It answers a request that was never sent, was answered before, or was voided by a release.
+    /// The grant is for a request that was never sent, was already answered, or was voided by a release.
     #[error("a grant for request {number}, which is not under way")]
     NotRequested {
-        /// Of the grant.
+        /// The request number in the grant.
         number: u64,
     },
     /// The persisted vote is of a newer epoch.
     #[error("a grant of epoch {}, and this node has voted in epoch {}", .granted.0, .vote.0)]
     Epoch {
-        /// Of the grant.
+        /// The grant's epoch.
         granted: Epoch,
-        /// Of the persisted vote.
+        /// The epoch of the persisted vote.
         vote: Epoch,
     },
-    /// It came back too late, or a clock went backwards.
+    /// The grant arrived too late, or a clock went backwards.
     #[error("a grant that had run out when it came in")]
     RunOut,
 }
 
 impl Holder {
-    /// A replica that has just started (R9): no lease, and as visible only what a purge or a snapshot proves so.
+    /// Creates the state of a replica that has just started (R9). It has no lease, and `visible` must be only what a
+    /// purge or a snapshot proves visible.
     ///
-    /// `incarnation` is durable and higher than that of every earlier start. `log` holds the entries above `applied`
-    /// too. Nothing is served until what is visible reaches `applied`.
+    /// `incarnation` must be durable and higher than that of every earlier start. `log` includes the entries above
+    /// `applied`. No read is served until the visible index reaches `applied`.
     pub fn new(node: u64, incarnation: u64, log: LogShape, vote: Epoch, visible: u64, applied: u64) -> Self {
         Self {
             node,
@@ -105,21 +107,21 @@ impl Holder {
         }
     }
 
-    /// Registers an entry (R1). To be called inside the append, before anything acknowledges it.
+    /// Registers an entry (R1). Must be called inside the append, before anything acknowledges the entry.
     pub fn appended(&mut self, entry: Position) -> Registered {
         self.log.append(entry);
         self.promote();
         self.registration()
     }
 
-    /// Forgets the entries above `index`, which another leader's will replace (R1).
+    /// Unregisters the entries above `index`, which will be replaced by another leader's (R1).
     pub fn truncated_after(&mut self, index: u64) -> Registered {
         self.log.truncate_after(index);
         self.registration()
     }
 
-    /// Moves past a snapshot, which ends with an entry that is visible (R11). Entries behind it that the log already holds
-    /// stay registered.
+    /// Advances past a snapshot, whose last entry is visible (R11). If the log already contains that entry, the entries
+    /// after it stay registered.
     pub fn skipped_to(&mut self, last: Position) -> Registered {
         if self.log.at(last.index) != Some(last) {
             self.log = LogShape::ending_at(last);
@@ -129,24 +131,24 @@ impl Holder {
         self.registration()
     }
 
-    /// Takes the state of a snapshot in place of its own (R11).
+    /// Replaces the replica's state with a snapshot (R11).
     pub fn installed(&mut self, last: Position) -> Registered {
         let registered = self.skipped_to(last);
         self.base = self.base.max(last.index);
         registered
     }
 
-    /// What this replica has registered: all of its log.
+    /// Returns this replica's registration, which covers its whole log.
     pub fn registration(&self) -> Registered {
         Registered { node: self.node, incarnation: self.incarnation, entry: self.log.last() }
     }
 
-    /// Notes the epoch of a vote that was persisted. Grants of older ones are refused from now on (R4).
+    /// Records the epoch of a persisted vote. Grants from older epochs are rejected from now on (R4).
     pub fn voted(&mut self, epoch: Epoch) {
         self.vote = self.vote.max(epoch);
     }
 
-    /// Asks for a lease (R4). `now` must have been read before the request is sent.
+    /// Creates a lease request (R4). `now` must have been read before the request is sent.
     pub fn request(&mut self, now: Reading) -> Request {
         self.observe(&now);
         self.last_request += 1;
@@ -163,17 +165,17 @@ impl Holder {
         }
     }
 
-    /// How many requests this start of the process has made.
+    /// Returns the number of requests that this incarnation has made.
     pub fn requests(&self) -> u64 {
         self.last_request
     }
 
-    /// Returns whether a grant for request `number` would still be taken; a driver may give up the others.
+    /// Returns whether request `number` is still outstanding. A driver may abandon the others.
     pub fn awaits(&self, number: u64) -> bool {
         self.sent.contains_key(&number)
     }
 
-    /// Takes a grant (R4). It counts from the moment when its request was sent.
+    /// Accepts a grant (R4). The lease is measured from when its request was sent.
     pub fn granted(&mut self, now: &Reading, grant: Grant) -> Result<(), Refused> {
         let Grant { epoch, incarnation, number, length, barrier, visible } = grant;
         if incarnation != self.incarnation && !self.faults.has(Fault::AnyIncarnation) {
@@ -212,14 +214,14 @@ impl Holder {
         });
     }
 
-    /// Lets the newer lease take over once its barrier is in the log.
+    /// Switches to the newer lease once its barrier is in the log.
     fn promote(&mut self) {
         if self.next.is_some_and(|next| next.reached(&self.log, self.faults)) {
             self.lease = self.next.take();
         }
     }
 
-    /// Gives up every lease and voids every request under way (R4, R9).
+    /// Releases all leases and voids all outstanding requests (R4, R9).
     pub fn release(&mut self) -> Release {
         self.lease = None;
         self.next = None;
@@ -229,7 +231,8 @@ impl Holder {
         Release { node: self.node, incarnation: self.incarnation, up_to: self.last_request }
     }
 
-    /// Gives up leases of epochs before `epoch`. With a persisted vote no lower it may tell that leader so (R8).
+    /// Drops the leases of epochs before `epoch`. Returns whether the holder may report this to that epoch's leader,
+    /// which requires a persisted vote of at least `epoch` (R8).
     pub fn drop_older(&mut self, epoch: Epoch) -> bool {
         if !self.faults.has(Fault::DroppedInWords) {
             self.lease = self.lease.filter(|lease| lease.epoch >= epoch);
@@ -239,25 +242,25 @@ impl Holder {
         self.vote >= epoch || self.faults.has(Fault::DroppedWithoutVote)
     }
 
-    /// Notes that everything up to `index` is visible (R6).
+    /// Records that everything up to `index` is visible (R6).
     pub fn declared(&mut self, index: u64) {
         self.visible = self.visible.max(index);
     }
 
-    /// The highest index that this replica knows to be visible.
+    /// Returns the highest index that this replica knows to be visible.
     pub fn visible(&self) -> u64 {
         self.visible
     }
 
-    /// Up to where the published state may reach when entries up to `applied` have been applied (R6).
+    /// Returns the highest index that may be published when entries up to `applied` have been applied (R6).
     pub fn base_max(&self, applied: u64) -> u64 {
         if self.faults.has(Fault::PublishAtApplied) { applied } else { self.visible.min(applied) }
     }
 
-    /// Notes the index of the state that is published now; entries above it are pending (R6).
+    /// Records the index of the published state. Entries above it are pending (R6).
     ///
     /// # Panics
-    /// When `base` falls, or is above what is visible.
+    /// If `base` decreases or is above the visible index.
     pub fn published(&mut self, base: u64) {
         assert!(base >= self.base, "INVARIANT: answers never go back");
         let visible = base <= self.visible || self.faults.has(Fault::PublishAtApplied);
@@ -265,15 +268,15 @@ impl Holder {
         self.base = base;
     }
 
-    /// Until when reads may be answered from the View, to be published as one value (R7). `None` for not at all: without
-    /// a lease, before its barrier, or while the state reaches further than what is known to be visible.
+    /// Returns the deadline for serving reads from the View, to be published as one value (R7). Returns `None` if there
+    /// is no lease, if its barrier is not in the log, or if the state is ahead of the known visible index.
     pub fn expiry(&self) -> Option<Limit> {
         let lease = self.lease.filter(|lease| lease.reached(&self.log, self.faults))?;
         let unseen = self.faults.has(Fault::ServeAboveVisible) || self.faults.has(Fault::PublishAtApplied);
         (self.base <= self.visible || unseen).then_some(lease.expiry)
     }
 
-    /// Compares `now` with earlier readings; a clock that went backwards ends every lease and request.
+    /// Compares `now` with the previous reading. If a clock went backwards, drops all leases and requests.
     pub fn observe(&mut self, now: &Reading) {
         if self.seen.is_some_and(|seen| now.eager_since(&seen).is_none()) {
             self.drop_leases();
@@ -281,40 +284,40 @@ impl Holder {
         self.seen = Some(*now);
     }
 
-    /// The epoch of the lease that is in use, or would be if it had not run out. `None` for no lease, and before its
-    /// barrier.
+    /// Returns the epoch of the current lease, even if it has expired. Returns `None` if there is no lease or its
+    /// barrier is not in the log.
     pub fn epoch(&self) -> Option<Epoch> {
         self.lease.filter(|lease| lease.reached(&self.log, self.faults)).map(|lease| lease.epoch)
     }
 
-    /// Returns whether a lease of an epoch before `epoch` is left that has not run out.
+    /// Returns whether an unexpired lease of an epoch before `epoch` remains.
     pub fn holds_before(&self, now: &Reading, epoch: Epoch) -> bool {
         let is_left = |lease: &Lease| lease.epoch < epoch && lease.expiry.holds(now);
         self.lease.iter().chain(&self.next).any(is_left)
     }
 
-    /// The log as far as it is known, for a leader to begin with.
+    /// Returns the known shape of the log, from which a new leader starts.
     pub fn log(&self) -> &LogShape {
         &self.log
     }
 
-    /// The place of the state that is published now.
+    /// Returns the log position of the published state.
     pub fn mark(&self) -> Mark {
         Mark { base: self.base, visible: self.visible, registered: self.log.last() }
     }
 
-    /// Drops what no longer matters at `now`. It decides nothing, and may be called at any time.
+    /// Drops state that is obsolete at `now`. This affects no decision and may be called at any time.
     pub fn forget(&mut self, now: &Reading, length_max: Duration) {
-        // With that rule broken a late grant would be of use.
+        // The mutant can still use a late grant.
         let kept = self.faults.has(Fault::LeaseFromReceipt);
         self.sent.retain(|_, sent| kept || Limit::new(*sent, length_max).holds(now));
         self.next = self.next.filter(|lease| lease.expiry.holds(now));
-        // A lapsed lease tells nothing but its epoch and barrier.
+        // Only the epoch and barrier of an expired lease matter.
         let lapsed = |lease: Lease| Lease { expiry: Limit::default(), ..lease };
         self.lease = self.lease.map(|lease| if lease.expiry.holds(now) { lease } else { lapsed(lease) });
     }
 
-    /// Moved into the past; see [`Reading::aged`].
+    /// Shifts all times into the past; see [`Reading::aged`].
     pub fn aged(mut self, by: &Reading) -> Self {
         for sent in self.sent.values_mut() {
             *sent = sent.aged(by);
@@ -326,7 +329,7 @@ impl Holder {
         self
     }
 
-    /// The same with a rule broken, if `faults` says so.
+    /// Enables the mutants in `faults`.
     pub fn broken_by(self, faults: Faults) -> Self {
         Self { faults, ..self }
     }
@@ -345,8 +348,9 @@ impl Lease {
             || faults.has(Fault::BarrierByIndex) && log.last().index >= self.barrier.index
     }
 
-    /// This lease after a renewal in its epoch. While it lasts, every entry since has been registered with the leader's
-    /// knowledge, so its own barrier is enough; once it has run out, entries may have been declared without.
+    /// Returns this lease after a renewal in the same epoch. While the lease is unexpired, the leader has waited for
+    /// this holder to register each entry before declaring it visible, so the existing barrier suffices. After it has
+    /// expired, entries may have been declared without this holder.
     fn renewed(self, now: &Reading, renewal: Self, faults: Faults) -> Self {
         if !self.expiry.holds(now) && !faults.has(Fault::LapsedKeepsBarrier) {
             return renewal;

@@ -1,4 +1,4 @@
-//! The leader's side: it grants leases and declares entries visible (R3, R5).
+//! The leader's side: grants leases and declares entries visible (R3, R5).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -15,12 +15,12 @@ use crate::parameters::Parameters;
 use crate::quarantine::Quarantine;
 use crate::session::Session;
 
-/// Entries that a holder's base may lie behind what is committed.
+/// The maximum number of entries by which a holder's base may lag the commit index.
 pub const BASE_BEHIND_MAX: u64 = 10_000;
-/// Appends are dated to within the lag divided by this, so that their number stays bounded.
+/// Append times are recorded at a resolution of the lag divided by this, which bounds the number of records.
 const APPEND_STEPS: u32 = 16;
 
-/// One leader in one epoch. It ends with the epoch: a leader that is elected again, or restarted, begins with a new value.
+/// The lease state of one leader in one epoch. A leader that is re-elected or restarted starts with a new value.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Leader {
     epoch: Epoch,
@@ -28,24 +28,25 @@ pub struct Leader {
     fence: Fence,
     roster: BTreeSet<u64>,
     authority: Authority,
-    /// Its own log, all of which its own View has registered: registering is part of the append.
+    /// The leader's log. Its own View has registered all of it, because registration is part of the append.
     log: LogShape,
     /// The newest entry known to be committed.
     committed: Position,
     visible: u64,
-    /// The last entry that it has listed.
+    /// The highest index listed for a direct acknowledgement.
     listed: u64,
     sessions: BTreeMap<(u64, u64), Session>,
-    /// Per incarnation, the requests that a Release has voided.
+    /// For each node, the incarnation and request number up to which a release has voided its requests.
     released: BTreeMap<u64, (u64, u64)>,
-    /// When entries from an index on were appended, oldest first.
+    /// Append times, oldest first. Each applies to the entries from its index on.
     appends: VecDeque<(u64, Reading)>,
     quarantine: Quarantine,
     faults: Faults,
 }
 
 impl Leader {
-    /// Begins an epoch: `log` is the own log, `visible` the highest index that this node knows declared.
+    /// Begins an epoch. `log` is the leader's log, and `visible` is the highest index that it knows to be declared
+    /// visible.
     pub fn new(
         epoch: Epoch,
         parameters: Parameters,
@@ -72,27 +73,27 @@ impl Leader {
         }
     }
 
-    /// Its epoch.
+    /// Returns the leader's epoch.
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// Whether entries are committed that it has not declared.
+    /// Whether some committed entries are not yet declared visible.
     pub fn is_held_up(&self) -> bool {
         self.committed.index > self.visible
     }
 
-    /// The sessions that it has granted and not seen end, each with what is left of it.
+    /// Returns the node and remaining time of each session that the leader has not yet seen end.
     pub fn sessions(&self, now: &Reading) -> impl Iterator<Item = (u64, Duration)> {
         self.sessions.iter().map(|((node, _), session)| (*node, session.expires.left(now)))
     }
 
-    /// What is left of the fence (R8).
+    /// Returns the remaining fence time (R8).
     pub fn fence_left(&self, now: &Reading) -> Duration {
         self.fence.left(now)
     }
 
-    /// The highest index declared visible.
+    /// Returns the highest index declared visible.
     pub fn visible(&self) -> u64 {
         self.visible
     }
@@ -102,23 +103,24 @@ impl Leader {
         self.authority.begin(now, voters)
     }
 
-    /// Counts at `now` that `voter`, whose persisted vote is the committed vote of this epoch, confirmed round `number`
-    /// (R2). Returns whether that completed the round.
+    /// Records at `now` that `voter`, whose persisted vote is the committed vote of this epoch, confirmed round
+    /// `number` (R2). Returns whether that completed the round.
     pub fn confirmed(&mut self, now: &Reading, number: u64, voter: u64) -> bool {
         self.authority.confirmed(now, number, voter)
     }
 
-    /// Returns whether it still waits for leases of older epochs before it declares anything (R8).
+    /// Returns whether the leader must still wait for leases of older epochs before it declares anything visible (R8).
     pub fn is_fenced(&self, now: &Reading) -> bool {
         !self.fence.is_over(now)
     }
 
-    /// Returns whether an answer to round `number` still counts for anything; a driver may give up the others.
+    /// Returns whether a reply to round `number` would still be used. A driver may abandon the others.
     pub fn awaits(&self, number: u64) -> bool {
         self.authority.awaits(number)
     }
 
-    /// Takes a roster that an applied entry brought. Who is removed gets no more leases; its session still counts (R10).
+    /// Adopts the roster from an applied entry. A removed node gets no more leases, but the leader still waits for its
+    /// session (R10).
     pub fn rostered(&mut self, roster: BTreeSet<u64>) {
         if self.faults.has(Fault::RemovedSessionEnds) {
             self.sessions.retain(|(node, _), _| roster.contains(node));
@@ -126,12 +128,12 @@ impl Leader {
         self.roster = roster;
     }
 
-    /// Takes parameters that an applied entry brought. Leases granted before keep their length.
+    /// Adopts the parameters from an applied entry. Leases already granted keep their length.
     pub fn configured(&mut self, parameters: Parameters) {
         self.parameters = parameters;
     }
 
-    /// Notes an entry that was appended to the own log, after the own View has registered it (R1).
+    /// Records an entry appended to the leader's log, after the leader's own View has registered it (R1).
     pub fn appended(&mut self, now: Reading, entry: Position) {
         self.log.append(entry);
         let step = self.parameters.lag() / APPEND_STEPS;
@@ -144,24 +146,24 @@ impl Leader {
         self.forget_appends(&now);
     }
 
-    /// Notes that everything up to `entry` is committed.
+    /// Records that everything up to `entry` is committed.
     pub fn committed(&mut self, entry: Position) {
         self.committed = self.committed.max(entry);
     }
 
-    /// Notes that a node has, in this epoch, a persisted vote no lower than it and no lease of an older one (R8).
+    /// Records that a node has persisted a vote of at least this epoch and holds no lease of an older one (R8).
     pub fn dropped_older(&mut self, node: u64) {
         self.fence.dropped_by(node);
     }
 
-    /// Notes that a holder has registered everything up to `entry` (R1).
+    /// Records that a holder has registered everything up to `entry` (R1).
     pub fn registered(&mut self, node: u64, incarnation: u64, entry: Position) {
         if let Some(session) = self.sessions.get_mut(&(node, incarnation)) {
             session.registers(entry, self.faults);
         }
     }
 
-    /// Grants a lease or says why not (R3). The session is recorded before the answer leaves.
+    /// Grants or refuses a lease (R3). The session is recorded before the grant is sent.
     pub fn request(&mut self, now: &Reading, request: Request) -> Result<Grant, Refusal> {
         let length = self.may_grant(now, &request)?;
         let margin = !self.faults.has(Fault::NoDrift);
@@ -209,8 +211,8 @@ impl Leader {
         self.authority.left(now, self.parameters.length()).ok_or(Refusal::Unconfirmed)
     }
 
-    /// How long ago the first entry that a holder has not registered was appended, to within a step. `None` for a holder
-    /// that has them all.
+    /// Returns the age of the first entry that a holder has not registered, to within one step. Returns `None` if it
+    /// has registered all entries.
     fn unacknowledged(&self, now: &Reading, registered: Position) -> Option<Duration> {
         if registered >= self.log.last() {
             return None;
@@ -221,9 +223,10 @@ impl Leader {
         Some(now.eager_since(at).unwrap_or(Duration::MAX))
     }
 
-    /// Ends a session that its holder gave back, unless it was granted a lease since (R4).
+    /// Ends a session that its holder has released, unless a later request has been granted (R4).
     ///
-    /// The holder has voided every request up to the number, so a grant of one that is still under way is void, too.
+    /// The holder has voided every request up to the given number, so a grant for one of them that is still in flight
+    /// is void too.
     pub fn released(&mut self, release: Release) {
         let Release { node, incarnation, up_to } = release;
         let key = (node, incarnation);
@@ -238,12 +241,14 @@ impl Leader {
         *voided = (*voided).max((incarnation, up_to));
     }
 
-    /// Lists who has to acknowledge `entry` before the node that took it may answer it (R5b). To be sent to that node.
-    /// `voters` are those of the effective membership, of both where it is joint, looked at after the append.
+    /// Returns the listing to send to the gateway: the nodes that must acknowledge `entry` before the gateway may
+    /// acknowledge the write (R5b). `voters` are the voter sets of the effective membership (two if it is joint), read
+    /// after the append.
     ///
-    /// `None` unless the entry was appended in this epoch: a lease that is granted later is of no use before its holder has
-    /// the entry, but one that is granted in between would be missed. `None` while fenced, too: of leases of older epochs
-    /// nothing is known. The writer then waits until the entry is visible.
+    /// Returns `None` unless the entry has been appended in this epoch. A lease granted after the append is unusable
+    /// until its holder has the entry, but one granted between a listing and the append would be missed. Also returns
+    /// `None` while fenced, because the leases of older epochs are unknown. The write then waits until the entry is
+    /// visible.
     pub fn listed(&mut self, now: &Reading, entry: Position, voters: Vec<BTreeSet<u64>>) -> Option<Listed> {
         let is_appended = entry.epoch == self.epoch && self.log.at(entry.index) == Some(entry);
         if self.is_fenced(now) && !self.faults.has(Fault::ListedWhileFenced)
@@ -255,23 +260,23 @@ impl Leader {
         Some(Listed { entry, sessions: self.live(now), voters })
     }
 
-    /// Node and incarnation of everybody whose session has not run out.
+    /// Returns the node and incarnation of every unexpired session.
     pub fn live(&self, now: &Reading) -> BTreeSet<(u64, u64)> {
         let live = self.sessions.iter().filter(|(_, session)| !session.expires.is_over(now));
         live.map(|(holder, _)| *holder).collect()
     }
 
-    /// Up to where writers may have been answered by what this leader has listed, whether it knows of it or not (R5b). It reads
-    /// and lets read nothing as fresh that does not reach as far.
+    /// Returns the highest index that gateways may have acknowledged based on this leader's listings, with or without
+    /// its knowledge (R5b). A read index from this leader must be at least this high.
     pub fn answerable(&self) -> u64 {
         if self.faults.has(Fault::FreshAsCommitted) { 0 } else { self.listed }
     }
 
-    /// Advances what is visible as far as the rules allow (R5). Returns the new highest index, when it rose.
+    /// Advances the visible index as far as the rules allow (R5). Returns the new index if it increased.
     pub fn declare(&mut self, now: &Reading) -> Option<u64> {
         self.end_sessions(now);
         self.watch_sessions(now);
-        // A commit index of an older epoch may be short of what that epoch's leader declared.
+        // A commit index from an older epoch may be below what that epoch's leader declared visible.
         if self.committed.epoch != self.epoch || !(self.fence.is_over(now) || self.faults.has(Fault::NoFence)) {
             return None;
         }
@@ -300,8 +305,8 @@ impl Leader {
         });
     }
 
-    /// Notes which entries wait for whom (R3). Of who holds up nothing while its session runs out, nothing is noted: it may
-    /// have been stopped without harm.
+    /// Tracks which holders are blocking which entries (R3). A holder that blocks nothing when its session expires is
+    /// not penalised, because it may have been stopped harmlessly.
     fn watch_sessions(&mut self, now: &Reading) {
         if !self.faults.has_gates() || self.committed.epoch != self.epoch {
             return;
@@ -317,7 +322,7 @@ impl Leader {
         }
     }
 
-    /// Drops what no longer matters at `now`. It decides nothing, and may be called at any time.
+    /// Drops state that is obsolete at `now`. This affects no decision and may be called at any time.
     pub fn forget(&mut self, now: &Reading) {
         self.end_sessions(now);
         self.fence.forget(now);
@@ -326,7 +331,7 @@ impl Leader {
         self.quarantine.forget(now);
     }
 
-    /// One append that is older than the lag is enough: who lacks it has lagged for too long either way.
+    /// Keeps only one append older than the lag, since a holder that lacks it has already lagged too long.
     fn forget_appends(&mut self, now: &Reading) {
         let lag = self.parameters.lag();
         let too_old = |at: &Reading| now.eager_since(at).is_some_and(|age| age > lag);
@@ -335,7 +340,7 @@ impl Leader {
         }
     }
 
-    /// Moved into the past; see [`Reading::aged`].
+    /// Shifts all times into the past; see [`Reading::aged`].
     pub fn aged(mut self, by: &Reading) -> Self {
         self.fence = self.fence.aged(by);
         self.authority = self.authority.aged(by);
@@ -349,12 +354,12 @@ impl Leader {
         self
     }
 
-    /// The same with a rule broken, if `faults` says so.
+    /// Enables the mutants in `faults`.
     pub fn broken_by(self, faults: Faults) -> Self {
         Self { authority: self.authority.broken_by(faults), faults, ..self }
     }
 
-    /// The holders that keep `index` from being declared, with what is left of their sessions.
+    /// Returns the holders that keep `index` from being declared visible, with their remaining session times.
     pub fn held_up_by(&self, now: &Reading, index: u64) -> impl Iterator<Item = (u64, Duration)> {
         let live = self.sessions.iter().filter(|(_, session)| !session.expires.is_over(now));
         let lacking = live.filter(move |(_, session)| session.lacks(self.epoch, index, self.faults));

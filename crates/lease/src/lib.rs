@@ -1,17 +1,17 @@
-//! Read leases: how every node answers linearizable checks from its own copy.
+//! Read leases, which let every node serve linearizable checks from its own replica.
 //!
-//! A replica that holds a lease may answer reads from its own state. A write is declared visible, and its writer is
-//! answered, only when no replica with a lease can still show the state before it: each has registered the write, so
-//! that its reads take it into account, or its lease has run out. A leader grants leases only while it knows from a
-//! round of questions to the voters that nobody else can lead, and a new leader declares nothing until every lease of
-//! the leaders before it must have run out.
+//! A replica that holds a lease may serve reads from its own state. A write is declared visible, and acknowledged, only
+//! when no lease holder can still serve the state from before it: each holder has either registered the write, so that
+//! its reads take it into account, or its lease has expired. A leader grants leases only while a recent Confirm round
+//! with the voters proves its leadership, and a new leader declares nothing visible until all leases from earlier
+//! leaders must have expired.
 //!
-//! The rules carry numbers, R1 to R12, and each is named where it is kept: [`round`] and [`Authority`] keep R2,
-//! [`Leader`] R3, R5 and R8, [`Gateway`] R5b, [`Holder`] R1, R4, R6 and R9, [`read`] R7.
+//! The rules are numbered R1 to R12, and each is cited where it is implemented: R2 in [`round`] and [`Authority`]; R3,
+//! R5 and R8 in [`Leader`]; R5b in [`Gateway`]; R1, R4, R6 and R9 in [`Holder`]; R7 in [`read`].
 //!
-//! Both sides are plain values. Messages, log events and readings of the clocks go in; messages and decisions come out.
-//! The crate reads no clock, sends nothing and knows no consensus library, so that a checker may drive the very type
-//! that production runs.
+//! Leader and holder are plain values. They take messages, log events and clock readings, and return messages and
+//! decisions. The crate reads no clock, does no I/O and depends on no consensus library, so the model checker can drive
+//! the same types that run in production.
 
 mod agreement;
 mod authority;

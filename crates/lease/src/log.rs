@@ -1,24 +1,25 @@
-//! Positions in the log, and as much of its shape as the rules need.
+//! Log positions, and as much of the log's shape as the lease rules need.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The term of a leader. There is at most one leader in each.
+/// A leader's Raft term. Each epoch has at most one leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Epoch(pub u64);
 
-/// An entry of the log. The epoch counts first: the same index may hold another entry in a later epoch.
+/// The position of a log entry. Positions compare by epoch first, because an index may hold a different entry in a
+/// later epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Position {
-    /// Of the leader that proposed the entry.
+    /// The epoch of the leader that proposed the entry.
     pub epoch: Epoch,
-    /// Zero stands for the empty log.
+    /// The entry's index. Zero denotes the empty log.
     pub index: u64,
 }
 
 impl Position {
-    /// The position of the entry `index` that the leader of `epoch` proposed.
+    /// Returns the position of the entry that the leader of `epoch` proposed at `index`.
     pub fn new(epoch: u64, index: u64) -> Self {
         Self { epoch: Epoch(epoch), index }
     }
@@ -30,16 +31,17 @@ impl fmt::Display for Position {
     }
 }
 
-/// Which epoch each entry of a log is of, from some start on. Epochs never fall, so each begins at one index.
+/// The epoch of each entry in a log, from some index on. Epochs never decrease along a log, so each covers one
+/// contiguous range.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct LogShape {
-    /// The first index known of each epoch, ascending in both.
+    /// The first known position of each epoch, in ascending order of both epoch and index.
     runs: Vec<Position>,
     last: u64,
 }
 
 impl LogShape {
-    /// A log of which only its last entry is known, such as one that begins with a snapshot.
+    /// Returns a log of which only the last entry is known, such as one that starts from a snapshot.
     pub fn ending_at(last: Position) -> Self {
         if last.index == 0 {
             return Self::default();
@@ -47,21 +49,22 @@ impl LogShape {
         Self { runs: vec![last], last: last.index }
     }
 
-    /// The last entry; the default position when there is none.
+    /// Returns the last entry, or the default position if the log is empty.
     pub fn last(&self) -> Position {
         self.runs.last().map_or_else(Position::default, |run| Position { epoch: run.epoch, index: self.last })
     }
 
-    /// The entry at `index`; `None` above the last, and below the first that is known.
+    /// Returns the entry at `index`, or `None` if it is after the last entry or before the first known one.
     pub fn at(&self, index: u64) -> Option<Position> {
         let run = self.runs.iter().rev().find(|run| run.index <= index)?;
         (index <= self.last).then_some(Position { epoch: run.epoch, index })
     }
 
-    /// Adds the next entry. An empty log may begin anywhere, as one does of which the beginning was cut off.
+    /// Appends the next entry. An empty log may start at any index, as a purged log does.
     ///
     /// # Panics
-    /// When `entry` is not the one after the last, or its epoch is lower: the log store orders what it appends.
+    /// If `entry` does not directly follow the last entry, or its epoch is lower. The log store guarantees the order of
+    /// appends.
     pub fn append(&mut self, entry: Position) {
         let last = self.last();
         let follows = self.runs.is_empty() || entry.index == self.last + 1;
@@ -79,9 +82,9 @@ impl LogShape {
         self.last = if self.runs.is_empty() { 0 } else { self.last.min(index) };
     }
 
-    /// Returns whether the log is known to contain `entry`, which the leader of epoch `leader` had in its log.
+    /// Returns whether the log is known to contain `entry`, an entry in the log of the leader of epoch `leader`.
     ///
-    /// An entry of that epoch at the same or a higher index proves it, too: the log of a leader only grows.
+    /// An entry of that epoch at the same or a higher index also proves it, because a leader's log only grows.
     pub fn contains(&self, entry: Position, leader: Epoch) -> bool {
         let of_leader = self.last_of(leader).is_some_and(|index| index >= entry.index);
         entry.index == 0 || of_leader || self.at(entry.index) == Some(entry)
@@ -128,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_log_ends_in_the_epoch_that_is_left() {
+    fn a_truncated_log_ends_in_the_epoch_of_its_last_remaining_entry() {
         let mut log = log(&[(1, 1), (1, 2), (2, 3), (2, 4)]);
         log.truncate_after(3);
         assert_eq!(log.last(), Position::new(2, 3));

@@ -1,4 +1,4 @@
-//! How long a lease lasts and how far clocks may drift apart: replicated configuration, checked once.
+//! Lease length and clock drift bound: replicated configuration that is validated on construction.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::terms::Terms;
 
-/// How far the elapsed time of two machines may differ: by a factor of at most one and this many parts per million.
+/// The clock drift bound: the elapsed times measured by two machines differ by at most this many parts per million.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "u32", into = "u32")]
 pub struct Drift {
@@ -14,11 +14,11 @@ pub struct Drift {
 }
 
 impl Drift {
-    /// One per cent.
+    /// One percent.
     pub const DEFAULT: Self = Self { ppm: 10_000 };
-    /// Quartz is off by less than this many parts per million, so a lower bound could not be kept.
+    /// The lowest bound. Quartz oscillators are only accurate to within this, so a lower bound could not be guaranteed.
     pub const MIN_PPM: u32 = 200;
-    /// A tenth; beyond it a machine is broken, and leases would only hide it.
+    /// The highest bound, 10%. A machine that drifts more is broken, and leases would only hide that.
     pub const MAX_PPM: u32 = 100_000;
     /// [`Drift::MAX_PPM`].
     pub const MAX: Self = Self { ppm: Self::MAX_PPM };
@@ -31,17 +31,17 @@ impl Drift {
         Err(ParametersError::Drift { ppm })
     }
 
-    /// In parts per million.
+    /// Returns the bound in parts per million.
     pub fn ppm(self) -> u32 {
         self.ppm
     }
 
-    /// The longest that another machine may measure while this one measures `time`. Rounded up.
+    /// Returns the longest time that another machine may measure while this one measures `time`. Rounded up.
     pub fn longest(self, time: Duration) -> Duration {
         scale(time, 1_000_000 + u128::from(self.ppm), 999_999)
     }
 
-    /// The shortest that another machine may measure while this one measures `time`. Rounded down.
+    /// Returns the shortest time that another machine may measure while this one measures `time`. Rounded down.
     pub fn shortest(self, time: Duration) -> Duration {
         scale(time, 1_000_000 - u128::from(self.ppm), 0)
     }
@@ -66,7 +66,7 @@ fn scale(time: Duration, by: u128, round: u128) -> Duration {
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
 
-/// The parameters of the leases of one group.
+/// The lease parameters of one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Unchecked")]
 pub struct Parameters {
@@ -76,7 +76,7 @@ pub struct Parameters {
     drift: Drift,
 }
 
-/// The same, as it is read.
+/// The parameters as deserialized, before validation.
 #[derive(Deserialize)]
 struct Unchecked {
     length: Duration,
@@ -93,51 +93,51 @@ impl TryFrom<Unchecked> for Parameters {
     }
 }
 
-/// Why parameters were refused. Nothing changes; a retry with the same values is refused again.
+/// The reason why parameters were rejected. Nothing changes, and a retry with the same values fails again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 pub enum ParametersError {
-    /// A renewal that is lost once must not end a lease.
+    /// The lease is too short to survive one lost renewal.
     #[error("lease length {length:?} is shorter than twice the renewal interval {renewal:?}; give at least {:?}", *.renewal * 2)]
     Length {
-        /// As given.
+        /// The given lease length.
         length: Duration,
-        /// As given.
+        /// The given renewal interval.
         renewal: Duration,
     },
-    /// Beyond it, the loss of a node stops writes for longer than anybody would wait.
+    /// The lease is so long that losing a node would block writes for an unacceptable time.
     #[error("lease length {length:?} is longer than {:?}", Parameters::LENGTH_MAX)]
     LengthMax {
-        /// As given.
+        /// The given lease length.
         length: Duration,
     },
-    /// An interval of zero never ends.
+    /// The renewal interval is too short. An interval of zero would renew in a busy loop.
     #[error("renewal interval {renewal:?} is below {:?}", Parameters::INTERVAL_MIN)]
     Renewal {
-        /// As given.
+        /// The given renewal interval.
         renewal: Duration,
     },
-    /// Nobody acknowledges at once.
+    /// The lag is too short, since no holder acknowledges instantly.
     #[error("lag {lag:?} is below {:?}", Parameters::INTERVAL_MIN)]
     Lag {
-        /// As given.
+        /// The given lag.
         lag: Duration,
     },
     /// The drift is out of range.
     #[error("clock drift of {ppm} parts per million is outside {} to {}", Drift::MIN_PPM, Drift::MAX_PPM)]
     Drift {
-        /// As given.
+        /// The given drift, in parts per million.
         ppm: u32,
     },
 }
 
 impl Parameters {
-    /// The shortest renewal interval and progress gate.
+    /// The minimum renewal interval and the minimum lag.
     pub const INTERVAL_MIN: Duration = Duration::from_millis(1);
-    /// The longest lease.
+    /// The maximum lease length.
     pub const LENGTH_MAX: Duration = Duration::from_mins(1);
 
-    /// Checks the parameters: `length` of a lease, interval between `renewal`s, and how long a holder may leave an entry
-    /// unacknowledged (`lag`) before it gets no more leases.
+    /// Validates the parameters: the lease `length`, the `renewal` interval, and how long a holder may leave an entry
+    /// unacknowledged (`lag`) before it is refused leases.
     pub fn new(length: Duration, renewal: Duration, lag: Duration, drift: Drift) -> Result<Self, ParametersError> {
         if renewal < Self::INTERVAL_MIN {
             return Err(ParametersError::Renewal { renewal });
@@ -154,44 +154,44 @@ impl Parameters {
         Ok(Self { length, renewal, lag, drift })
     }
 
-    /// For nodes in one data centre: leases of 2 s, renewed every 100 ms.
+    /// Returns the preset for one data centre: leases of 2 s, renewed every 100 ms.
     pub fn local() -> Self {
         let ms = Duration::from_millis;
         Self { length: ms(2_000), renewal: ms(100), lag: ms(500), drift: Drift::DEFAULT }
     }
 
-    /// For nodes in several regions: leases of 5 s, renewed every 250 ms.
+    /// Returns the preset for several regions: leases of 5 s, renewed every 250 ms.
     pub fn wide() -> Self {
         let ms = Duration::from_millis;
         Self { length: ms(5_000), renewal: ms(250), lag: ms(500), drift: Drift::DEFAULT }
     }
 
-    /// The same with leases that last no longer than `length`; for a while they may be too short to be renewed.
+    /// Caps the lease length at `length`. Leases may then temporarily be too short to be renewed in time.
     pub(crate) fn at_most(self, length: Duration) -> Self {
         Self { length: self.length.min(length), ..self }
     }
 
-    /// How long a lease lasts, called D.
+    /// Returns the lease length, called D in the rules.
     pub fn length(&self) -> Duration {
         self.length
     }
 
-    /// How often a holder asks for another.
+    /// Returns the renewal interval.
     pub fn renewal(&self) -> Duration {
         self.renewal
     }
 
-    /// How long a holder may leave an entry unacknowledged.
+    /// Returns how long a holder may leave an entry unacknowledged.
     pub fn lag(&self) -> Duration {
         self.lag
     }
 
-    /// How far clocks may drift apart.
+    /// Returns the clock drift bound.
     pub fn drift(&self) -> Drift {
         self.drift
     }
 
-    /// What bounds the leases that are granted by them.
+    /// Returns the bounds of the leases granted with these parameters.
     pub fn terms(&self) -> Terms {
         Terms { length: self.length, drift: self.drift }
     }
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_out_of_range_is_named() {
+    fn errors_name_the_value_that_is_out_of_range() {
         let drift = Drift::from_ppm(100_001).unwrap_err();
         assert_eq!(drift.to_string(), "clock drift of 100001 parts per million is outside 200 to 100000");
         assert!(Drift::from_ppm(0).is_err());
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn the_presets_pass_their_own_check() {
+    fn the_presets_are_valid() {
         for preset in [Parameters::local(), Parameters::wide()] {
             let again = Parameters::new(preset.length, preset.renewal, preset.lag, preset.drift);
             assert_eq!(again, Ok(preset));
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn drift_rounds_against_the_one_who_gains() {
+    fn drift_is_rounded_conservatively() {
         let drift = Drift::from_ppm(10_000).unwrap();
         assert_eq!(drift.longest(MS * 100), MS * 101);
         assert_eq!(drift.shortest(MS * 100), MS * 99);

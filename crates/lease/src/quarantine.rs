@@ -1,27 +1,27 @@
-//! Who has held up writes, and when it may have leases again (R3, R10).
+//! Tracks holders that have blocked writes, and when they may hold leases again (R3, R10).
 //!
-//! A holder that is lost stops writes until its session has run out, and one that acknowledges slowly slows each of them.
-//! Once is bad luck. For a node that comes back only to be lost again, the wait before it gets another lease doubles each
-//! time, so that what it can hold up in the long run is bounded.
+//! A lost holder blocks writes until its session expires, and one that acknowledges slowly delays every write. For a
+//! node that keeps returning and being lost again, the wait before its next lease doubles each time, which bounds how
+//! much it can block writes in the long run.
 //!
-//! It is the leader's own opinion, and not replicated: to refuse a lease is always safe, and a new leader begins with a
-//! good opinion of everyone.
+//! The quarantine is local to the leader and not replicated. Refusing a lease is always safe, and a new leader starts
+//! with no node quarantined.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::clock::{Reading, Wait};
 
-/// How long a holder gets no lease after it was lost for the first time. Each further loss doubles it.
+/// The quarantine time after a holder's first loss. Each further loss doubles it.
 pub const RETURN_AFTER: Duration = Duration::from_secs(1);
-/// The longest that a holder gets no lease.
+/// The maximum quarantine time.
 pub const RETURN_AFTER_MAX: Duration = Duration::from_mins(1);
-/// How long a holder has to do well after its return until its losses are forgotten.
+/// How long after its quarantine a holder must stay healthy for its losses to be forgotten.
 pub const FORGIVEN_AFTER: Duration = Duration::from_mins(5);
-/// Slow acknowledgements that weigh as much as a loss.
+/// The number of slow acknowledgements that are treated as one loss.
 pub const SLOW_MAX: u32 = 8;
 
-/// What a leader holds against holders.
+/// A leader's record of holders that have blocked writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Quarantine {
     nodes: BTreeMap<u64, Record>,
@@ -32,14 +32,14 @@ struct Record {
     losses: u32,
     /// Slow acknowledgements since the last loss.
     slow: u32,
-    /// It gets no lease until this is over.
+    /// The node gets no lease until this wait is over.
     returns: Wait,
-    /// Nothing is held against it once this is over.
+    /// The record is dropped once this wait is over.
     forgiven: Wait,
 }
 
 impl Quarantine {
-    /// Notes that the session of a node ran out while it held up an entry.
+    /// Records that a node's session expired while it was blocking an entry.
     pub(crate) fn lost(&mut self, node: u64, now: &Reading) {
         let record = self.record(node, now);
         record.losses = record.losses.saturating_add(1);
@@ -50,7 +50,7 @@ impl Quarantine {
         record.forgiven = Wait::new(now, delay + FORGIVEN_AFTER);
     }
 
-    /// Notes that a node acknowledged an entry so late that it held up writes.
+    /// Records that a node acknowledged an entry late enough to delay writes.
     pub(crate) fn slow(&mut self, node: u64, now: &Reading) {
         let record = self.record(node, now);
         record.slow += 1;
@@ -60,17 +60,17 @@ impl Quarantine {
         }
     }
 
-    /// For how much longer a node gets no lease; zero for one that may have one.
+    /// Returns a node's remaining quarantine time; zero if it may hold a lease.
     pub(crate) fn left(&self, node: u64, now: &Reading) -> Duration {
         self.nodes.get(&node).map_or(Duration::ZERO, |record| record.returns.left(now))
     }
 
-    /// Drops what no longer matters at `now`.
+    /// Drops the records that are obsolete at `now`.
     pub(crate) fn forget(&mut self, now: &Reading) {
         self.nodes.retain(|_, record| !record.forgiven.is_over(now));
     }
 
-    /// Moved into the past; see [`Reading::aged`].
+    /// Shifts all times into the past; see [`Reading::aged`].
     pub(crate) fn aged(mut self, by: &Reading) -> Self {
         for record in self.nodes.values_mut() {
             record.returns = record.returns.aged(by);
@@ -79,7 +79,7 @@ impl Quarantine {
         self
     }
 
-    /// What is held against a node at `now`.
+    /// Returns a node's record as of `now`.
     fn record(&mut self, node: u64, now: &Reading) -> &mut Record {
         self.forget(now);
         self.nodes.entry(node).or_default()
@@ -95,7 +95,7 @@ mod tests {
         Reading { boot: time, raw: time, monotonic: time }
     }
 
-    /// What is left at `now` of the quarantine of node 2 after losses at these times.
+    /// Returns node 2's remaining quarantine at `now`, after losses at the given times.
     fn left(losses: &[u64], now: u64) -> u64 {
         let mut quarantine = Quarantine::default();
         for seconds in losses {
@@ -117,14 +117,14 @@ mod tests {
     }
 
     #[test]
-    fn r10_who_does_well_is_forgiven() {
-        // The second loss keeps it away for two seconds, and is forgotten five minutes after that.
+    fn r10_losses_are_forgotten_after_a_healthy_period() {
+        // The second loss quarantines the node for two seconds, and is forgotten five minutes after that.
         assert_eq!(left(&[10, 20, 321], 321), 4);
         assert_eq!(left(&[10, 20, 322], 322), 1);
     }
 
     #[test]
-    fn r3_acknowledging_slowly_again_and_again_is_a_loss() {
+    fn r3_repeated_slow_acknowledgements_are_treated_as_a_loss() {
         let mut quarantine = Quarantine::default();
         (1..SLOW_MAX).for_each(|_| quarantine.slow(2, &at(10)));
         assert_eq!(quarantine.left(2, &at(10)), Duration::ZERO);
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_forgiven_is_not_kept() {
+    fn obsolete_records_are_dropped() {
         let mut quarantine = Quarantine::default();
         quarantine.lost(2, &at(10));
         quarantine.forget(&at(310));

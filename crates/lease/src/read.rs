@@ -1,20 +1,20 @@
-//! Reads (R7): in which order a read looks at the lease, the state and the clock, and what it may then answer.
+//! Reads (R7): the order in which a read loads the lease expiry, the View and the clock, and what it may then return.
 //!
-//! The order is the rule. A lease that is looked at first and holds at a later reading of the clock held when the state
-//! was taken in between. In any other order the lease may have ended, and a write been declared, before the state was
-//! taken or after it was.
+//! Correctness depends on that order. If the expiry is loaded first and still holds at a later clock reading, the lease
+//! was valid when the View was loaded in between. In any other order, the lease may have expired, and a write been
+//! declared visible, before or after the View was loaded.
 
 use portcullis_fault::{Fault, Faults};
 
 use crate::clock::{Limit, Reading};
 use crate::log::Position;
 
-/// What a reader can look at: the values that the holder publishes, each loaded by one atomic step.
+/// A reader's inputs: the values that the holder publishes, each read with one atomic load.
 pub trait Published {
-    /// The published state, with [`Mark`] as its place in the log.
+    /// The published state, whose [`Mark`] gives its position in the log.
     type View: Marked;
 
-    /// Loads the expiry; `None` for no usable lease. See [`crate::Holder::expiry`].
+    /// Loads the expiry, or `None` if there is no usable lease. See [`crate::Holder::expiry`].
     fn expiry(&self) -> Option<Limit>;
 
     /// Loads the View.
@@ -24,20 +24,20 @@ pub trait Published {
     fn now(&self) -> Reading;
 }
 
-/// A value that knows its place in the log.
+/// A value that has a position in the log.
 pub trait Marked {
-    /// Its place.
+    /// Returns the position.
     fn mark(&self) -> Mark;
 }
 
-/// The place of a View in the log.
+/// The position of a View in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Mark {
-    /// The state holds every entry up to this index, and all of them are visible.
+    /// The state includes every entry up to this index, and all of them are visible.
     pub base: u64,
     /// The highest index known to be visible.
     pub visible: u64,
-    /// The last entry registered; those between are pending in the View.
+    /// The last registered entry. The entries after `base` up to this one are pending in the View.
     pub registered: Position,
 }
 
@@ -47,12 +47,12 @@ impl Marked for Mark {
     }
 }
 
-/// There is no lease that would make an answer linearizable.
+/// The node has no lease under which a read would be linearizable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[error("this node holds no usable read lease")]
 pub struct NotLeased;
 
-/// What a read must not be answered without: every entry that was registered when it began.
+/// A read in progress. It must take into account every entry that was registered when it began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Began {
     registered: Position,
@@ -60,12 +60,12 @@ pub struct Began {
     faults: Faults,
 }
 
-/// Begins a read. From the View that comes back an answer may be given at once if nothing pending could change it.
+/// Begins a read. The returned View may serve it immediately if no pending entry could change the result.
 pub fn begin<P: Published>(published: &P) -> Result<(Began, P::View), NotLeased> {
     begin_broken_by(published, Faults::default())
 }
 
-/// Begins a read with a rule broken, if `faults` says so.
+/// Like [`begin`], with the mutants in `faults` enabled.
 pub fn begin_broken_by<P: Published>(published: &P, faults: Faults) -> Result<(Began, P::View), NotLeased> {
     let early_clock = faults.has(Fault::ClockBeforeExpiry).then(|| published.now());
     let early_view = faults.has(Fault::ViewBeforeExpiry).then(|| published.view());
@@ -85,33 +85,35 @@ pub fn begin_broken_by<P: Published>(published: &P, faults: Faults) -> Result<(B
 }
 
 impl Began {
-    /// Returns whether an answer may be given from `view` with everything that is pending in it left out.
+    /// Returns whether the read may be served from `view` while ignoring all of its pending entries.
     ///
-    /// It needs no lease any more: what `view` holds became visible after the read began. Waiting for these entries
-    /// ends even where others keep coming.
+    /// This no longer requires a lease, because the entries in `view` became visible after the read began. The wait for
+    /// these entries ends even if new ones keep arriving.
     pub fn may_ignore_pending_of(&self, view: &Mark) -> bool {
         view.base >= self.waits_for
     }
 
-    /// The last entry registered when the read began. Of later ones the answer knows nothing.
+    /// Returns the last entry that was registered when the read began. The result does not take later entries into
+    /// account.
     pub fn registered(&self) -> Position {
         self.registered
     }
 
-    /// The index that a later read must reach to be no older than an answer from `view` could have been. Every entry that
-    /// may have been visible anywhere when the read began is registered here.
+    /// Returns the consistency token: the index that a later read must reach to be no older than a result from `view`
+    /// could have been. Every entry that may have been visible on any node when the read began is registered on this
+    /// one.
     pub fn token(&self, view: &Mark) -> u64 {
         if self.faults.has(Fault::TokenAtBase) { view.base } else { view.base.max(self.registered.index) }
     }
 }
 
-/// Looks again at the last moment before an answer leaves. In the View that comes back, no entry above the base that the
-/// answer was given from may touch what it rests on; else, and without a lease, the read starts again.
+/// Revalidates a read just before its response is sent. In the returned View, no entry above the base that the result
+/// was computed from may affect the data that it depends on. If one does, or there is no lease, the read must restart.
 pub fn emit<P: Published>(published: &P) -> Result<P::View, NotLeased> {
     emit_broken_by(published, Faults::default())
 }
 
-/// Looks again with a rule broken, if `faults` says so.
+/// Like [`emit`], with the mutants in `faults` enabled.
 pub fn emit_broken_by<P: Published>(published: &P, faults: Faults) -> Result<P::View, NotLeased> {
     begin_broken_by(published, faults).map(|(_, view)| view)
 }
@@ -123,7 +125,7 @@ mod tests {
 
     use super::*;
 
-    /// Runs a step before each look, and so plays every interleaving with one writer.
+    /// Published values that a test sets, and that record the order of the loads.
     struct Scripted {
         expiry: Cell<Option<Limit>>,
         mark: Cell<Mark>,
@@ -165,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn r7_the_lease_is_looked_at_first_and_the_clock_last() {
+    fn r7_the_expiry_is_loaded_first_and_the_clock_last() {
         let state = published(99);
         assert!(begin(&state).is_ok());
         assert!(emit(&state).is_ok());
@@ -173,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn r7_without_a_lease_nothing_is_answered() {
+    fn r7_no_read_is_served_without_a_lease() {
         let state = published(100);
         assert_eq!(begin(&state).err(), Some(NotLeased));
         assert_eq!(emit(&state).err(), Some(NotLeased));
@@ -183,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn r7_a_read_waits_for_what_was_registered_when_it_began_and_for_no_more() {
+    fn r7_a_read_waits_only_for_the_entries_registered_when_it_began() {
         let (began, view) = begin(&published(0)).unwrap();
         assert!(!began.may_ignore_pending_of(&view));
         assert!(!began.may_ignore_pending_of(&Mark { base: 4, visible: 4, registered: Position::new(1, 9) }));

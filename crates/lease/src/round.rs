@@ -1,4 +1,4 @@
-//! Confirm rounds (R2): how a leader proves that nobody else led when the round began.
+//! Confirm rounds (R2), by which a leader proves that no newer leader existed when the round began.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,7 +7,7 @@ use portcullis_fault::{Fault, Faults};
 
 use crate::clock::{Limit, Reading};
 
-/// Rounds in flight at once. Answers to older ones no longer count.
+/// The maximum number of rounds in flight. Replies to older ones are ignored.
 pub const IN_FLIGHT_MAX: usize = 16;
 
 /// The rounds of one leader in one epoch.
@@ -26,9 +26,9 @@ struct Round {
 }
 
 impl Rounds {
-    /// Begins a round that asks every voter of `voters`: one set, or two while the membership changes.
+    /// Begins a round with all of `voters`: one set, or two in a joint membership.
     ///
-    /// `now` must have been read before the first question is sent. Returns the number that answers must name.
+    /// `now` must have been read before the first request is sent. Returns the round number that replies must carry.
     pub fn begin(&mut self, now: Reading, voters: Vec<BTreeSet<u64>>) -> u64 {
         self.last += 1;
         self.open.insert(self.last, Round { began: now, voters, confirmed_by: BTreeSet::new() });
@@ -38,8 +38,8 @@ impl Rounds {
         self.last
     }
 
-    /// Counts at `now` that `voter` confirmed round `number`. Returns when the round began, once a majority of each set
-    /// has.
+    /// Records at `now` that `voter` confirmed round `number`. Returns the round's start time once a majority of each
+    /// set has confirmed it.
     pub fn confirmed(&mut self, now: &Reading, number: u64, voter: u64) -> Option<Reading> {
         let number = if self.faults.has(Fault::AnswerForNewest) { self.last } else { number };
         let round = self.open.get_mut(&number)?;
@@ -48,17 +48,17 @@ impl Rounds {
             return None;
         }
         let began = if self.faults.has(Fault::RoundFromReceipt) { *now } else { round.began };
-        // Older rounds prove less than this one.
+        // Older rounds would prove less than this one.
         self.open = self.open.split_off(&(number + 1));
         Some(began)
     }
 
-    /// Returns whether an answer to round `number` still counts for anything.
+    /// Returns whether a reply to round `number` would still be used.
     pub fn is_open(&self, number: u64) -> bool {
         self.open.contains_key(&number)
     }
 
-    /// Moved into the past; see [`Reading::aged`].
+    /// Shifts all times into the past; see [`Reading::aged`].
     pub fn aged(mut self, by: &Reading) -> Self {
         for round in self.open.values_mut() {
             round.began = round.began.aged(by);
@@ -66,20 +66,20 @@ impl Rounds {
         self
     }
 
-    /// Drops the rounds that would prove nothing at `now`, because they began `length` ago.
+    /// Drops the rounds that began at least `length` before `now`, since they could no longer support a lease.
     pub fn forget(&mut self, now: &Reading, length: Duration) {
-        // With a rule broken they would prove something.
+        // These mutants can still use old rounds.
         let kept = self.faults.has(Fault::RoundFromReceipt) || self.faults.has(Fault::AnswerForNewest);
         self.open.retain(|_, round| kept || Limit::new(round.began, length).holds(now));
     }
 
-    /// The same with a rule broken, if `faults` says so.
+    /// Enables the mutants in `faults`.
     pub fn broken_by(self, faults: Faults) -> Self {
         Self { faults, ..self }
     }
 }
 
-/// Returns whether `yes` holds a majority of every set of voters. Nobody is no majority.
+/// Returns whether `yes` contains a majority of every voter set. False if there are no voter sets.
 pub fn is_majority(configurations: &[BTreeSet<u64>], yes: &BTreeSet<u64>) -> bool {
     !configurations.is_empty()
         && configurations.iter().all(|voters| voters.intersection(yes).count() * 2 > voters.len())
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_count_for_the_round_they_name() {
+    fn replies_apply_to_the_round_they_name() {
         let mut rounds = Rounds::default();
         let first = rounds.begin(at(1), vec![set(&[1, 2, 3])]);
         let second = rounds.begin(at(2), vec![set(&[1, 2, 3])]);

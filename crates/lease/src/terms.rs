@@ -1,8 +1,8 @@
-//! The configuration of leases as it is replicated, and what a new leader must still reckon with (R8, R10).
+//! The replicated lease configuration, and the lease bounds that a new leader must assume (R8, R10).
 //!
-//! A longer lease or a larger drift counts from the moment when its entry is in a log, and a shorter one only once leases
-//! of the longer kind must have run out everywhere. An entry says that they have; it is proposed by a leader that has
-//! waited for as long as they last after it applied the change.
+//! An increase of the lease length or the drift takes effect on these bounds as soon as its entry is in a log. A
+//! decrease takes effect only once all leases granted under the old values must have expired. A separate entry records
+//! this; a leader proposes it after applying the change and then waiting for as long as those leases last.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,34 +11,36 @@ use serde::{Deserialize, Serialize};
 
 use crate::parameters::{Drift, Parameters};
 
-/// What bounds leases from above: how long they last, and how far clocks drift apart meanwhile.
+/// Upper bounds on leases: their length, and the clock drift during that time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Terms {
-    /// The longest lease.
+    /// The maximum lease length.
     pub length: Duration,
-    /// The largest drift.
+    /// The maximum drift.
     pub drift: Drift,
 }
 
 impl Terms {
-    /// The widest that any parameters can be: for whoever does not know which were configured.
+    /// The widest bounds that any parameters can have, for use when the configuration is unknown.
     pub const WIDEST: Self = Self { length: Parameters::LENGTH_MAX, drift: Drift::MAX };
 
-    /// The smallest terms that bound whatever either does.
+    /// Returns the tightest bounds that cover both `self` and `other`.
     pub fn and(self, other: Self) -> Self {
         Self { length: self.length.max(other.length), drift: self.drift.max(other.drift) }
     }
 
-    /// How long a new leader waits at most for leases of older ones.
+    /// Returns the maximum time that a new leader waits for the leases of earlier leaders.
     pub fn fence(self) -> Duration {
         self.drift.longest(self.length)
     }
 }
 
-/// What a leader has to reckon with, since entries behind the applied state may have been carried out by others.
+/// The lease bounds that a leader must assume, given that other nodes may have applied the entries after its applied
+/// state.
 ///
-/// It waits for the longest leases that any of them allow. And it grants the shortest: where a shorter length was applied by
-/// the leader before, that may have been settled since, and later leaders wait no longer than it says.
+/// The leader waits out the longest leases that any of these entries allows, and grants the shortest. If an earlier
+/// leader applied a shorter length, that change may have been settled since, and later leaders would then wait only for
+/// the shorter length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Outlook {
     terms: Terms,
@@ -46,10 +48,10 @@ pub struct Outlook {
 }
 
 impl Outlook {
-    /// Takes in an entry that changes the length or the drift, if it is carried out.
+    /// Accounts for an entry that changes the length or the drift if it is applied.
     #[must_use]
     pub fn with_change(self, length: Option<Duration>, drift: Option<Drift>) -> Self {
-        // One that is out of range is refused.
+        // A length that is out of range will be refused.
         let length = length.filter(|length| *length <= Parameters::LENGTH_MAX);
         let changed = Terms { length: length.unwrap_or(self.terms.length), drift: drift.unwrap_or(self.terms.drift) };
         Self {
@@ -58,35 +60,35 @@ impl Outlook {
         }
     }
 
-    /// Takes in an entry of which nothing is known.
+    /// Accounts for an entry whose contents are unknown.
     #[must_use]
     pub fn with_anything(self) -> Self {
         Self { terms: Terms::WIDEST, shortest: Duration::ZERO }
     }
 
-    /// Bounds of all leases that any leader may have granted.
+    /// Returns bounds on all leases that any leader may have granted.
     pub fn terms(&self) -> Terms {
         self.terms
     }
 
-    /// What leases are granted by, where `parameters` are applied.
+    /// Returns the parameters to grant leases with, given the applied `parameters`.
     pub fn granted_by(&self, parameters: Parameters) -> Parameters {
         parameters.at_most(self.shortest)
     }
 }
 
-/// Who may hold leases.
+/// The nodes that may hold leases.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Roster {
     /// Every member of the cluster.
     #[default]
     Everyone,
-    /// Those of these nodes that are members.
+    /// Only these nodes, if they are members.
     Only(BTreeSet<u64>),
 }
 
 impl Roster {
-    /// Who of the members may hold leases.
+    /// Returns the members that may hold leases.
     pub fn of(&self, mut members: BTreeSet<u64>) -> BTreeSet<u64> {
         if let Self::Only(nodes) = self {
             members.retain(|member| nodes.contains(member));
@@ -95,58 +97,59 @@ impl Roster {
     }
 }
 
-/// The configuration of the leases of one group, as the entries that were applied have left it.
+/// The lease configuration of one group, as of the applied entries.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Configuration {
     parameters: Parameters,
     roster: Roster,
-    /// The index of the entry that brought it; zero for what a group begins with.
+    /// The index of the entry that set this configuration; zero for the initial one.
     changed_at: u64,
-    /// Bounds of the leases that were configured before and that may be left.
+    /// Bounds on the leases that may remain from earlier configurations.
     former: Option<Terms>,
 }
 
 impl Default for Configuration {
-    /// For nodes in one data centre.
+    /// The configuration for nodes in one data centre.
     fn default() -> Self {
         Self { parameters: Parameters::local(), roster: Roster::Everyone, changed_at: 0, former: None }
     }
 }
 
 impl Configuration {
-    /// What leases are granted by.
+    /// Returns the configured parameters.
     pub fn parameters(&self) -> Parameters {
         self.parameters
     }
 
-    /// Who may hold leases.
+    /// Returns the roster.
     pub fn roster(&self) -> &Roster {
         &self.roster
     }
 
-    /// The index of the entry that brought it; zero for what a group begins with.
+    /// Returns the index of the entry that set this configuration; zero for the initial one.
     pub fn changed_at(&self) -> u64 {
         self.changed_at
     }
 
-    /// How long a leader has to wait, from when it leads and has applied this configuration, before it may propose that it
-    /// is [`Self::settled`]. `None` when it is.
+    /// Returns how long a leader must wait, from when it both leads and has applied this configuration, before it may
+    /// propose that the configuration is [`Self::settled`]. Returns `None` if it already is.
     pub fn settles_after(&self) -> Option<Duration> {
         self.former.map(Terms::fence)
     }
 
-    /// Bounds of all leases that may be left of what was ever applied.
+    /// Returns bounds on all leases that may remain from any applied configuration.
     pub fn terms(&self) -> Terms {
         let current = self.parameters.terms();
         self.former.map_or(current, |former| former.and(current))
     }
 
-    /// What a leader has to reckon with that knows of no entry behind.
+    /// Returns the bounds that a leader must assume if it has no unapplied entries.
     pub fn outlook(&self) -> Outlook {
         Outlook { terms: self.terms(), shortest: self.parameters.length() }
     }
 
-    /// The configuration after the entry at `index` changed it. What was longer before counts until it is settled.
+    /// Returns the configuration after the change at `index`. Wider earlier bounds still apply until the change is
+    /// settled.
     #[must_use]
     pub fn changed(&self, parameters: Parameters, roster: Roster, index: u64) -> Self {
         let (before, current) = (self.terms(), parameters.terms());
@@ -154,7 +157,7 @@ impl Configuration {
         Self { parameters, roster, changed_at: index, former }
     }
 
-    /// The configuration once no lease is left of what was configured before.
+    /// Returns the configuration once no lease from an earlier configuration remains.
     #[must_use]
     pub fn settled(&self) -> Self {
         Self { former: None, ..self.clone() }
@@ -175,14 +178,14 @@ mod tests {
     }
 
     #[test]
-    fn r8_what_is_raised_counts_at_once_and_needs_no_settling() {
+    fn r8_an_increase_applies_at_once_and_needs_no_settling() {
         let raised = changed(&Configuration::default(), 5_000, 20_000, 7);
         assert_eq!(raised.terms().fence(), Duration::from_millis(5_100));
         assert_eq!((raised.settles_after(), raised.changed_at()), (None, 7));
     }
 
     #[test]
-    fn r8_what_is_lowered_counts_until_it_is_settled() {
+    fn r8_the_old_bounds_apply_until_a_decrease_is_settled() {
         let lowered = changed(&Configuration::default(), 1_000, 10_000, 7);
         assert_eq!(lowered.parameters().length(), Duration::from_secs(1));
         assert_eq!(lowered.terms().fence(), Duration::from_millis(2_020));
@@ -192,8 +195,8 @@ mod tests {
     }
 
     #[test]
-    fn r8_length_and_drift_are_bounded_each_by_itself() {
-        // Longer leases by better clocks: of the old ones the drift is left.
+    fn r8_length_and_drift_are_bounded_independently() {
+        // The length increases and the drift decreases, so the old drift still applies.
         let mixed = changed(&changed(&Configuration::default(), 2_000, 50_000, 3), 4_000, 10_000, 7);
         assert_eq!(mixed.terms().fence(), Duration::from_millis(4_200));
         assert_eq!(mixed.settled().terms().fence(), Duration::from_millis(4_040));
@@ -203,18 +206,18 @@ mod tests {
     fn r8_lowering_twice_keeps_the_longest() {
         let twice = changed(&changed(&Configuration::default(), 1_000, 10_000, 3), 500, 10_000, 7);
         assert_eq!(twice.settles_after(), Some(Duration::from_millis(2_020)));
-        // Back to where it was: nothing longer is left to wait for.
+        // Back at the original length, no longer lease remains to wait for.
         assert_eq!(changed(&twice, 2_000, 10_000, 9).settles_after(), None);
     }
 
     #[test]
-    fn r8_what_lies_behind_counts_against_whoever_leads() {
+    fn r8_unapplied_entries_widen_the_fence_and_shorten_grants() {
         let ms = Duration::from_millis;
         let applied = Configuration::default();
         let outlook = applied.outlook().with_change(Some(ms(500)), None).with_change(Some(ms(5_000)), None);
         assert_eq!(outlook.terms().fence(), ms(5_050));
         assert_eq!(outlook.granted_by(applied.parameters()).length(), ms(500));
-        // What will be refused does not count, and what is not known counts as anything.
+        // A change that will be refused is ignored, and an unknown entry may be any change.
         let refused = applied.outlook().with_change(Some(Duration::from_secs(1_000_000)), None);
         assert_eq!(refused, applied.outlook());
         let unknown = applied.outlook().with_anything();
@@ -230,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_out_of_range_is_not_read_back() {
+    fn out_of_range_parameters_fail_to_deserialize() {
         let written = serde_json::to_value(Configuration::default()).unwrap();
         assert_eq!(serde_json::from_value::<Configuration>(written.clone()).unwrap(), Configuration::default());
         let mut damaged = written;

@@ -1,7 +1,7 @@
-//! What both sides decide depends on how much time passed, and never on what the clocks read: the same events at other
-//! readings give the same answers, and states that differ by the shift alone.
+//! Tests that the decisions of leader and holder depend only on elapsed time, never on absolute clock readings. The
+//! same events at shifted readings give the same results, and states that differ only by the shift.
 //!
-//! The model check stands on it, because it lets the present stand still and moves the past away.
+//! The model checker relies on this, because it keeps the current time fixed and shifts past readings instead.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::{
     Drift, Epoch, Fence, Grant, Holder, Leader, LogShape, Parameters, Position, Reading, Refusal, Release, Request,
 };
 
-/// Where the clocks stand when the events begin.
+/// The clock reading when the events begin.
 const START: Duration = Duration::from_hours(1);
 
 fn at(start: Duration, millis: u64) -> Reading {
@@ -50,7 +50,7 @@ fn heard() -> impl Strategy<Value = Heard> {
     ]
 }
 
-/// Plays the events, each a while after the one before, and notes what is said after each.
+/// Plays the events, each after its delay, and records the output after each.
 fn play_holder(start: Duration, events: &[(u64, Heard)]) -> (Holder, Vec<String>) {
     let mut log = LogShape::default();
     let mut holder = Holder::new(1, 1, LogShape::default(), Epoch(0), 0, 0);
@@ -156,7 +156,7 @@ fn play_leader(start: Duration, events: &[(u64, Asked)]) -> (Leader, Vec<String>
     (leader, said)
 }
 
-/// How long a holder has lagged is told to within what is remembered; that it lagged for too long is not in doubt.
+/// Masks the duration in `NoProgress`. It depends on which append times are retained, but the refusal itself does not.
 fn kind(answer: Result<Grant, Refusal>) -> Result<Grant, Refusal> {
     answer.map_err(|refusal| match refusal {
         Refusal::NoProgress { node, .. } => Refusal::NoProgress { node, since: Duration::ZERO },
@@ -166,7 +166,7 @@ fn kind(answer: Result<Grant, Refusal>) -> Result<Grant, Refusal> {
 
 proptest! {
     #[test]
-    fn a_holder_decides_by_differences(events in prop::collection::vec((0..400_u64, heard()), 1..60)) {
+    fn a_holder_depends_only_on_elapsed_time(events in prop::collection::vec((0..400_u64, heard()), 1..60)) {
         let (early, said_early) = play_holder(START, &events);
         let (late, said_late) = play_holder(START * 2, &events);
         prop_assert_eq!(said_early, said_late);
@@ -174,14 +174,14 @@ proptest! {
     }
 
     #[test]
-    fn a_leader_decides_by_differences(events in prop::collection::vec((0..400_u64, asked()), 1..60)) {
+    fn a_leader_depends_only_on_elapsed_time(events in prop::collection::vec((0..400_u64, asked()), 1..60)) {
         let (early, said_early) = play_leader(START, &events);
         let (late, said_late) = play_leader(START * 2, &events);
         prop_assert_eq!(said_early, said_late);
         prop_assert_eq!(late.aged(&shift()), early);
     }
 
-    /// What is forgotten decides nothing: a holder that forgets all the time says the same.
+    /// Dropping obsolete state affects no decision: a leader that has called `forget` gives the same results.
     #[test]
     fn forgetting_changes_no_answer(events in prop::collection::vec((0..400_u64, asked()), 1..60)) {
         let (mut leader, _) = play_leader(START, &events);

@@ -1,4 +1,4 @@
-//! The voter's side: what it promises with a vote (R8).
+//! The voter's side: the promise that it sends with a vote (R8).
 
 use std::time::Duration;
 
@@ -6,10 +6,11 @@ use portcullis_fault::{Fault, Faults};
 
 use crate::clock::Reading;
 
-/// When a voter last helped a leader, in this start of its process.
+/// Tracks when a voter last supported a leader in this incarnation.
 ///
-/// A leader of an older epoch can have been confirmed no later than that, so its leases run out no later than a lease
-/// length after it. What happened before the start is not remembered, so nothing is promised until something is known.
+/// This voter cannot have confirmed a leader of an older epoch later than that, so the leases that depend on its
+/// confirmation expire at most one lease length afterwards. Nothing is remembered across a restart, so the voter
+/// promises nothing until it has supported a leader again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Voter {
     helped: Option<Reading>,
@@ -18,18 +19,18 @@ pub struct Voter {
 }
 
 impl Voter {
-    /// Notes that it answered a round, an append or a snapshot of some leader.
+    /// Records that the voter replied to a Confirm round, an append or a snapshot from any leader.
     pub fn answered(&mut self, now: Reading) {
         self.helped = Some(now);
         self.leads = false;
     }
 
-    /// Notes that it leads. While it does it confirms itself.
+    /// Records that the voter has become leader. A leader confirms itself continuously.
     pub fn led(&mut self) {
         self.leads = true;
     }
 
-    /// Notes that it has stopped to lead, which it still did at `now`.
+    /// Records that the voter has stepped down. It is assumed to have led until `now`.
     pub fn stepped_down(&mut self, now: Reading) {
         if self.leads && !self.faults.has(Fault::SilentLeader) {
             self.helped = Some(now);
@@ -37,8 +38,8 @@ impl Voter {
         self.leads = false;
     }
 
-    /// The lazy time since it last helped a leader, to be sent with a vote for another. Zero when it led itself, or
-    /// has helped nobody since it started.
+    /// Returns the lazy time since the voter last supported a leader, to be sent with a vote for another. Zero if it is
+    /// itself the leader or has supported none since it started.
     pub fn silent(&self, now: &Reading) -> Duration {
         if self.leads && !self.faults.has(Fault::SilentLeader) {
             return Duration::ZERO;
@@ -50,19 +51,19 @@ impl Voter {
         }
     }
 
-    /// Remembers no more than `length` of silence. It decides nothing where every fence is shorter.
+    /// Caps the recorded silence at `length`. This affects no decision if every fence is shorter.
     pub fn forget(&mut self, now: &Reading, length: Duration) {
         if self.helped.is_some_and(|helped| now.lazy_since(&helped) > length) {
             self.helped = Some(now.aged(&Reading { boot: length, raw: length, monotonic: length }));
         }
     }
 
-    /// Ages what is remembered; see [`Reading::aged`].
+    /// Shifts the recorded time into the past; see [`Reading::aged`].
     pub fn aged(self, by: &Reading) -> Self {
         Self { helped: self.helped.map(|helped| helped.aged(by)), ..self }
     }
 
-    /// The same with a rule broken, if `faults` says so.
+    /// Enables the mutants in `faults`.
     pub fn broken_by(self, faults: Faults) -> Self {
         Self { faults, ..self }
     }

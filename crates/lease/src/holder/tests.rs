@@ -1,4 +1,4 @@
-//! The holder's rules, one by one.
+//! Unit tests of the holder's rules.
 
 use super::*;
 
@@ -10,7 +10,7 @@ fn at(millis: u64) -> Reading {
     Reading { boot: ms(millis), raw: ms(millis), monotonic: ms(millis) }
 }
 
-/// Node 2 in its seventh start, with entries 1 and 2 of epoch 1 applied and visible.
+/// Incarnation 7 of node 2, with entries 1 and 2 of epoch 1 applied and visible.
 fn holder() -> Holder {
     Holder::new(2, 7, LogShape::ending_at(Position::new(1, 2)), Epoch(1), 2, 2)
 }
@@ -24,7 +24,7 @@ fn leased(holder: &Holder, now: u64) -> bool {
 }
 
 #[test]
-fn r4_a_lease_counts_from_the_moment_its_request_was_sent() {
+fn r4_a_lease_is_measured_from_when_its_request_was_sent() {
     let mut holder = holder();
     let request = holder.request(at(100));
     holder.granted(&at(900), grant(1, request.number, Position::new(1, 2))).unwrap();
@@ -35,7 +35,7 @@ fn r4_a_lease_counts_from_the_moment_its_request_was_sent() {
 }
 
 #[test]
-fn r4_a_lease_is_of_no_use_before_its_barrier() {
+fn r4_a_lease_is_unusable_before_its_barrier() {
     let mut holder = holder();
     holder.request(at(0));
     holder.granted(&at(10), grant(2, 1, Position::new(2, 4))).unwrap();
@@ -50,7 +50,7 @@ fn r4_a_lease_is_of_no_use_before_its_barrier() {
 }
 
 #[test]
-fn r4_a_renewal_keeps_the_barrier_only_of_a_lease_that_lasts() {
+fn r4_a_renewal_keeps_the_barrier_only_of_an_unexpired_lease() {
     let mut holder = holder();
     (0..3).for_each(|_| _ = holder.request(at(500)));
     holder.granted(&at(510), grant(1, 1, Position::new(1, 2))).unwrap();
@@ -77,7 +77,7 @@ fn r4_an_older_lease_serves_until_the_newer_is_usable() {
 }
 
 #[test]
-fn r4_a_newer_lease_that_waits_takes_over_when_the_older_has_run_out() {
+fn r4_a_waiting_newer_lease_takes_over_when_the_older_has_expired() {
     let mut holder = holder();
     holder.request(at(0));
     holder.request(at(500));
@@ -91,7 +91,7 @@ fn r4_a_newer_lease_that_waits_takes_over_when_the_older_has_run_out() {
 }
 
 #[test]
-fn r4_what_was_not_asked_for_is_refused() {
+fn r4_a_grant_without_a_matching_request_or_below_the_vote_is_rejected() {
     let mut holder = holder();
     holder.request(at(0));
     let barrier = Position::new(1, 2);
@@ -106,7 +106,7 @@ fn r4_what_was_not_asked_for_is_refused() {
 }
 
 #[test]
-fn r4_a_release_voids_what_is_under_way() {
+fn r4_a_release_voids_outstanding_requests() {
     let mut holder = holder();
     (0..2).for_each(|_| _ = holder.request(at(0)));
     holder.granted(&at(1), grant(1, 1, Position::new(1, 2))).unwrap();
@@ -126,7 +126,7 @@ fn r1_a_registration_names_the_last_entry_with_its_epoch() {
 }
 
 #[test]
-fn r6_only_what_is_visible_is_published() {
+fn r6_only_visible_entries_are_published() {
     let mut holder = holder();
     holder.appended(Position::new(1, 3));
     assert_eq!(holder.base_max(3), 2);
@@ -139,7 +139,7 @@ fn r6_only_what_is_visible_is_published() {
 }
 
 #[test]
-fn r9_a_node_that_started_serves_nothing_before_its_state_is_known_to_be_visible() {
+fn r9_a_restarted_node_serves_nothing_until_its_state_is_known_to_be_visible() {
     let mut holder = Holder::new(2, 7, LogShape::ending_at(Position::new(1, 5)), Epoch(1), 2, 5);
     holder.request(at(0));
     holder.granted(&at(1), grant(1, 1, Position::new(1, 5))).unwrap();
@@ -160,7 +160,7 @@ fn a_clock_that_goes_backwards_ends_the_lease() {
 }
 
 #[test]
-fn requests_under_way_are_bounded() {
+fn outstanding_requests_are_bounded() {
     let mut holder = holder();
     (0..=REQUESTS_MAX).for_each(|_| _ = holder.request(at(0)));
     let late = holder.granted(&at(1), grant(1, 1, Position::new(1, 2)));

@@ -1,4 +1,4 @@
-//! The leader's rules, one by one.
+//! Unit tests of the leader's rules.
 
 use super::*;
 use crate::gateway::Listed;
@@ -12,7 +12,7 @@ fn at(millis: u64) -> Reading {
     Reading { boot: ms(millis), raw: ms(millis), monotonic: ms(millis) }
 }
 
-/// Leader of epoch 2, with no fence left, confirmed at 1 s, with one entry of its own at index 5.
+/// The unfenced leader of epoch 2, confirmed at 1 s, with one entry of its own at index 5.
 fn leader() -> Leader {
     fenced(BTreeSet::new())
 }
@@ -40,13 +40,13 @@ fn ask(number: u64, registered: Position) -> Request {
 }
 
 #[test]
-fn r2_a_leader_that_nobody_confirmed_grants_nothing() {
+fn r2_an_unconfirmed_leader_grants_nothing() {
     let mut leader = leader();
     assert_eq!(leader.request(&at(2_000), ask(1, Position::new(2, 5))), Err(Refusal::Unconfirmed));
 }
 
 #[test]
-fn r3_a_lease_is_shorter_by_the_age_of_the_proof() {
+fn r3_a_lease_is_shortened_by_the_age_of_the_confirmation() {
     let mut leader = leader();
     let grant = leader.request(&at(1_300), ask(1, Position::new(2, 5))).unwrap();
     let expected =
@@ -65,7 +65,7 @@ fn r3_a_session_outlasts_the_lease_by_the_drift() {
 }
 
 #[test]
-fn r3_who_makes_no_progress_gets_no_lease() {
+fn r3_a_holder_that_makes_no_progress_gets_no_lease() {
     let mut leader = leader();
     leader.appended(at(1_200), Position::new(2, 6));
     let late = Refusal::NoProgress { node: 2, since: ms(170) };
@@ -74,7 +74,7 @@ fn r3_who_makes_no_progress_gets_no_lease() {
 }
 
 #[test]
-fn r3_who_is_behind_or_not_rostered_gets_no_lease() {
+fn r3_a_lagging_or_unrostered_node_gets_no_lease() {
     let mut leader = leader();
     leader.committed(Position::new(2, 20_000));
     let behind = Refusal::BaseBehind { node: 2, behind: 19_997 };
@@ -85,7 +85,7 @@ fn r3_who_is_behind_or_not_rostered_gets_no_lease() {
 }
 
 #[test]
-fn r5_what_every_holder_has_registered_is_declared() {
+fn r5_entries_registered_by_every_holder_are_declared_visible() {
     let mut leader = leader();
     leader.request(&at(1_000), ask(1, Position::new(2, 5))).unwrap();
     leader.appended(at(1_100), Position::new(2, 6));
@@ -108,7 +108,7 @@ fn r5_an_entry_of_an_older_epoch_registers_nothing_whatever_its_index() {
 }
 
 #[test]
-fn r5_what_an_older_leader_proposed_is_declared_with_an_entry_of_this_epoch() {
+fn r5_entries_of_older_epochs_are_declared_only_with_an_entry_of_this_epoch() {
     let mut leader = leader();
     leader.committed(Position::new(1, 4));
     assert_eq!(leader.declare(&at(1_000)), None);
@@ -127,7 +127,7 @@ fn r8_a_fenced_leader_grants_but_declares_nothing() {
 }
 
 #[test]
-fn r4_a_release_ends_the_session_and_voids_what_is_under_way() {
+fn r4_a_release_ends_the_session_and_voids_outstanding_requests() {
     let mut leader = leader();
     leader.committed(Position::new(2, 5));
     leader.request(&at(1_000), ask(1, Position::new(1, 4))).unwrap();
@@ -148,7 +148,7 @@ fn r4_a_late_release_leaves_a_newer_session() {
 }
 
 #[test]
-fn r10_who_is_removed_from_the_roster_is_still_waited_for() {
+fn r10_a_holder_removed_from_the_roster_is_still_waited_for() {
     let mut leader = leader();
     leader.request(&at(1_000), ask(1, Position::new(1, 4))).unwrap();
     leader.rostered(BTreeSet::from([1, 3]));
@@ -170,7 +170,7 @@ fn r5b_live_sessions_are_listed_once_the_entry_is_appended() {
 }
 
 #[test]
-fn r5b_what_was_listed_may_have_been_answered() {
+fn r5b_a_listed_entry_may_have_been_acknowledged() {
     let mut leader = leader();
     assert_eq!(leader.listed(&at(1_000), Position::new(2, 6), Vec::new()), None);
     assert_eq!(leader.answerable(), 0);
@@ -187,7 +187,7 @@ fn r5b_a_fenced_leader_lists_nothing() {
 }
 
 #[test]
-fn r10_who_is_lost_while_it_holds_up_an_entry_returns_later() {
+fn r10_a_holder_that_expires_while_blocking_an_entry_is_quarantined() {
     let mut leader = leader();
     leader.request(&at(1_000), ask(1, Position::new(1, 4))).unwrap();
     leader.committed(Position::new(2, 5));
@@ -201,12 +201,12 @@ fn r10_who_is_lost_while_it_holds_up_an_entry_returns_later() {
 }
 
 #[test]
-fn r10_who_is_lost_while_nothing_waits_for_it_may_return_at_once() {
+fn r10_a_holder_that_expires_without_blocking_is_not_quarantined() {
     let mut leader = leader();
     leader.request(&at(1_000), ask(1, Position::new(2, 5))).unwrap();
     leader.committed(Position::new(2, 5));
     assert_eq!(leader.declare(&at(1_100)), Some(5));
-    // It has run out before the next entry comes.
+    // The session expires before the next entry is appended.
     leader.appended(at(2_010), Position::new(2, 6));
     leader.committed(Position::new(2, 6));
     assert_eq!(leader.declare(&at(2_010)), Some(6));
@@ -215,7 +215,7 @@ fn r10_who_is_lost_while_nothing_waits_for_it_may_return_at_once() {
 }
 
 #[test]
-fn r3_who_keeps_acknowledging_slowly_gets_no_lease() {
+fn r3_a_holder_that_keeps_acknowledging_slowly_gets_no_lease() {
     let mut leader = leader();
     let mut asked = 0;
     let mut slow = |leader: &mut Leader, index: u64| {

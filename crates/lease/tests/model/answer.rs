@@ -1,23 +1,23 @@
-//! Reads, look by look: other steps come between any two looks.
+//! Models a read as separate loads, with other steps interleaved between any two.
 
 use std::cell::RefCell;
 
 use portcullis_lease::read::{self, Began, Mark, Marked, NotLeased, Published};
 use portcullis_lease::{Faults, Limit, Position, Reading};
 
-/// A read under way at one node.
+/// A read in progress on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Read {
     pub(crate) key: u8,
-    /// What somebody was told of when it was invoked: the index, and the last entry of its key.
+    /// What had been acknowledged when the read was invoked: the highest index, and the last entry for its key.
     pub(crate) floor: u64,
     pub(crate) floor_of_key: u64,
     pub(crate) stage: Stage,
-    /// An answer that waits for its last look.
+    /// A result that awaits revalidation.
     pub(crate) ready: Option<Ready>,
 }
 
-/// What was answered, to be looked at again before it leaves.
+/// A result that must be revalidated before it is sent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Ready {
     pub(crate) value: u64,
@@ -30,7 +30,7 @@ pub(crate) enum Stage {
     Waiting(Began),
 }
 
-/// What was seen so far.
+/// The values loaded so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Looks {
     pub(crate) taken: usize,
@@ -39,7 +39,7 @@ pub(crate) struct Looks {
     pub(crate) now: Option<Reading>,
 }
 
-/// As much of a View as a read of one key sees.
+/// The part of a View that a read of one key sees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct View {
     pub(crate) mark: Mark,
@@ -47,7 +47,7 @@ pub(crate) struct View {
     pub(crate) value: u64,
     /// The last pending entry of the key, zero for none.
     pub(crate) pending: u64,
-    /// Whether the log holds everything that was declared when the read was invoked.
+    /// Whether the log contains everything that was acknowledged when the read was invoked.
     pub(crate) has_floor: bool,
 }
 
@@ -57,7 +57,7 @@ impl Marked for View {
     }
 }
 
-/// What a read looks at.
+/// One of a read's loads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Look {
     Expiry,
@@ -75,7 +75,7 @@ impl Read {
 }
 
 impl Looks {
-    /// Decides as production does, by what was seen.
+    /// Runs the production decision on the loaded values.
     pub(crate) fn begin(&self, faults: Faults) -> Result<(Began, View), NotLeased> {
         read::begin_broken_by(self, faults)
     }
@@ -97,10 +97,10 @@ impl Published for Looks {
     }
 }
 
-/// In which order a read looks, as the code under test does it.
+/// Returns the order in which the code under test performs a read's loads.
 pub(crate) fn order(faults: Faults) -> Vec<Look> {
     let recorder = Recorder::default();
-    // Whether it would be leased does not matter here.
+    // Only the order of the loads matters here, not the result.
     let _ = read::begin_broken_by(&recorder, faults);
     recorder.0.into_inner()
 }

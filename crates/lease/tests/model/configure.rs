@@ -1,4 +1,4 @@
-//! The configuration as entries change it, and what a new leader reckons with (R8, R10).
+//! Models configuration changes, and the lease bounds that a new leader must assume (R8, R10).
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::step::Rules;
 use crate::world::NOW;
 
 impl Rules<'_> {
-    /// The configuration that the entries up to `index` of a node's log leave.
+    /// Returns the configuration as of `index` in a node's log.
     pub(crate) fn configuration(&self, node: &Node, index: u64) -> Configuration {
         let entries = (1..=index).zip(&node.log);
         entries.fold(self.slice.configuration(), |before, (index, entry)| self.configured(&before, index, entry))
@@ -24,7 +24,7 @@ impl Rules<'_> {
                 let rest = roster.of(self.slice.node_ids()).into_iter().filter(|id| *id != node).collect();
                 before.changed(before.parameters(), Roster::Only(rest), index)
             }
-            // Between what it settles and itself may be a change that is not.
+            // An unsettled change may lie between this entry and the change that it settles.
             What::Settled(changed_at)
                 if changed_at == before.changed_at() || self.fault == Some(Fault::SettledForLater) =>
             {
@@ -34,7 +34,7 @@ impl Rules<'_> {
         }
     }
 
-    /// What a node has applied configures it; a leader goes by it.
+    /// Adopts the configuration that a node has applied and, on a leader, passes it to the lease rules.
     pub(crate) fn configure(&self, node: &mut Node) {
         let before = self.configuration(node, node.configured);
         node.configured = node.applied;
@@ -52,13 +52,13 @@ impl Rules<'_> {
         }
     }
 
-    /// Whether it matters what a node has applied while it follows.
+    /// Whether a node's applied index matters while it is a follower.
     pub(crate) fn applies(&self, id: usize) -> bool {
         let is_voter = !self.slice.changes.is_empty() && id < self.slice.voters;
         self.slice.readers.contains(&id) || (is_voter && !self.slice.behind)
     }
 
-    /// Whether a leader may propose that what it has applied is settled, and has not done so.
+    /// Whether a leader may propose that its applied configuration is settled, and has not yet done so.
     pub(crate) fn may_settle(&self, node: &Node) -> bool {
         let wait = node.leads.as_ref().and_then(|leads| leads.settles);
         let is_over = wait.is_some_and(|wait| wait.is_over(&NOW) || self.fault == Some(Fault::SettledEarly));
@@ -66,23 +66,23 @@ impl Rules<'_> {
         is_over && !node.log.iter().any(|entry| entry.what == settled)
     }
 
-    /// What a leader then proposes.
+    /// Returns the entry that settles a leader's applied configuration.
     pub(crate) fn settled(&self, node: &Node) -> What {
         What::Settled(self.configuration(node, node.configured).changed_at())
     }
 
-    /// Bounds of the leases that may be left when a node becomes leader.
+    /// Returns bounds on the leases that may remain when a node becomes leader.
     pub(crate) fn fenced_terms(&self, node: &Node) -> Terms {
         self.outlook(node, self.fault != Some(Fault::FenceIgnoresLog)).terms()
     }
 
-    /// What a node grants by when it leads.
+    /// Returns the parameters with which a node grants leases as leader.
     pub(crate) fn granted_by(&self, node: &Node) -> Parameters {
         let applied = self.configuration(node, node.configured).parameters();
         self.outlook(node, self.fault != Some(Fault::GrantByApplied)).granted_by(applied)
     }
 
-    /// What a leader reckons with: what it has applied and, unless a rule is broken, every entry behind.
+    /// Returns the bounds that a leader must assume, from its applied state and, except in a mutant, every later entry.
     fn outlook(&self, node: &Node, with_log: bool) -> Outlook {
         let applied = self.configuration(node, node.configured);
         let is_lowered_at_once = self.fault == Some(Fault::LoweredAtOnce);
@@ -94,7 +94,8 @@ impl Rules<'_> {
         })
     }
 
-    /// Who may have leases of an older epoch when a node becomes leader: whoever was ever on the roster.
+    /// Returns the nodes that may hold leases of an older epoch when a node becomes leader: all that were ever on the
+    /// roster.
     pub(crate) fn holding(&self, node: &Node) -> BTreeSet<u64> {
         let mut holding: BTreeSet<u64> = self.slice.holders.iter().map(|id| *id as u64).collect();
         let is_removed = |id: u64| node.log.iter().any(|entry| entry.what == What::Remove(id));

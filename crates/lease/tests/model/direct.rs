@@ -1,8 +1,8 @@
-//! Writes that are answered by the node that took them (R5b).
+//! Models writes that are acknowledged by their gateway (R5b).
 //!
-//! Acknowledgements, commits and what voters have on disk reach it at once, which is the worst case: the earlier it answers,
-//! the more every read must show. What is committed is decided here once more, by what voters did and not by what anybody
-//! knows of it.
+//! Registrations, commits and voters' disk reports reach the gateway immediately. That is the worst case: the earlier
+//! it acknowledges, the more every read must reflect. The model determines commitment independently, from what the
+//! voters did and not from what any node knows.
 
 use std::collections::BTreeSet;
 
@@ -13,11 +13,11 @@ use crate::node::{Node, What};
 use crate::step::Rules;
 use crate::world::{NOW, Violation, World};
 
-/// What that node keeps.
+/// The gateway's state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Took {
     gateway: Gateway,
-    /// With a rule broken, what it takes for acknowledged, and when.
+    /// For a mutant: the registrations that the gateway assumes, each once its wait is over.
     expires: Vec<(Registered, Wait)>,
 }
 
@@ -30,7 +30,8 @@ impl Took {
 }
 
 impl Rules<'_> {
-    /// The leader lists its sessions for an entry that it has appended or, which it must not, for the next one.
+    /// Has the leader list its sessions for an appended entry, or attempt that for the next one, which the rules
+    /// forbid.
     pub(crate) fn list(&self, world: &mut World, leader: usize, index: u64) {
         let voters = match self.fault {
             Some(Fault::VotersBefore) => vec![self.slice.voter_ids()],
@@ -51,7 +52,7 @@ impl Rules<'_> {
         world.has_listed = true;
     }
 
-    /// Notes that the last entry of a node's log was taken from the leader of an epoch.
+    /// Records that a node received its last log entry from the leader of epoch `from`.
     pub(crate) fn taken(&self, world: &mut World, id: usize, from: u64) {
         let node = world.node(id);
         node.unsynced.push(from);
@@ -64,7 +65,7 @@ impl Rules<'_> {
         }
     }
 
-    /// All of a node's log is on its disk, and those who count it hear of that.
+    /// Syncs a node's whole log to disk and reports that to the nodes that count it.
     pub(crate) fn sync(&self, world: &mut World, id: usize) {
         let node = world.node(id);
         let taken_from = std::mem::take(&mut node.unsynced);
@@ -85,8 +86,8 @@ impl Rules<'_> {
         self.commit_by_deeds(world);
     }
 
-    /// What is committed, whoever knows it: a majority has it on disk from its own leader. It counts by whom the log says to
-    /// vote at the entry, or behind it where that leader has changed it.
+    /// Commits, whether or not any node knows it, each entry that a majority has on disk from the entry's own leader.
+    /// The voters are those in the log at the entry, or at a later entry of the same leader.
     fn commit_by_deeds(&self, world: &mut World) {
         let accepted: BTreeSet<Position> = world.nodes.iter().flat_map(|node| node.accepted.clone()).collect();
         for entry in accepted {
@@ -107,7 +108,7 @@ impl Rules<'_> {
         }
     }
 
-    /// Who votes, as far as a node knows.
+    /// Returns the voter sets according to a node's log.
     pub(crate) fn voters(&self, node: &Node) -> Vec<BTreeSet<u64>> {
         self.voters_up_to(node, node.log.len() as u64)
     }
@@ -121,7 +122,7 @@ impl Rules<'_> {
     }
 }
 
-/// The node that took the write hears of everything that happens, and answers as soon as it may.
+/// Delivers all reports to the gateway, which acknowledges the write as soon as it may.
 pub(crate) fn answer(world: &mut World) {
     let Some(mut took) = world.took.take() else { return };
     for (id, node) in (0..).zip(&world.nodes) {

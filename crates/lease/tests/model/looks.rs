@@ -1,7 +1,8 @@
-//! Every order of two threads' steps, as memory may show them: a read, and a holder whose lease lapses and is renewed.
+//! Explores every interleaving and memory ordering of two threads: a read, and a holder whose lease expires and is
+//! renewed.
 //!
-//! What a read looks at are two cells that are stored and loaded one at a time, and the clocks. The cells may be seen late;
-//! time may not, so the clocks and what is declared elsewhere are behind a lock.
+//! A read loads two cells, each stored and loaded separately, and the clocks. Stores to the cells may be observed late
+//! but time may not, so the clocks and the index declared visible elsewhere are guarded by a lock.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,32 +15,33 @@ use loom::thread;
 use portcullis_lease::read::{Mark, Published, begin, begin_broken_by};
 use portcullis_lease::{Fault, Faults, Limit, Position, Reading};
 
-/// When the lease ends at first, and after its renewal. In between, a write is declared without it.
+/// When the lease expires, before and after its renewal. Between expiry and renewal, a write is declared visible
+/// without this holder.
 const FIRST_END: u64 = 100;
 const SECOND_END: u64 = 200;
 
-/// What the two threads share.
+/// The state that the two threads share.
 struct World {
     expiry: Shared,
     registered: Shared,
     outside: Mutex<Outside>,
 }
 
-/// The time, and up to which entry everything is declared, by a leader elsewhere.
+/// The time, and the index that a leader on another node has declared visible.
 struct Outside {
     now: u64,
     declared: u64,
 }
 
-/// One read's view of it.
+/// One read's access to the shared state.
 struct Looks {
     world: Arc<World>,
-    /// What was declared at the last look.
+    /// The declared index at the time of the last load.
     declared: Cell<u64>,
 }
 
 impl Looks {
-    /// Looks at the clocks; every look takes place at some time.
+    /// Reads the clocks. Every load calls this, because it happens at some point in time.
     fn time(&self) -> u64 {
         let outside = self.world.outside.lock().expect("nobody panics");
         self.declared.set(outside.declared);
@@ -70,7 +72,8 @@ fn at(millis: u64) -> Reading {
     Reading { boot: time, raw: time, monotonic: time }
 }
 
-/// The holder: its lease lapses, an entry is declared without it, it registers the entry, and its lease is renewed.
+/// The holder's thread: its lease expires, an entry is declared visible without it, it registers the entry, and its
+/// lease is renewed.
 fn lapse_and_renew(world: &World) {
     world.outside.lock().expect("nobody panics").now = FIRST_END;
     world.outside.lock().expect("nobody panics").declared = 1;
@@ -78,7 +81,7 @@ fn lapse_and_renew(world: &World) {
     world.expiry.store(SECOND_END, Ordering::Release);
 }
 
-/// Looks once, in the order of the rules or of one that is broken, and checks what may follow from it.
+/// Performs one read, in the correct load order or a mutant's, and checks the result.
 fn look(faults: Option<Faults>) {
     let outside = Mutex::new(Outside { now: 0, declared: 0 });
     let world = Arc::new(World { expiry: Shared::new(FIRST_END), registered: Shared::new(0), outside });
@@ -98,7 +101,7 @@ fn look(faults: Option<Faults>) {
     holder.join().expect("the holder does not panic");
 }
 
-/// Checks all orders, and that each broken order of looks is noticed. Prints a row for each.
+/// Checks all interleavings, and that each mutant of the load order is detected. Prints a row for each.
 pub(crate) fn hold() -> bool {
     static RUNS: AtomicU64 = AtomicU64::new(0);
     let runs = |faults: Option<Faults>| {
@@ -114,7 +117,7 @@ pub(crate) fn hold() -> bool {
     println!("{:<26} {:>9}", "order of looks", "orders");
     let (sound, orders) = runs(None);
     println!("{:<26} {orders:>9}{}", "lease, View, clock", if sound { "" } else { "  FAILED" });
-    // What is noticed is noticed by a panic, which need not be told at length.
+    // A mutant is detected by a panic, whose message need not be printed.
     std::panic::set_hook(Box::new(|_| {}));
     let broken = [Fault::ViewBeforeExpiry, Fault::ClockBeforeExpiry].map(|fault| {
         let (passed, orders) = runs(Some(Faults::plant(fault)));

@@ -1,7 +1,7 @@
-//! Checks the lease protocol: every order of events of small clusters, on the very types that production runs.
+//! Model-checks the lease protocol by exploring every order of events in small clusters, using the production types.
 //!
-//! Each slice is a cluster with bounds on what happens in it. In every state that can be reached the rules must hold, and
-//! every rule that is broken on purpose must be noticed in at least one slice.
+//! Each slice is a cluster with bounds on its events. The rules must hold in every reachable state, and every mutant
+//! must be detected in at least one slice.
 
 #![expect(clippy::cast_possible_truncation, reason = "ids and indices of a model are small")]
 
@@ -21,7 +21,7 @@ mod world;
 
 use std::process::ExitCode;
 
-/// States come and go by the million.
+/// The checker allocates and frees millions of states.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

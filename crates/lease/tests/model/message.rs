@@ -1,10 +1,10 @@
-//! Messages on the wire. They arrive in any order, at any time or never, and each at most once.
+//! Messages in flight. Each is delivered at most once, in any order and after any delay.
 
 use portcullis_lease::{Grant, Release, Request};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Message {
-    /// A voter says that its vote still stands.
+    /// A voter confirms that its vote is unchanged.
     Confirmed {
         leader: usize,
         epoch: u64,

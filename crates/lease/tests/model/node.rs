@@ -1,4 +1,4 @@
-//! One node: what it keeps on disk, and what it forgets when its process ends.
+//! One node's durable and volatile state.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,20 +15,20 @@ pub(crate) struct Entry {
     pub(crate) what: What,
 }
 
-/// What an entry changes.
+/// The change that an entry makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum What {
-    /// Nothing: an epoch begins with it.
+    /// No change: the first entry of an epoch.
     Nothing,
-    /// The state, of this key.
+    /// Writes this key.
     Key(u8),
-    /// How long leases are.
+    /// Sets the lease length.
     Length(Duration),
-    /// Who is on the roster: this node no longer is.
+    /// Removes this node from the roster.
     Remove(u64),
-    /// No lease is left of what was configured before the entry of this index.
+    /// Records that no lease remains from the configurations before the entry at this index.
     Settled(u64),
-    /// Who votes: one set, or two while that changes.
+    /// Sets the voters: one set, or two in a joint membership.
     Voters(&'static [&'static [u64]]),
 }
 
@@ -36,19 +36,19 @@ pub(crate) enum What {
 pub(crate) struct Node {
     /// On disk. The entry at index 1 comes first.
     pub(crate) log: Vec<Entry>,
-    /// Of the last entries of the log, which are not on disk yet, the leaders that they were taken from.
+    /// For each unsynced entry at the end of the log, the epoch of the leader that sent it.
     pub(crate) unsynced: Vec<u64>,
-    /// What it has said of its disk.
+    /// The positions that the node has reported as stored.
     pub(crate) said: BTreeSet<Position>,
-    /// What it has, and had, on disk from the leaders of the entries themselves.
+    /// The entries that the node has or once had on disk, received from their own leaders.
     pub(crate) accepted: BTreeSet<Position>,
     pub(crate) vote: u64,
     pub(crate) incarnation: u64,
-    /// Up to where the log is purged.
+    /// The index up to which the log is purged.
     pub(crate) purged: u64,
-    /// What it knows to be committed, all of which it has applied.
+    /// The known commit index. All entries up to it are applied.
     pub(crate) applied: u64,
-    /// Up to where what it has applied has configured it.
+    /// The index up to which the node has adopted the applied configuration.
     pub(crate) configured: u64,
     pub(crate) holder: Holder,
     pub(crate) voter: Voter,
@@ -56,19 +56,19 @@ pub(crate) struct Node {
     pub(crate) read: Option<Read>,
 }
 
-/// What a leader keeps beside the rules.
+/// A leader's state outside the lease rules.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Leads {
     pub(crate) epoch: u64,
     pub(crate) rules: Leader,
     pub(crate) rounds: u64,
-    /// Up to where each node's log is known to be its own.
+    /// For each node, the index up to which its log is known to match the leader's.
     pub(crate) matched: Vec<u64>,
-    /// Whether it grants shorter leases than it has applied, since entries behind say so.
+    /// Whether unapplied entries make the leader grant shorter leases than its applied configuration.
     pub(crate) grants_less: bool,
-    /// Until when leases may be left of what was configured before, since it leads and has applied the change.
+    /// The wait for leases from earlier configurations, from when the node both leads and has applied the change.
     pub(crate) settles: Option<Wait>,
-    /// Rounds at whose beginning somebody had been told of more than this leader would say is fresh.
+    /// The rounds that began when an index above this leader's read index had already been acknowledged.
     pub(crate) short: BTreeSet<u64>,
 }
 
@@ -110,7 +110,7 @@ impl Node {
         shape
     }
 
-    /// The last entry of `key` within (`above`, `up_to`]; zero for none.
+    /// Returns the last entry of `key` within (`above`, `up_to`], or zero if there is none.
     pub(crate) fn last_of(&self, key: u8, above: u64, up_to: u64) -> u64 {
         let up_to = up_to.min(self.log.len() as u64);
         let of_key = |index: &u64| self.log[*index as usize - 1].what == What::Key(key);
@@ -126,7 +126,7 @@ impl Node {
         }
     }
 
-    /// Publishes the newest state that may be shown.
+    /// Publishes the newest state that may be served.
     pub(crate) fn publish(&mut self) {
         let mark = self.holder.mark();
         let base = self.holder.base_max(self.applied);
@@ -135,7 +135,7 @@ impl Node {
         }
     }
 
-    /// Moves everything that is dated into the past, and drops what no longer counts.
+    /// Shifts all times into the past and drops obsolete state.
     pub(crate) fn age(&mut self, slice: &Slice, now: &Reading, by: &Reading) {
         self.holder = self.holder.clone().aged(by);
         self.voter = self.voter.aged(by);
@@ -152,7 +152,7 @@ impl Node {
     fn tidy(&mut self, slice: &Slice, now: &Reading) {
         let length = slice.length_max();
         self.holder.observe(now);
-        // A read that looked at the clock before may look at a lapsed lease next.
+        // A read that has already read the clock may load an expired lease next.
         if self.read.is_none() {
             self.holder.forget(now, length);
         }

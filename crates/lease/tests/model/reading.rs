@@ -1,4 +1,4 @@
-//! Reads as they go on, and what must hold of their answers.
+//! The steps of a read, and the invariants on its result.
 
 use portcullis_lease::Fault;
 
@@ -7,7 +7,7 @@ use crate::step::Rules;
 use crate::world::{NOW, Violation, World};
 
 impl Rules<'_> {
-    /// A read is invoked, and looks once.
+    /// Invokes a read and performs its first load.
     pub(crate) fn read(&self, world: &mut World, id: usize, key: u8) {
         world.node(id).read = Some(new_read(world, key, None));
         self.look(world, id);
@@ -71,7 +71,7 @@ impl Rules<'_> {
         }
     }
 
-    /// The answer leaves, unless something touches it; then the read starts again.
+    /// Sends the result, or restarts the read if a newer entry affects it.
     fn emit(&self, world: &mut World, id: usize, read: &Read, ready: &Ready, view: &View) {
         let touched = world.nodes[id].last_of(read.key, ready.base, view.mark.registered.index) > 0;
         let ignored = self.fault == Some(Fault::EmitTouched);
@@ -83,7 +83,7 @@ impl Rules<'_> {
     }
 }
 
-/// A read that is invoked now: what is declared by now it must show.
+/// Creates a read that is invoked now, and so must reflect everything acknowledged so far.
 fn new_read(world: &World, key: u8, ready: Option<Ready>) -> Read {
     Read { key, floor: world.told(), floor_of_key: world.told_of(key), stage: Stage::Looking(Looks::default()), ready }
 }

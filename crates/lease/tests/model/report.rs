@@ -1,4 +1,4 @@
-//! Runs everything and prints what was found.
+//! Runs all checks and prints the results.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -14,7 +14,8 @@ use crate::slices;
 use crate::system::System;
 
 const THREADS: usize = 2;
-/// Steps tried at which a slice is given up as too large: what a run of a few minutes allows, and what memory does.
+/// The number of steps after which a slice is abandoned as too large. Limited by a run time of a few minutes, or by
+/// memory in a deep check.
 const STEPS_MAX: usize = 12_000_000;
 const STEPS_MAX_DEEP: usize = 60_000_000;
 
@@ -30,7 +31,7 @@ pub(crate) fn run(deep: bool, only: Option<&str>, rule: Option<&str>) -> ExitCod
         eprintln!("no slice or no broken rule is called so; without names all are taken");
         return ExitCode::FAILURE;
     }
-    // The orders of looks are few; names choose among slices and rules.
+    // The load-order check is small, and is skipped when a slice is selected by name.
     let ordered = only.is_some() || looks::hold();
     println!(
         "{:<26} {:>9} {:>5} {:>8} {:>7} {:>9} {:>7} {:>7} {:>6}",
@@ -42,7 +43,7 @@ pub(crate) fn run(deep: bool, only: Option<&str>, rule: Option<&str>) -> ExitCod
     if ordered && sound && noticed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Checks one slice with every rule in place.
+/// Checks one slice without mutants.
 fn holds(slice: &Slice, steps_max: usize) -> bool {
     let started = Instant::now();
     let checker = System::new(slice.clone(), None).checker().threads(THREADS);
@@ -81,7 +82,7 @@ fn holds(slice: &Slice, steps_max: usize) -> bool {
     checker.discoveries().is_empty() && !vacuous && exhausted
 }
 
-/// Looks for a slice in which breaking a rule is noticed.
+/// Searches for a slice that detects a mutant.
 fn is_noticed(fault: Fault, slices: &[Slice], steps_max: usize) -> bool {
     let started = Instant::now();
     let expected = noticed_in(fault);
@@ -104,8 +105,8 @@ fn is_noticed(fault: Fault, slices: &[Slice], steps_max: usize) -> bool {
     false
 }
 
-/// The slice that is small and notices it, so that it is looked at first. `None` for rules of what is around leases: how entries
-/// and snapshots are stored, how writes are tried again, what watchers are told.
+/// Returns a small slice that detects the mutant, to be tried first. Returns `None` for mutants outside the lease
+/// protocol, such as those of storage, write retries and watches.
 fn noticed_in(fault: Fault) -> Option<&'static str> {
     Some(match fault {
         Fault::NoFence

@@ -1,4 +1,4 @@
-//! The slices: which cluster, and how much of everything may happen in it.
+//! A slice defines a cluster and bounds on the events in it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,21 +12,21 @@ use crate::node::What;
 #[expect(clippy::struct_excessive_bools, reason = "each says whether one thing may happen")]
 pub(crate) struct Slice {
     pub(crate) name: &'static str,
-    /// Voters have the first ids.
+    /// The number of voters. They have the lowest IDs.
     pub(crate) voters: usize,
     pub(crate) learners: usize,
-    /// Nodes that ask for leases and are read from.
+    /// The nodes that request leases; `readers` are those that serve reads.
     pub(crate) holders: &'static [usize],
     pub(crate) readers: &'static [usize],
     pub(crate) epochs: u64,
-    /// Who may be elected after node 0.
+    /// The nodes that may be elected after node 0.
     pub(crate) candidates: &'static [usize],
     pub(crate) writes: usize,
-    /// The keys that writes and reads are of.
+    /// The number of keys that are written and read.
     pub(crate) keys: u8,
-    /// Rounds that one leader begins.
+    /// The number of rounds that one leader may begin.
     pub(crate) rounds: u64,
-    /// Requests that one start of a process sends.
+    /// The number of requests that one incarnation may send.
     pub(crate) requests: u64,
     pub(crate) restarts: u8,
     pub(crate) restarting: &'static [usize],
@@ -36,46 +36,46 @@ pub(crate) struct Slice {
     pub(crate) drops: bool,
     pub(crate) snapshots: bool,
     pub(crate) purges: bool,
-    /// An answer is looked at again before it leaves.
+    /// Whether a result is revalidated before it is sent.
     pub(crate) emission: bool,
-    /// What one step of time is by each node's clocks, in hundredths of it. The last value goes on for ever.
+    /// Each node's clock rate, in percent. The last value applies to all remaining nodes.
     pub(crate) rates: &'static [u32],
-    /// What else a step of time may be.
+    /// The uneven time steps that may also occur.
     pub(crate) paces: &'static [Pace],
-    /// How long a lease lasts at first.
+    /// The initial lease length.
     pub(crate) lease: Duration,
-    /// How long leases were before, of which some may be left.
+    /// An earlier lease length, under which leases may remain.
     pub(crate) former: Option<Duration>,
-    /// What a leader may propose, one after the other.
+    /// The changes that a leader may propose, in order.
     pub(crate) changes: &'static [What],
-    /// A leader goes by what is committed only in a step of its own.
+    /// Whether a leader adopts a committed configuration only in a separate step.
     pub(crate) late: bool,
-    /// A voter goes by nothing that is committed before it leads.
+    /// Whether a voter adopts no committed configuration until it becomes leader.
     pub(crate) behind: bool,
-    /// What is applied may be gone when a process starts again.
+    /// Whether applied state may be lost in a restart.
     pub(crate) forgets: bool,
-    /// A writer may be answered by the node that took its write.
+    /// Whether a gateway may acknowledge a write directly.
     pub(crate) direct: bool,
-    /// That node counts what voters have on disk, of which the leader hears later.
+    /// Whether the gateway counts voters' disk reports, which reach the leader later.
     pub(crate) hears: bool,
-    /// What is appended is on disk only after a step of its own, and lost if the process ends before.
+    /// Whether appended entries reach the disk only in a separate step, and are lost in a crash before it.
     pub(crate) syncs: bool,
 }
 
-/// How the clocks of one node see a step of time; those of the others see it as it is.
+/// How one node's clocks measure a time step. The other nodes' clocks measure it normally.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Pace {
     Even,
-    /// The machine is suspended, which only the boot clock sees.
+    /// The machine is suspended, so only the boot clock advances.
     Suspended(usize),
-    /// A daemon steers the monotonic clock, so that it runs ahead.
+    /// A time daemon slews the monotonic clock so that it runs fast.
     Steered(usize),
 }
 
 /// One step of time by an exact clock.
 pub(crate) const STEP: Duration = Duration::from_secs(1);
 impl Slice {
-    /// What every slice is a change of: three voters and two leaders, one reader.
+    /// The slice from which all others derive: three voters, two leaders and one reader.
     pub(crate) const fn base(name: &'static str) -> Self {
         Self {
             name,
@@ -112,7 +112,7 @@ impl Slice {
         }
     }
 
-    /// One voter, which is elected again when it has started again, and one learner, which holds the leases.
+    /// One voter, which is re-elected after a restart, and one learner, which holds the leases.
     pub(crate) const fn pair(name: &'static str) -> Self {
         Self { voters: 1, learners: 1, candidates: &[0], ..Self::base(name) }
     }
@@ -129,7 +129,7 @@ impl Slice {
         (0..self.nodes() as u64).collect()
     }
 
-    /// The configuration that the cluster begins with.
+    /// Returns the cluster's initial configuration.
     pub(crate) fn configuration(&self) -> Configuration {
         let roster = Roster::Only(self.holders.iter().map(|node| *node as u64).collect());
         let begun = |length| Configuration::default().changed(parameters(length), roster.clone(), 0).settled();
@@ -137,14 +137,14 @@ impl Slice {
         before.changed(parameters(self.lease), roster.clone(), 0)
     }
 
-    /// The longest that any lease lasts.
+    /// Returns the maximum length of any lease.
     pub(crate) fn length_max(&self) -> Duration {
         let changed =
             self.changes.iter().filter_map(|what| if let What::Length(length) = what { Some(*length) } else { None });
         changed.fold(self.lease, Duration::max)
     }
 
-    /// By how much the clocks of `node` move in one step of time.
+    /// Returns how far the clocks of `node` advance in one time step.
     pub(crate) fn step_of(&self, node: usize, pace: Pace) -> Reading {
         let percent = self.rates.get(node).or(self.rates.last()).expect("not empty");
         let step = STEP * *percent / 100;
@@ -157,7 +157,7 @@ impl Slice {
     }
 }
 
-/// What a lease of this length goes by.
+/// Returns the parameters for leases of this length.
 pub(crate) fn parameters(length: Duration) -> Parameters {
     Parameters::new(length, STEP / 4, Parameters::LENGTH_MAX, Drift::MAX).expect("in range")
 }

@@ -5,21 +5,21 @@ use std::time::Duration;
 use crate::node::What;
 use crate::slice::{Pace, Slice};
 
-/// A lease that is over with the step in which it was asked for.
+/// A lease that expires within one time step of its request.
 const SHORT: Duration = Duration::from_millis(500);
-/// One that lasts a step longer.
+/// A lease that lasts one step longer.
 const LONGER: Duration = Duration::from_millis(1_500);
-/// One that lasts for two steps.
+/// A lease that lasts two steps.
 const LONG: Duration = Duration::from_secs(2);
-/// One that is longer than [`LONGER`], and lasts for as many steps.
+/// A lease that is longer than [`LONGER`] but lasts the same number of steps.
 const LONGEST: Duration = Duration::from_millis(1_600);
 
-/// All of them.
+/// Returns all slices.
 pub(crate) fn all(deep: bool) -> Vec<Slice> {
     [elections(deep), starts(deep), rules(deep), clocks(deep), changes(deep), direct(deep)].concat()
 }
 
-/// Leaders come and go.
+/// Slices with leader changes.
 fn elections(deep: bool) -> Vec<Slice> {
     vec![
         Slice { writes: 1 + usize::from(deep), ..Slice::base("failover") },
@@ -61,7 +61,7 @@ fn elections(deep: bool) -> Vec<Slice> {
     ]
 }
 
-/// Processes start again.
+/// Slices with restarts.
 fn starts(deep: bool) -> Vec<Slice> {
     let more = u64::from(deep);
     vec![
@@ -81,7 +81,7 @@ fn starts(deep: bool) -> Vec<Slice> {
     ]
 }
 
-/// One leader, its holders and their reads.
+/// Slices with one leader, its holders and their reads.
 fn rules(deep: bool) -> Vec<Slice> {
     let more = u64::from(deep);
     vec![
@@ -93,7 +93,7 @@ fn rules(deep: bool) -> Vec<Slice> {
     ]
 }
 
-/// Leases that are long, and clocks that are off.
+/// Slices with long leases and inaccurate clocks.
 fn clocks(deep: bool) -> Vec<Slice> {
     let more = u64::from(deep);
     vec![
@@ -110,7 +110,7 @@ fn clocks(deep: bool) -> Vec<Slice> {
     ]
 }
 
-/// The configuration changes.
+/// Slices with configuration changes.
 fn changes(deep: bool) -> Vec<Slice> {
     let unread = Slice { readers: &[], reads: 0, ..Slice::base("") };
     let restarts = Slice { restarts: 1, restarting: &[0], ..Slice::pair("") };
@@ -175,7 +175,7 @@ fn changes(deep: bool) -> Vec<Slice> {
     ]
 }
 
-/// Writers are answered by the node that took their write.
+/// Slices with direct acknowledgement by the gateway.
 fn direct(deep: bool) -> Vec<Slice> {
     let direct = Slice { direct: true, ..Slice::base("") };
     let heard = Slice { hears: true, readers: &[], reads: 0, ..direct.clone() };

@@ -1,4 +1,4 @@
-//! What may happen, and what follows from it.
+//! The model's steps and their effects.
 
 use std::collections::BTreeSet;
 
@@ -24,19 +24,19 @@ pub(crate) enum Step {
         leader: usize,
         key: u8,
     },
-    /// The leader proposes the next change of the configuration.
+    /// The leader proposes the next configuration change.
     Change {
         leader: usize,
     },
-    /// What the leader has applied configures it.
+    /// The leader adopts its applied configuration.
     Configure {
         leader: usize,
     },
-    /// The leader proposes that no lease is left of what was configured before.
+    /// The leader proposes that no lease remains from earlier configurations.
     Settle {
         leader: usize,
     },
-    /// The leader sends the next entry, and what is committed. The follower registers, stores and acknowledges it.
+    /// The leader sends the next entry and its commit index. The follower registers, stores and acknowledges the entry.
     Replicate {
         leader: usize,
         to: usize,
@@ -45,16 +45,16 @@ pub(crate) enum Step {
         leader: usize,
         to: usize,
     },
-    /// With what was applied, or without: it is then applied again from the log.
+    /// A node restarts with or without its applied state. Lost state is applied again from the log.
     Restart {
         node: usize,
         forgets: bool,
     },
-    /// A node purges its log as far as it may (R11). The entries themselves are kept, for whoever compares.
+    /// A node purges its log as far as it may (R11). The model keeps the entries for its own comparisons.
     Purge {
         node: usize,
     },
-    /// The leader asks, and one voter answers at once: no later answer could prove more.
+    /// The leader begins a round and one voter replies immediately, since no later reply could prove more.
     BeginRound {
         leader: usize,
         voter: usize,
@@ -67,12 +67,12 @@ pub(crate) enum Step {
         from: usize,
         leader: usize,
     },
-    /// The leader says who has to acknowledge an entry, appended or not.
+    /// The leader lists the sessions that must acknowledge an entry, whether or not it is appended.
     List {
         leader: usize,
         index: u64,
     },
-    /// What a node has appended is on its disk.
+    /// A node syncs its appended entries to disk.
     Sync {
         node: usize,
     },
@@ -97,14 +97,15 @@ pub(crate) enum Step {
     },
 }
 
-/// The rules under test: how much may happen, what is broken, and in which order reads look.
+/// The system under test: the slice's bounds, the enabled mutant, and the load order of reads.
 pub(crate) struct Rules<'a> {
     pub(crate) slice: &'a Slice,
     pub(crate) fault: Option<Fault>,
     pub(crate) order: &'a [Look],
 }
 
-/// What is broken. Whether a holder makes progress or has held up writes is not looked at: it never makes an answer wrong.
+/// Returns the mutant to enable. The progress gate and the quarantine are disabled, since they never make a read
+/// incorrect.
 pub(crate) fn faults(fault: Option<Fault>) -> Faults {
     fault.map_or_else(Faults::default, Faults::plant).without_gates()
 }
@@ -177,7 +178,7 @@ impl Rules<'_> {
         }
     }
 
-    /// Who holds no leases loses nothing by saying at once that it has dropped them.
+    /// Nodes that never hold leases lose nothing by reporting immediately that they have dropped older ones.
     fn drop_at_once(&self, world: &mut World) {
         let others = |id: &usize| !self.slice.holders.contains(id);
         for leader in 0..self.slice.voters {
@@ -242,7 +243,7 @@ impl Rules<'_> {
         self.commit(world, leader);
     }
 
-    /// One entry, so that every follower is somewhere else.
+    /// Replicates a single entry, so that each follower can be at a different index.
     fn replicate(&self, world: &mut World, leader: usize, to: usize) {
         let (epoch, log) = (world.nodes[leader].leads.as_ref().expect("leads").epoch, world.nodes[leader].log.clone());
         let committed_before = world.nodes[leader].applied;
@@ -262,16 +263,18 @@ impl Rules<'_> {
             matched += 1;
             self.taken(world, to, epoch);
         }
-        // Where somebody else hears what is on disk, the leader hears it only with what it sends next.
+        // When the gateway receives disk reports, the leader learns of them only with its next append.
         if self.slice.hears {
             matched = stored;
         }
         world.node(leader).leads.as_mut().expect("leads").matched[to] = matched;
         self.commit(world, leader);
-        // The registration leaves with the append, and at once is the worst case: it lets the leader declare.
+        // The registration is sent during the append. Immediate delivery is the worst case, since it lets the leader
+        // declare.
         register(world, to, leader);
         if self.applies(to) {
-            // A reader is told at once, which lets it show the most; a voter later, so that it may be elected before.
+            // A reader learns of the commit immediately, so that it can serve the most. A voter learns later, so that
+            // it can be elected first.
             let is_reader = self.slice.readers.contains(&to);
             let committed = if is_reader { world.nodes[leader].applied } else { committed_before };
             let follower = world.node(to);
@@ -312,7 +315,7 @@ impl Rules<'_> {
             stopped.configured = 0;
         }
         stopped.incarnation += 1;
-        // What was not on disk is lost.
+        // Unsynced entries are lost.
         stopped.log.truncate(stopped.log.len() - stopped.unsynced.len());
         stopped.unsynced.clear();
         stopped.applied = stopped.applied.min(stopped.log.len() as u64);
@@ -328,7 +331,7 @@ impl Rules<'_> {
         }
     }
 
-    /// What no node may do: a leader that starts again goes on, and knows nothing of what it has granted.
+    /// A mutant: a restarted leader resumes its epoch with no record of the leases that it granted.
     fn leads_again(&self, world: &mut World, id: usize, led: Leads) {
         let node = world.node(id);
         let configuration = self.configuration(node, node.configured);
@@ -346,7 +349,7 @@ impl Rules<'_> {
         leads.rounds += 1;
         let round = leads.rules.begin_round(NOW, vec![self.slice.voter_ids()]);
         let epoch = leads.epoch;
-        // It lets others read up to where it knows entries to be committed, or answered by those whom it has listed them for.
+        // The read index is the higher of the known commit index and the last index listed for a gateway.
         if known.epoch.0 == epoch && known.index.max(leads.rules.answerable()) < told {
             leads.short.insert(round);
         }
@@ -392,7 +395,7 @@ impl Rules<'_> {
     }
 }
 
-/// Counts an answer to a round.
+/// Records a reply to a round.
 fn confirmed(world: &mut World, leader: usize, round: u64, voter: usize) {
     let leads = world.node(leader).leads.as_mut().expect("leads");
     if leads.rules.confirmed(&NOW, round, voter as u64) && leads.short.contains(&round) {
@@ -400,7 +403,7 @@ fn confirmed(world: &mut World, leader: usize, round: u64, voter: usize) {
     }
 }
 
-/// Persists a vote, or the vote of a leader that was heard of.
+/// Persists a vote in `epoch`, whether granted to a candidate or adopted from a leader.
 fn vote(node: &mut Node, epoch: u64) {
     if node.vote < epoch {
         node.vote = epoch;
@@ -448,7 +451,7 @@ fn dropped_older(world: &mut World, from: usize, leader: usize) {
     }
 }
 
-/// Leaders declare as soon as they may: the earlier they do, the more every read must show.
+/// Leaders declare entries visible as soon as they may, since the earlier they do, the more every read must reflect.
 fn declare(world: &mut World) {
     for id in 0..world.nodes.len() {
         if world.nodes[id].leads.is_none() {

@@ -1,4 +1,4 @@
-//! A slice as the checker sees it: which steps are open in a state, and what must hold in it.
+//! A slice as a model for the checker: the steps enabled in a state, and the properties that must hold in it.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -22,22 +22,22 @@ pub(crate) struct System {
     pub(crate) reached: Reached,
 }
 
-/// How often something worth checking came about, so that nothing holds because nothing happens.
+/// Counts the interesting events, so that the properties cannot hold vacuously.
 #[derive(Default)]
 pub(crate) struct Reached {
     pub(crate) answers: AtomicU64,
     pub(crate) waits: AtomicU64,
     pub(crate) declares: AtomicU64,
-    /// Writers that were answered before their entry was declared.
+    /// Writes acknowledged before their entry was declared visible.
     pub(crate) direct: AtomicU64,
-    /// Those of them of whose entry no node knew that it was committed.
+    /// The subset of those whose entry no node knew to be committed.
     pub(crate) ahead: AtomicU64,
     pub(crate) settled: AtomicU64,
 }
 
-/// One state in this many is played on without faults, to see that every write becomes visible.
+/// One state in this many is run forward without faults, to check that every write becomes visible.
 const SETTLE_EVERY: u64 = 512;
-/// Steps of time within which it must.
+/// The number of time steps within which that must happen.
 const SETTLE_STEPS: usize = 12;
 
 impl System {
@@ -118,7 +118,7 @@ impl System {
         }
     }
 
-    /// Whether a change of the voters, if it is one that comes next, may come: the one before is committed.
+    /// Whether the next change may be proposed. A voter change requires the previous one to be committed.
     fn may_change_voters(&self, world: &World, node: &Node) -> bool {
         let is_of_voters = |what: &What| matches!(what, What::Voters(_));
         if !is_of_voters(&self.slice.changes[world.changes]) {
@@ -129,7 +129,7 @@ impl System {
         entry.map(|(_, entry)| entry.what) == before && entry.is_none_or(|(index, _)| index <= node.applied)
     }
 
-    /// Majorities by which a node may be elected, none of them with more members than it needs.
+    /// Returns the minimal majorities that could elect a node.
     fn majorities(&self, world: &World, id: usize) -> Vec<BTreeSet<usize>> {
         let node = &world.nodes[id];
         let voters = self.rules().voters(node);
@@ -148,7 +148,7 @@ impl System {
         for id in self.slice.readers {
             let node = &world.nodes[*id];
             match node.read.as_ref().map(|read| &read.stage) {
-                // Without a lease it would be refused.
+                // Without a lease, the read would be refused.
                 None if world.reads < self.slice.reads && node.holder.expiry().is_some() => {
                     steps.extend((0..self.slice.keys).map(|key| Step::Read { node: *id, key }));
                 }
@@ -161,7 +161,8 @@ impl System {
         }
     }
 
-    /// Plays on with nothing failing: time passes, everything arrives, the newest leader goes on or is elected.
+    /// Runs forward without faults: time passes, all entries are replicated, and the newest leader continues or one is
+    /// elected.
     fn settles(&self, world: &World) -> bool {
         let rules = self.rules();
         let mut world = world.clone();
@@ -204,10 +205,10 @@ impl Model for System {
             let node = world.node(id);
             node.holder = node.holder.clone().broken_by(faults);
             node.voter = node.voter.broken_by(faults);
-            // As if it had followed somebody long ago.
+            // As if the node had followed a leader long ago.
             node.voter.answered(Reading::default());
         }
-        // Elections of other nodes are this one with other names, as long as nothing else sets nodes apart.
+        // By symmetry, this covers the first election of any node, as long as nothing else distinguishes the nodes.
         let by = if self.slice.voters == 1 { BTreeSet::from([0]) } else { BTreeSet::from([0, 1]) };
         self.rules().take(&mut world, Step::Elect { node: 0, by });
         vec![world]

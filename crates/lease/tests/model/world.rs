@@ -1,4 +1,4 @@
-//! A state of the whole cluster, and what only an observer of all of it knows.
+//! The state of the whole cluster, including facts that only a global observer knows.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,20 +13,20 @@ use crate::slice::Slice;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct World {
-    /// Shared with other states until something happens to them.
+    /// Shared with other states, and copied on write.
     pub(crate) nodes: Vec<Arc<Node>>,
     pub(crate) wire: BTreeSet<Message>,
     /// The longest log that was ever committed.
     pub(crate) committed: Vec<Entry>,
-    /// The highest index that any leader ever declared.
+    /// The highest index that any leader has declared visible.
     pub(crate) declared: u64,
-    /// The index of an entry whose writer was answered, declared or not.
+    /// The index of the directly acknowledged write, whether or not it is declared visible.
     pub(crate) answered: u64,
-    /// The write that is to be answered by the node that took it, and whether there was one.
+    /// The write that awaits direct acknowledgement, and whether any has been listed.
     pub(crate) took: Option<Took>,
     pub(crate) has_listed: bool,
     pub(crate) writes: usize,
-    /// How many changes of the configuration were proposed.
+    /// The number of configuration changes proposed.
     pub(crate) changes: usize,
     pub(crate) restarts: u8,
     pub(crate) releases: u8,
@@ -34,24 +34,24 @@ pub(crate) struct World {
     pub(crate) violation: Option<Violation>,
 }
 
-/// How a rule was broken.
+/// A violated invariant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Violation {
-    /// An answer lacks a write that was declared before it was asked for.
+    /// A read misses a write that was acknowledged before the read was invoked.
     Stale,
-    /// An answer shows what is not declared.
+    /// A read returns state that is not declared visible.
     NotVisible,
-    /// An answer shows what is not committed.
+    /// A read returns state that is not committed.
     NotCommitted,
-    /// A node could answer, and lacks what is declared.
+    /// A node with a usable lease lacks an acknowledged entry.
     LeasedWithout,
-    /// A token promises less than the answer shows or could have seen.
+    /// A token is below what the read returned or could have seen.
     Token,
-    /// A writer was answered, and its entry is not committed.
+    /// A write was acknowledged although its entry is not committed.
     AnsweredUncommitted,
-    /// A leader proved an entry to be fresh, and somebody had been told of a later one.
+    /// A leader confirmed a read index below an acknowledged write.
     ShortOfTold,
-    /// A leader declared what is not committed.
+    /// A leader declared an uncommitted entry visible.
     DeclaredUncommitted,
     /// A node that is not on the roster was granted a lease.
     Unrostered,
@@ -59,8 +59,8 @@ pub(crate) enum Violation {
     LogBroken,
 }
 
-/// The present, by the clocks of every node: time passes by moving the past away. What is older than this is as good
-/// as for ever, so it is longer than anything that is waited for.
+/// The current time on every node. Time passes by shifting past readings back. Readings saturate at this age, so it
+/// must exceed every wait.
 pub(crate) const NOW: Reading =
     Reading { boot: Duration::from_secs(4), raw: Duration::from_secs(4), monotonic: Duration::from_secs(4) };
 
@@ -87,19 +87,19 @@ impl World {
         Arc::make_mut(&mut self.nodes[id])
     }
 
-    /// The highest index that somebody was told of: every answer from now on must show it.
+    /// Returns the highest acknowledged index, which every read from now on must reflect.
     pub(crate) fn told(&self) -> u64 {
         self.declared.max(self.answered)
     }
 
-    /// The last entry of `key` that somebody was told of; zero for none.
+    /// Returns the last acknowledged entry of `key`, or zero if there is none.
     pub(crate) fn told_of(&self, key: u8) -> u64 {
         let of_key =
             |index: &u64| self.committed.get(*index as usize - 1).is_some_and(|entry| entry.what == What::Key(key));
         (1..=self.told()).rev().find(of_key).unwrap_or(0)
     }
 
-    /// Whether the log of a node holds every entry up to `index`, of which somebody was told.
+    /// Whether a node's log contains every entry up to the acknowledged `index`.
     pub(crate) fn has_told(&self, id: usize, index: u64) -> bool {
         let up_to = index as usize;
         self.nodes[id].log.get(..up_to).is_some_and(|log| self.committed.get(..up_to) == Some(log))
@@ -109,7 +109,7 @@ impl World {
         self.nodes.iter().any(|node| node.read.is_some())
     }
 
-    /// Drops messages that nobody will ever take, which is the same as that they are lost.
+    /// Drops messages that no node will ever accept, which is equivalent to losing them.
     pub(crate) fn forget_lost_messages(&mut self) {
         let nodes = &self.nodes;
         let leads = |id: usize, epoch: u64| nodes[id].leads.as_ref().is_some_and(|leads| leads.epoch == epoch);
@@ -118,7 +118,7 @@ impl World {
         };
         let awaits = |node: u64, incarnation: u64, number: u64| {
             let node = &nodes[node as usize];
-            // A grant for an earlier start of the process must be refused, so it goes on.
+            // A grant for an earlier incarnation is kept, to check that it is rejected.
             node.incarnation != incarnation || node.holder.awaits(number)
         };
         self.wire.retain(|message| match message {
@@ -129,7 +129,7 @@ impl World {
         });
     }
 
-    /// Notes that a log up to some entry is committed.
+    /// Records that a log prefix is committed.
     pub(crate) fn commits(&mut self, log: &[Entry]) {
         let both = log.len().min(self.committed.len());
         if log[..both] != self.committed[..both] {
