@@ -1,7 +1,7 @@
-//! How values are written: a version byte, then the value in bincode's standard form.
+//! Value encoding: a version byte followed by the value in bincode's standard encoding.
 //!
-//! Every version keeps its literal bytes for ever, in the folder `frozen`. A value whose version is unknown was
-//! written by a newer build; it is refused, never guessed at.
+//! The `frozen` directory keeps golden bytes for every version permanently. A value with an unknown version was written
+//! by a newer build and is rejected.
 
 use bincode::config::standard;
 use serde::Serialize;
@@ -9,39 +9,39 @@ use serde::de::DeserializeOwned;
 
 /// The only version of values so far.
 const VERSION: u8 = 1;
-/// How many bytes say the version.
+/// The length of the version prefix.
 pub(crate) const VERSION_BYTES: usize = 1;
 
-/// Room for most values, so that it is made once.
+/// Initial buffer capacity, large enough for most values to need a single allocation.
 pub(crate) const USUAL_BYTES: usize = 256;
-/// Up to here bytes count as few.
+/// The largest payload that is treated as small.
 const FEW_BYTES: usize = 1_024 * 1_024;
-/// What few bytes may claim to hold. A number of eight bytes is written in one at the least, so this is ample.
+/// The decoded size limit for a small payload. An eight-byte number encodes to at least one byte, so this is ample.
 const FEW_CLAIMED_MAX: usize = 16 * FEW_BYTES;
-/// What any bytes may claim to hold.
+/// The decoded size limit for any payload.
 const CLAIMED_MAX: usize = 1_024 * FEW_BYTES;
 
-/// Why bytes are not a value.
+/// An error from decoding a value.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    /// There are no bytes.
+    /// The input is empty.
     #[error("the value is empty")]
     Empty,
-    /// Another build wrote it.
+    /// The value was written in a format version that this build does not support.
     #[error("the value has format version {found}, and this build knows version {VERSION}: upgrade the binary")]
     Version {
         /// The version byte that was found.
         found: u8,
     },
-    /// The bytes do not hold what they should.
+    /// The payload is not a valid encoding of the expected type.
     #[error("the value is malformed")]
     Malformed(#[source] bincode::error::DecodeError),
-    /// There are bytes left over.
-    #[error("the value has {0} bytes too many")]
+    /// The input has trailing bytes.
+    #[error("the value has {0} trailing bytes")]
     TooLong(usize),
 }
 
-/// Writes a value.
+/// Encodes a value.
 ///
 /// # Panics
 ///
@@ -52,24 +52,25 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     bytes
 }
 
-/// Writes a value behind what `bytes` holds.
+/// Appends the encoding of a value to `bytes`.
 pub(crate) fn encode_behind<T: Serialize>(bytes: &mut Vec<u8>, value: &T) {
     bytes.push(VERSION);
     bincode::serde::encode_into_std_write(value, bytes, standard())
         .expect("INVARIANT: values of the model can be written to memory");
 }
 
-/// Reads the first field of a value, of which the others may be of a newer version than this build knows.
+/// Decodes only the first field of a value. The remaining fields may be in a newer format than this build supports.
 pub fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let (value, _) = bincode::serde::decode_from_slice(payload(bytes)?, standard().with_limit::<FEW_CLAIMED_MAX>())
         .map_err(DecodeError::Malformed)?;
     Ok(value)
 }
 
-/// Reads a value that [`encode`] wrote.
+/// Decodes a value written by [`encode`].
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let payload = payload(bytes)?;
-    // Room is made for what a length claims before it is read, and no memory holds what a damaged length claims.
+    // Bincode allocates for a length prefix before reading the data, so without a limit a corrupt length could exhaust
+    // memory.
     let decoded = if payload.len() <= FEW_BYTES {
         bincode::serde::decode_from_slice(payload, standard().with_limit::<FEW_CLAIMED_MAX>())
     } else {

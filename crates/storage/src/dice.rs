@@ -1,10 +1,10 @@
-//! Chance for tests: numbers that look random and are the same every time.
+//! A seeded random number generator for reproducible tests.
 
-/// A sequence of numbers (splitmix64) from a seed, which a failing run prints.
+/// A splitmix64 generator. A failing run prints its seed.
 pub(crate) struct Dice(pub(crate) u64);
 
 impl Dice {
-    /// A number from zero up to, and not including, `most`.
+    /// Returns a number in `0..most`.
     pub(crate) fn below(&mut self, most: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -14,13 +14,14 @@ impl Dice {
         usize::try_from((mixed ^ (mixed >> 31)) % most).unwrap()
     }
 
-    /// One of some things.
+    /// Picks a random element.
     pub(crate) fn one_of<T: Clone>(&mut self, things: &[T]) -> T {
         things[self.below(things.len())].clone()
     }
 }
 
-/// The seeds of a test: `count` of them from a fixed one, or from that in the environment variable `name`.
+/// Returns `count` consecutive test seeds, starting at the value of the environment variable `name` or at a fixed
+/// default.
 pub(crate) fn seeds(name: &str, count: u64) -> std::ops::Range<u64> {
     let first = std::env::var(name).map_or(7, |seed| seed.parse().expect("a number"));
     first..first + count

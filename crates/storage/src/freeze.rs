@@ -1,10 +1,10 @@
-//! What tests compare bytes with that must never change: those on disks, and those that nodes send each other.
+//! Support for golden encoding tests, which pin the bytes that are written to disk or sent between nodes.
 //!
-//! A file holds the bytes of one format version, a line for each sample. What is written today must be those bytes, and they
-//! must read as the sample. Another layout is another version with a file of its own.
+//! A golden file holds the bytes of one format version, one line per sample. Each sample must encode to those bytes,
+//! and the bytes must decode to the sample. A new layout needs a new version with its own file.
 //!
-//! The samples of an enum are a chain: a function names the one after each variant, so a new variant does not compile
-//! until it has its place.
+//! The samples of an enum form a chain: a function maps each variant to the next, so a new variant does not compile
+//! until it has a sample.
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Write};
@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 
 use crate::codec;
 
-/// Samples and the bytes that they must have.
+/// Compares samples with their golden bytes.
 pub struct Frozen {
     file: &'static str,
     expected: BTreeMap<String, Vec<u8>>,
@@ -24,7 +24,7 @@ pub struct Frozen {
 }
 
 impl Frozen {
-    /// Takes the contents of a file: comments, and lines of a name and bytes.
+    /// Parses the contents of a golden file: comments, and lines that hold a name and hex bytes.
     pub fn new(file: &'static str) -> Self {
         let lines = file.lines().filter(|line| !line.starts_with('#') && !line.is_empty());
         let parsed = lines.map(|line| {
@@ -47,20 +47,20 @@ impl Frozen {
         }
     }
 
-    /// Compares a value as it is written, and what the bytes are read as.
+    /// Checks both the encoding of a value and the decoding of its golden bytes.
     pub fn value<T: Serialize + DeserializeOwned + PartialEq + Debug>(&mut self, name: &str, value: &T) {
         self.bytes(name, &codec::encode(value));
         if let Some(expected) = self.expected.get(name) {
-            assert_eq!(&codec::decode::<T>(expected).unwrap(), value, "{name} reads as something else");
+            assert_eq!(&codec::decode::<T>(expected).unwrap(), value, "{name} decodes to a different value");
         }
     }
 
-    /// Compares a variant of an enum, which names itself.
+    /// Checks an enum variant, using the variant's name as the sample name.
     pub fn variant<T: Serialize + DeserializeOwned + PartialEq + Debug>(&mut self, of: &str, value: &T) {
         self.value(&format!("{of}::{}", name_of(value)), value);
     }
 
-    /// Compares every variant of an enum, each from the one before.
+    /// Checks every variant of an enum. `after` maps each variant to the next.
     pub fn chain<T>(&mut self, of: &str, after: impl Fn(Option<&T>) -> Option<T>)
     where
         T: Serialize + DeserializeOwned + PartialEq + Debug,
@@ -72,14 +72,14 @@ impl Frozen {
         }
     }
 
-    /// Ends the comparison: no sample differs, and no line is left over.
+    /// Asserts that every sample matched and that the file has no unused lines.
     pub fn finish(self) {
         let Self { file, expected, seen, differ, count } = self;
         assert!(differ.is_empty(), "these bytes changed: {differ:?}\n{seen}");
         assert_eq!(count, expected.len(), "the file holds more than the samples");
         assert!(
             file.starts_with("# These bytes are on ") && file.contains(" They never change"),
-            "it says what it is for"
+            "the file must start with the standard header comment"
         );
     }
 }

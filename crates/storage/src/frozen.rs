@@ -1,11 +1,11 @@
-//! Bytes that are on disks: they never change.
+//! Golden encoding tests for the on-disk format.
 //!
-//! Each file of the folder `frozen` holds the bytes of one format version, a line for each sample. What is written
-//! today must be those bytes, and they must read as the sample. Another layout is another version with a file of its
-//! own; the old file stays, and its bytes must still read.
+//! Each file in the `frozen` directory holds the bytes of one format version, one line per sample. Each sample must
+//! encode to those bytes, and the bytes must decode to the sample. A new layout needs a new version with its own file.
+//! The old file stays, and its bytes must still decode.
 //!
-//! The samples of an enum are a chain: a function names the one after each variant, so a new variant does not compile
-//! until it has its place.
+//! The samples of an enum form a chain: a function maps each variant to the next, so a new variant does not compile
+//! until it has a sample.
 
 mod access_reviews;
 mod commands;
@@ -157,7 +157,7 @@ fn verified_after(previous: Option<&Verified>) -> Option<Verified> {
 }
 
 #[test]
-fn values_are_frozen() {
+fn values_match_golden_bytes() {
     let mut frozen = Frozen::new(include_str!("../frozen/values-v1.txt"));
     frozen.value("Tenant", &Tenant { id: tenant(), created: Revision(3) });
     frozen.value("Role", &role());
@@ -188,9 +188,9 @@ fn values_are_frozen() {
     frozen.finish();
 }
 
-/// Whatever bytes come, there is an answer.
+/// Decoding arbitrary bytes never panics.
 #[test]
-fn rubbish_is_no_value() {
+fn corrupt_bytes_are_rejected_without_panic() {
     let mut dice = crate::dice::Dice(7);
     let good = codec::encode(&change(commands::after(None).unwrap()));
     for _ in 0..20_000 {
@@ -207,7 +207,7 @@ fn rubbish_is_no_value() {
     assert!(matches!(codec::decode::<Change>(&good[..good.len() - 1]), Err(codec::DecodeError::Malformed(_))));
     let longer = [good.as_slice(), &[0]].concat();
     assert!(matches!(codec::decode::<Change>(&longer), Err(codec::DecodeError::TooLong(1))));
-    // Lengths that no memory holds.
+    // Length prefixes too large to allocate.
     assert!(codec::decode::<Vec<u8>>(&[1, 253, 255, 255, 255, 255, 255, 255, 255, 255]).is_err());
     assert!(codec::decode::<String>(&[1, 253, 255, 255, 255, 255, 255, 255, 255, 255]).is_err());
 }

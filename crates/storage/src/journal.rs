@@ -1,13 +1,13 @@
-//! RocksDB's own logs, looked at before RocksDB reads them.
+//! Validates RocksDB's write-ahead logs and manifests before RocksDB reads them.
 //!
-//! Its write-ahead logs and its manifests are made of records, each with a checksum over its kind and contents, within
-//! blocks that no record crosses. Its reader has two holes. A kind that turned into one of another series (one flipped
-//! bit) makes it read the same record for ever, so that the node neither starts nor fails. And a length that turned
-//! into a greater one looks like a record that was being written when the power went, so it drops that record and all
-//! behind it without a word: from a manifest, whole tables.
+//! Both consist of records, each with a checksum over its type and contents, in blocks that no record crosses.
+//! RocksDB's reader has two weaknesses. If one flipped bit turns a record type into a type of another series, the
+//! reader loops on that record forever, so the node neither starts nor fails. If corruption increases a length, the
+//! record looks like a write torn by a power loss, so the reader silently drops it and everything after it. In a
+//! manifest, that loses whole SST files.
 //!
-//! So every record is checked here first. A last record that is cut short is let pass, unless it is whole under another
-//! length: then its length is what was damaged.
+//! Every record is therefore checked here first. A truncated last record is accepted, unless its checksum matches at
+//! some other length, which means that the length field is corrupt.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -15,34 +15,35 @@ use std::path::{Path, PathBuf};
 
 const BLOCK_BYTES: usize = 32_768;
 const HEADER_BYTES: usize = 4 + 2 + 1;
-/// Checksums are stored turned and with this added, since data that holds checksums makes weak ones.
+/// RocksDB stores checksums rotated and with this constant added, because a CRC over data that contains CRCs is weak.
 const MASK: u32 = 0xa282_ead8;
 
-/// Has no more of the disk set aside for a journal than so many bytes; as much as for a buffer, at the most.
+/// Limits the disk space preallocated for a write-ahead log to `bytes`. It is never more than for the write buffer.
 pub(crate) fn set_aside(rocks: &mut rocksdb::Options, bytes: u64) {
     if bytes < u64::MAX {
-        // It limits what several column families write together. Of one alone it limits what is set aside, and nothing else.
+        // This option limits the combined WAL size of several column families. With only one, it limits preallocation
+        // and nothing else.
         rocks.set_max_total_wal_size(bytes);
     }
 }
 
-/// A record that is not what was written.
+/// The location of a corrupt record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Flaw {
     /// The file.
     pub(crate) path: PathBuf,
-    /// Where in it the record begins, in bytes.
+    /// The byte offset of the record in the file.
     pub(crate) at: u64,
 }
 
 impl Flaw {
-    /// Whether it is in a write-ahead log, and not in a manifest.
+    /// Whether the record is in a write-ahead log rather than a manifest.
     pub(crate) fn is_in_wal(&self) -> bool {
         is_wal(&self.path)
     }
 }
 
-/// The first flaw of each log of a database, which need not exist.
+/// Returns the first corrupt record of each write-ahead log and manifest of a database. The database need not exist.
 pub(crate) fn flaws(folder: &Path) -> io::Result<Vec<Flaw>> {
     let items = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -88,7 +89,7 @@ fn first_flaw_of(block: &[u8]) -> Option<usize> {
         let [c0, c1, c2, c3, l0, l1, kind] = *header;
         let (stored, length) = (u32::from_le_bytes([c0, c1, c2, c3]), usize::from(u16::from_le_bytes([l0, l1])));
         if block[at..].iter().all(|byte| *byte == 0) {
-            // A file system may leave zeros behind what was synced.
+            // A file system may leave zeros after the synced data.
             return None;
         }
         let sum_of_kind = crc32c::crc32c(&[kind]);
@@ -105,7 +106,7 @@ fn first_flaw_of(block: &[u8]) -> Option<usize> {
     None
 }
 
-/// Whether a record is whole under some length.
+/// Whether the record's checksum matches at any length.
 fn is_whole_somewhere(sum_of_kind: u32, rest: &[u8], stored: u32) -> bool {
     let mut sum = sum_of_kind;
     masked(sum) == stored
@@ -123,7 +124,7 @@ fn masked(sum: u32) -> u32 {
 mod tests {
     use super::*;
 
-    /// The bytes of a write-ahead log of records of these lengths and a little more.
+    /// Returns the bytes of a write-ahead log with records slightly longer than `lengths`.
     fn wal(lengths: &[u32]) -> Vec<u8> {
         let folder = tempfile::tempdir().unwrap();
         let db = rocksdb::DB::open_default(folder.path()).unwrap();
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_logs_and_torn_ones_pass() {
+    fn intact_and_torn_logs_pass() {
         let whole = wal(&[0, 1, 10, 300, 40_000, 5, 70_000, 20]);
         assert!(whole.len() > 3 * BLOCK_BYTES);
         for bytes in (0..600).chain(BLOCK_BYTES - 20..BLOCK_BYTES + 20).chain(whole.len() - 60..=whole.len()) {
@@ -162,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn rubbish_is_found() {
+    fn trailing_garbage_is_detected() {
         let whole = wal(&[1, 2, 3]);
         assert_eq!(check(&[whole.as_slice(), &[9; 3_000]].concat()), Some(whole.len() as u64));
     }

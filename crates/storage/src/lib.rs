@@ -1,9 +1,9 @@
-//! The only crate that names RocksDB: the log store, the state store, and what checks read.
+//! The log store, the state store and the in-memory index for checks. This is the only crate that uses RocksDB.
 //!
-//! Two databases per node. The [`log`] holds entries and votes and syncs every write before it is acknowledged. The
-//! [`state`] holds what the commands decided; it is not synced, since it can be rebuilt from the log. The
-//! [`resident`] index is the part of the state that checks read, kept in memory and published as a whole with every
-//! batch that is applied.
+//! Each node has two databases. The [`log`] holds Raft entries and votes, and syncs every write before acknowledging
+//! it. The [`state`] holds the result of applying commands. It is not synced, because it can be rebuilt from the log.
+//! The [`resident`] index is the part of the state that checks read. It is kept in memory and published atomically with
+//! every applied batch.
 
 pub mod codec;
 pub mod freeze;
@@ -13,7 +13,7 @@ pub mod resident;
 pub mod state;
 pub mod tables;
 
-/// How many threads open the tables of a database, unless it is told otherwise.
+/// The default number of threads that open a database's SST files.
 pub const OPENING_THREADS: u16 = 16;
 
 #[cfg(test)]

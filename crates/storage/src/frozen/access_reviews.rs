@@ -1,4 +1,4 @@
-//! Access reviews, their steps, and why they are refused.
+//! Golden samples of access reviews, their commands and their refusals.
 
 use portcullis_machine::elevation::Elevation;
 use portcullis_machine::elevation::access_review::{

@@ -1,4 +1,4 @@
-//! Commands, and what travels with them.
+//! Golden samples of commands and the types that accompany them.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub(super) fn check(frozen: &mut Frozen) {
     frozen.value("Idempotency", &Idempotency { key: "k".parse().unwrap(), digest: [5; 32] });
 }
 
-/// The command after another; the first one after none.
+/// Returns the sample command after `previous`, or the first one for `None`.
 #[expect(clippy::too_many_lines, reason = "a chain has every variant in it")]
 pub(super) fn after(previous: Option<&Command>) -> Option<Command> {
     let node = NodeId(300);
@@ -211,7 +211,7 @@ fn target_after(previous: Option<&Target>) -> Option<Target> {
     }
 }
 
-/// The precondition after another. Those about a thing are about a role.
+/// Returns the sample precondition after `previous`. Preconditions that have a target use a role.
 pub(super) fn precondition_after(previous: Option<&Precondition>) -> Option<Precondition> {
     let target = Target::Role(role().id);
     match previous {

@@ -1,4 +1,4 @@
-//! Effects and outcomes.
+//! Golden samples of effects and outcomes.
 
 use portcullis_lease::{Configuration, Parameters, Roster};
 use portcullis_machine::{Effect, Outcome, Remembered, StoredSchema, WebhookEffect};
@@ -23,7 +23,7 @@ fn remembered() -> Remembered {
     Remembered { digest: [5; 32], revision: Revision(7), at: Timestamp(1_000), result: Ok(Outcome::Done) }
 }
 
-/// A configuration that is not settled, so that every field is there.
+/// An unsettled configuration, so that every field is populated.
 fn leases() -> Configuration {
     let parameters = Parameters::wide();
     let raised = Configuration::default().changed(parameters, Roster::Only([1, 300].into()), 7);

@@ -1,4 +1,4 @@
-//! What elevation stores, its steps, and why they are refused.
+//! Golden samples of elevation records, commands and refusals.
 
 use std::num::NonZeroU64;
 
@@ -42,7 +42,7 @@ fn identity() -> Context {
     r#"{"acr":"aal2"}"#.parse().unwrap()
 }
 
-/// With every part that there is.
+/// A policy with every field populated.
 fn policy() -> Policy {
     Policy {
         role: role().id,
@@ -171,7 +171,7 @@ fn request_access() -> RequestAccess {
     }
 }
 
-/// The step after another; the first one after none.
+/// Returns the sample command after `previous`, or the first one for `None`.
 pub(super) fn after(previous: Option<&Elevation>) -> Option<Elevation> {
     let (role, grant) = (role().id, grant());
     Some(match previous {

@@ -1,4 +1,4 @@
-//! Refusals, which change records and remembered outcomes hold.
+//! Golden samples of refusals, which are stored in change records and idempotency records.
 
 use std::time::Duration;
 
@@ -21,14 +21,14 @@ pub(super) fn check(frozen: &mut Frozen) {
             Precondition::Exists(_) => "Expected::Exists",
             Precondition::Missing(_) => "Expected::Missing",
             Precondition::At(..) => "Expected::At",
-            // What it does not allow is refused for a reason of its own.
+            // These preconditions fail with their own refusal variants.
             Precondition::OnlyAdds | Precondition::RightsSince(_) | Precondition::HoldingsSince(..) => continue,
         };
         frozen.value(name, &refused(one));
     }
 }
 
-/// The refusal of a command whose precondition does not hold. The role exists unless that is what is asked for.
+/// Returns the refusal of a command that fails `precondition`. The role exists unless the precondition requires it to.
 fn refused(precondition: Precondition) -> Refusal {
     let mut state = Memory::default();
     let mut do_next = |revision, command, preconditions| {

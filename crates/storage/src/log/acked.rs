@@ -1,7 +1,7 @@
-//! The file `ACKED`: what was acknowledged last.
+//! The `ACKED` file, which records the last acknowledged entry and vote.
 //!
-//! Two slots are written in turn, each with a number and a checksum, so that one of them is whole whatever happens
-//! while the other is written. A slot that is torn was not acknowledged, so the other one counts.
+//! Two slots are written alternately, each with a sequence number and a checksum, so one stays intact whatever happens
+//! while the other is written. A torn slot was never acknowledged, so the other slot is used.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -15,7 +15,7 @@ const VERSION: u8 = 1;
 const SLOT_APART_BYTES: u64 = 4_096;
 const SLOT_BYTES: usize = 1 + 8 + 1 + 8 + 8 + 1 + 8 + 8 + 1 + 4;
 
-/// What was acknowledged.
+/// The last acknowledged entry and vote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Acked {
     /// The last entry.
@@ -24,20 +24,20 @@ pub(super) struct Acked {
     pub(super) vote: Option<Vote>,
 }
 
-/// The file.
+/// The open `ACKED` file.
 pub(super) struct AckedFile {
     file: File,
     sequence: u64,
     acked: Acked,
 }
 
-/// What the file holds.
+/// The result of reading the file.
 pub(super) enum Found {
-    /// There is none, or it was made and never written.
+    /// The file does not exist, or was created but never written.
     Nothing,
-    /// What was acknowledged.
+    /// The sequence number and contents of the newest intact slot.
     Acked(u64, Acked),
-    /// Neither slot is whole.
+    /// Neither slot is intact.
     Damaged,
 }
 
@@ -51,7 +51,7 @@ impl AckedFile {
         if bytes.iter().all(|byte| *byte == 0) {
             return Ok(Found::Nothing);
         }
-        // It is made as long as this before anything is in it.
+        // The file is extended to this length before the first write.
         if bytes.len() as u64 != 2 * SLOT_APART_BYTES {
             return Ok(Found::Damaged);
         }
@@ -61,18 +61,18 @@ impl AckedFile {
         Ok(newest.map_or(Found::Damaged, |(sequence, acked)| Found::Acked(sequence, acked)))
     }
 
-    /// Opens the file, or makes it. The next slot to be written is the one of the number after `sequence`.
+    /// Opens or creates the file. The next write uses the slot for `sequence + 1`.
     pub(super) fn open(path: &Path, sequence: u64, acked: Acked) -> io::Result<Self> {
         let folder = path.parent().expect("INVARIANT: the file lies in the log's folder");
         let file = OpenOptions::new().create(true).truncate(false).write(true).open(path)?;
         file.set_len(2 * SLOT_APART_BYTES)?;
         file.sync_all()?;
-        // The name has to survive a power loss too, and those of the other files that were just made.
+        // The directory entry must survive a power loss too, as must those of the other newly created files.
         File::open(folder)?.sync_all()?;
         Ok(Self { file, sequence, acked })
     }
 
-    /// The least number for a slot that is at least `least` and does not overwrite the one numbered `newest`.
+    /// Returns the smallest sequence number that is at least `least` and does not overwrite the slot of `newest`.
     pub(super) fn beside(newest: u64, least: u64) -> u64 {
         if least % 2 == newest % 2 { least + 1 } else { least }
     }
@@ -81,7 +81,7 @@ impl AckedFile {
         self.acked
     }
 
-    /// Replaces what was acknowledged. It is on disk on return.
+    /// Records a new acknowledged entry and vote. They are durable on return.
     pub(super) fn write(&mut self, acked: Acked) -> io::Result<()> {
         let sequence = self.sequence + 1;
         self.file.write_all_at(&encode(sequence, &acked), sequence % 2 * SLOT_APART_BYTES)?;
@@ -126,7 +126,7 @@ mod tests {
         Acked { last: Some(LogId { term: 2, index: 9 }), vote: Some(Vote { term: 3, node: 1, committed: true }) };
 
     #[test]
-    fn slots_are_frozen() {
+    fn slots_match_golden_bytes() {
         let bytes = encode(5, &ACKED);
         assert_eq!(
             bytes[..44],
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_slot_leaves_the_other() {
+    fn torn_slot_falls_back_to_the_other() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("ACKED");
         let mut file = AckedFile::open(&path, 0, Acked::default()).unwrap();
@@ -159,7 +159,7 @@ mod tests {
         bytes[10] ^= 1;
         bytes.pop();
         std::fs::write(&path, &bytes).unwrap();
-        assert!(matches!(AckedFile::read(&path).unwrap(), Found::Damaged), "it is cut off");
+        assert!(matches!(AckedFile::read(&path).unwrap(), Found::Damaged), "the file is truncated");
         assert_eq!((AckedFile::beside(4, 5), AckedFile::beside(4, 6), AckedFile::beside(3, 9)), (5, 7, 10));
     }
 }

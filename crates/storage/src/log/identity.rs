@@ -1,4 +1,4 @@
-//! The file `IDENTITY`: whose log this is.
+//! The `IDENTITY` file, which records the cluster, group and node that own the log.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -18,21 +18,21 @@ pub struct Owner {
     pub node: u64,
 }
 
-/// What the file says.
+/// The contents of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Identity {
     pub(super) owner: Owner,
     pub(super) cluster: Option<[u8; 16]>,
 }
 
-/// What is wrong with the file.
+/// Why the file cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Malformed {
     Damaged,
     Version(u8),
 }
 
-/// Makes a log one of a cluster, once and for ever.
+/// Binds a log to a cluster permanently.
 #[derive(Clone)]
 pub struct Adopter {
     path: PathBuf,
@@ -49,7 +49,7 @@ impl Adopter {
         self.identity.lock().expect("INVARIANT: nothing panics while holding the identity").cluster
     }
 
-    /// Makes the log one of a cluster. It is on disk on return; a log that belongs to another cluster is left as it is.
+    /// Binds the log to `cluster`, durably on return. Fails and changes nothing if the log belongs to another cluster.
     pub fn adopt(&self, cluster: [u8; 16]) -> io::Result<()> {
         let mut identity = self.identity.lock().expect("INVARIANT: nothing panics while holding the identity");
         match identity.cluster {
@@ -65,7 +65,7 @@ impl Adopter {
     }
 }
 
-/// Reads the file; `None` if there is none.
+/// Reads the file. Returns `None` if it does not exist.
 pub(super) fn read(path: &Path) -> io::Result<Option<Result<Identity, Malformed>>> {
     match std::fs::read(path) {
         Ok(bytes) => Ok(Some(decode(&bytes))),
@@ -74,7 +74,7 @@ pub(super) fn read(path: &Path) -> io::Result<Option<Result<Identity, Malformed>
     }
 }
 
-/// Replaces the file as a whole; it is on disk on return.
+/// Replaces the file atomically. It is durable on return.
 pub(super) fn write(path: &Path, identity: &Identity) -> io::Result<()> {
     let folder = path.parent().expect("INVARIANT: the file lies in the log's folder");
     let new = path.with_extension("new");
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_is_frozen() {
+    fn identity_file_matches_golden_bytes() {
         let identity = Identity { owner: Owner { group: 1, node: 3 }, cluster: Some([7; 16]) };
         let bytes = encode(&identity);
         let body = [b"PORTCLIS".as_slice(), &[1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 3, 1], &[7; 16]].concat();

@@ -1,17 +1,16 @@
-//! The log store: entries and votes that survive a power loss once they were acknowledged.
+//! The log store: Raft entries and votes, which survive a power loss once acknowledged.
 //!
-//! RocksDB keeps the entries. One thread owns all writes: it takes whatever has queued up, makes one batch of it,
-//! syncs it once, and answers in order, so that many small writes share the cost of one sync. What was written last is
-//! also kept in memory, where replication and applying find it without touching the disk. A simulation gives [`Turn`]s in
-//! place of the thread.
+//! RocksDB stores the entries. One thread owns all writes and uses group commit: it combines all queued operations into
+//! one batch, syncs once and completes them in order. The most recent entries are also kept in memory, so replication
+//! and apply can read them without disk I/O. A simulation schedules [`Turn`]s instead of running the thread.
 //!
-//! RocksDB alone cannot tell a last record that was torn by a power loss from one that was damaged later, and drops
-//! both without a word. So the position and the vote that were acknowledged last are kept in a file of their own,
-//! [`acked`], and a log that does not reach them does not open.
+//! RocksDB cannot distinguish a last record torn by a power loss from one corrupted later, and silently drops both. The
+//! last acknowledged position and vote are therefore kept in a separate file, [`acked`], and a log that does not reach
+//! them fails to open.
 //!
-//! INVARIANT: the order is batch synced, then `ACKED` synced, then acknowledged. A batch that shortens the log lowers
-//! `ACKED` before it. So whatever the moment of a crash, the log reaches at least what `ACKED` says, and what `ACKED`
-//! says is at least what was acknowledged, unless something was damaged.
+//! INVARIANT: the batch is synced, then `ACKED` is synced, then the write is acknowledged. Before a batch that
+//! truncates the log, `ACKED` is lowered. So after a crash at any point, and barring corruption, the log reaches at
+//! least the position in `ACKED`, which is at least the last acknowledged position.
 
 mod acked;
 mod identity;
@@ -39,21 +38,21 @@ use writer::{Operation, Writer};
 use crate::OPENING_THREADS;
 use crate::tables::Tables;
 
-/// The position of an entry: the term of the leader that made it, and its place in the log.
+/// The position of an entry: the term of the leader that created it, and its log index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogId {
     /// The term.
     pub term: u64,
-    /// The place.
+    /// The log index.
     pub index: u64,
 }
 
-/// An entry. What its payload means is the caller's affair.
+/// A log entry. The payload is opaque to the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Where it stands.
+    /// The entry's position.
     pub id: LogId,
-    /// What it holds.
+    /// The entry's contents.
     pub payload: Bytes,
 }
 
@@ -62,9 +61,9 @@ pub struct Entry {
 pub struct Vote {
     /// The term.
     pub term: u64,
-    /// Who is voted for.
+    /// The node that the vote is for.
     pub node: u64,
-    /// Whether a majority has given it.
+    /// Whether a majority has granted the vote.
     pub committed: bool,
 }
 
@@ -73,28 +72,28 @@ pub struct Vote {
 pub struct Bounds {
     /// The last entry that was purged.
     pub purged: Option<LogId>,
-    /// The last entry; that which was purged last if there is none left.
+    /// The last entry, or the last purged entry if none remain.
     pub last: Option<LogId>,
 }
 
-/// How a log store behaves.
+/// Log store options.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How much of the end of the log is kept in memory, in bytes. What is not yet on disk is kept beyond it.
+    /// The size of the in-memory tail, in bytes. Entries that are not yet on disk are kept even above this limit.
     pub tail_bytes: usize,
-    /// How much is written before it is merged into tables, in bytes.
+    /// The size of the write buffer that is flushed to SST files, in bytes.
     pub write_buffer_bytes: usize,
-    /// How much of the disk is set aside for its journal, in bytes; as much as for the buffer, at the most.
+    /// The disk space preallocated for the write-ahead log, in bytes. It is never more than for the write buffer.
     pub journal_bytes: u64,
-    /// How many threads open its tables.
+    /// The number of threads that open SST files.
     pub opening_threads: u16,
-    /// How many operations may wait for the thread that writes; whoever comes next waits for a place.
+    /// The maximum number of operations queued for the writer thread. Further callers block until there is room.
     pub queue_max: usize,
-    /// Who writes.
+    /// How writes are executed.
     pub writing: Writing,
-    /// Rules that are broken to see whether it is noticed: none, outside of checks.
+    /// Mutants to enable, to verify that tests detect them. Empty outside checking builds.
     pub faults: Faults,
-    /// Who is told of the points that the store passes: nobody, outside of tests.
+    /// The failpoint observer. Unset outside tests.
     pub points: Points,
 }
 
@@ -116,17 +115,17 @@ impl Default for Options {
 /// Called once an operation is on disk, or has failed.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// A log store. Cheap to clone; all clones are the same log.
+/// A log store. Cheap to clone; all clones share the same log.
 #[derive(Clone)]
 pub struct Log {
     shared: Arc<Shared>,
     writer: Arc<Writer>,
 }
 
-/// What callers and the writer share.
+/// State shared between callers and the writer.
 struct Shared {
     rows: Rows,
-    /// The log as callers see it: changed when an operation is asked for, not when it is on disk.
+    /// The log as callers see it. Updated when an operation is submitted, before it is durable.
     view: RwLock<View>,
     incarnation: u64,
     pristine: bool,
@@ -139,11 +138,11 @@ struct View {
 }
 
 impl Log {
-    /// Appends entries. They can be read at once, and are on disk when `done` is called.
+    /// Appends entries. They are readable immediately, and durable when `done` is called.
     ///
     /// # Panics
     ///
-    /// When the entries do not follow the last one: the caller has lost its place.
+    /// If the entries do not directly follow the last entry, which is a bug in the caller.
     pub fn append(&self, entries: Vec<Entry>, done: Done) {
         {
             let mut view = self.view_mut();
@@ -154,14 +153,14 @@ impl Log {
         self.writer.submit(Operation::Append(entries), done);
     }
 
-    /// Replaces the vote. It is on disk when `done` is called.
+    /// Replaces the vote. It is durable when `done` is called.
     pub fn save_vote(&self, vote: Vote, done: Done) {
         self.view_mut().vote = Some(vote);
         self.writer.submit(Operation::Vote(vote), done);
     }
 
-    /// Removes all entries behind `index`; `None` removes all. Where the new last entry cannot be read, nothing is
-    /// removed, and `done` is called at once.
+    /// Removes all entries after `index`, or all entries for `None`. If the new last entry cannot be read, nothing is
+    /// removed and `done` is called immediately with the error.
     pub fn truncate_after(&self, index: Option<u64>, done: Done) {
         let from = index.map_or(0, |index| index + 1);
         let truncated = {
@@ -179,7 +178,7 @@ impl Log {
         }
     }
 
-    /// Removes all entries up to and including `id`, also where the log does not reach that far.
+    /// Removes all entries up to and including `id`, even if the log does not reach that far.
     pub fn purge(&self, id: LogId, done: Done) {
         let (from, id) = {
             let mut view = self.view_mut();
@@ -190,7 +189,7 @@ impl Log {
         self.writer.submit(Operation::Purge { from, id }, done);
     }
 
-    /// Reads entries. What lies beyond the ends of the log is left out.
+    /// Reads a range of entries, omitting indexes outside the log's bounds.
     pub fn entries(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
         loop {
             let (mut entries, missing) = self.view().tail.read(range.clone());
@@ -202,7 +201,7 @@ impl Log {
                 older.append(&mut entries);
                 return Ok(older);
             }
-            // They may have been purged or truncated between the two looks. If they were not, they are lost.
+            // The entries may have been purged or truncated between the two reads. Otherwise they are lost.
             if self.view().tail.read(range.clone()).1 == missing {
                 return Err(io::Error::other(RowError::Missing { range: missing }));
             }
@@ -219,12 +218,12 @@ impl Log {
         self.view().vote
     }
 
-    /// A number that rises with every opening of this store, and is never the same twice.
+    /// A number that increases each time the store is opened and never repeats.
     pub fn incarnation(&self) -> u64 {
         self.shared.incarnation
     }
 
-    /// Whether the store had neither entries nor a vote when it was opened: nothing was ever promised from it.
+    /// Whether the store had neither entries nor a vote when it was opened, so it had never acknowledged anything.
     pub fn is_pristine(&self) -> bool {
         self.shared.pristine
     }
@@ -234,17 +233,17 @@ impl Log {
         self.shared.adopter.cluster()
     }
 
-    /// Its tables, which may hold entries that were removed until they are written anew.
+    /// Returns a handle to the SST files, which may contain removed entries until they are compacted.
     pub fn tables(&self) -> Tables {
         Tables(Arc::downgrade(&self.shared.rows.db))
     }
 
-    /// What makes the store one of a cluster.
+    /// Returns a handle that binds the store to a cluster.
     pub fn adopter(&self) -> Adopter {
         self.shared.adopter.clone()
     }
 
-    /// The last entry before `index`, of which the term may have left memory with it.
+    /// Returns the ID of the last entry before `index`, reading from disk if that entry has been evicted from memory.
     fn last_before(&self, tail: &Tail, index: u64) -> Result<Option<LogId>, RowError> {
         let Bounds { purged, last } = tail.bounds();
         if last.is_none_or(|last| last.index < index) {

@@ -1,4 +1,4 @@
-//! Opening a log store, and refusing one that is not what it should be.
+//! Opens a log store, and rejects one that is corrupt or belongs to another node.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,42 +15,42 @@ use super::writer::Writer;
 use super::{Bounds, Log, Options, Shared, View, Vote};
 use crate::journal::{self, Flaw};
 
-/// What to do about a store that is damaged.
+/// The remedy that errors suggest for a corrupt store.
 const REMEDY: &str = "wipe the node's data folder and let it join again as a learner under a new node id";
 
-/// Only a last record that is incomplete is dropped; whether it was acknowledged is known from `ACKED`.
+/// Drops only an incomplete last record. `ACKED` shows whether that record was acknowledged.
 const RECOVERY: DBRecoveryMode = DBRecoveryMode::TolerateCorruptedTailRecords;
 
-/// Why a log store does not open. The node must not start.
+/// An error from opening a log store. The node must not start.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// A file cannot be read or written.
     #[error("`{}` cannot be used", path.display())]
     Io {
-        /// Which.
+        /// The file or directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// RocksDB does not open.
+    /// RocksDB failed to open.
     #[error("the log in `{}` does not open: is another process using it? if it is damaged, {REMEDY}", path.display())]
     RocksDb {
-        /// Where.
+        /// The database directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: rocksdb::Error,
     },
-    /// Something in it is not what was written.
+    /// The store is corrupt.
     #[error("the log in `{}` is damaged: {what}; {REMEDY}", path.display())]
     Damaged {
-        /// Which file or folder.
+        /// The corrupt file or directory.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the corruption.
         what: String,
     },
-    /// It belongs to another node.
+    /// The store belongs to another node.
     #[error(
         "`{}` belongs to node {} of group {}, and this is node {} of group {}: give this node a data folder of its own",
         path.display(), found.node, found.group, wanted.node, wanted.group
@@ -58,23 +58,23 @@ pub enum OpenError {
     OtherOwner {
         /// The identity file.
         path: PathBuf,
-        /// Whose it is.
+        /// The owner recorded in the file.
         found: Owner,
-        /// Who opened it.
+        /// The node that tried to open the store.
         wanted: Owner,
     },
-    /// A newer build wrote it.
+    /// A newer build wrote the store.
     #[error("`{}` was written by a newer version (format {found}): upgrade the binary", path.display())]
     Newer {
         /// The identity file.
         path: PathBuf,
-        /// Its format.
+        /// The format version that was found.
         found: u8,
     },
 }
 
 impl Log {
-    /// Opens the log in a folder, which must exist; a new log is made where there is none.
+    /// Opens the log in an existing directory, creating a new log if there is none.
     pub fn open(folder: &Path, options: &Options, owner: Owner) -> Result<Self, OpenError> {
         let (identity_path, acked_path) = (folder.join("IDENTITY"), folder.join("ACKED"));
         let in_acked = |source| OpenError::Io { path: acked_path.clone(), source };
@@ -82,7 +82,7 @@ impl Log {
         let (sequence, acked, is_new) = match AckedFile::read(&acked_path).map_err(in_acked)? {
             Found::Nothing => (0, Acked::default(), true),
             Found::Acked(sequence, acked) => (sequence, acked, false),
-            Found::Damaged => return Err(damaged(&acked_path, "neither of its slots is whole")),
+            Found::Damaged => return Err(damaged(&acked_path, "neither of its slots is intact")),
         };
         let Some(identity) = open_identity(&identity_path, owner, is_new)? else {
             return Err(damaged(&identity_path, "it is missing"));
@@ -91,23 +91,23 @@ impl Log {
         let flaws = journal::flaws(&path).map_err(|source| OpenError::Io { path: path.clone(), source })?;
         let drops_records = options.faults.has(Fault::RecoveryDropsRecords);
         if let Some(Flaw { path, at }) = flaws.first().filter(|_| !drops_records) {
-            return Err(damaged(path, &format!("the record at byte {at} is not what was written")));
+            return Err(damaged(path, &format!("the record at byte {at} is corrupt")));
         }
         let recovery = if drops_records { DBRecoveryMode::PointInTime } else { RECOVERY };
         let db = DB::open(&rocks_options(is_new, recovery, options), &path)
             .map_err(|source| OpenError::RocksDb { path: path.clone(), source })?;
         let rows = Rows { db: Arc::new(db), group: owner.group };
         if is_new && !rows.is_empty().map_err(|error| ContentsError::from(error).at(&path))? {
-            return Err(damaged(&acked_path, "it is missing or was never written, and the log was"));
+            return Err(damaged(&acked_path, "it is missing or was never written, but the log is not empty"));
         }
         let needed = if drops_records { Acked::default() } else { acked };
         let contents = Contents::read(&rows, needed).map_err(|error| error.at(&path))?;
-        // It is kept in two places, so that damage to one of them does not bring an old one back.
+        // The incarnation is stored in two places, so that corruption of one cannot cause an old value to be reused.
         let incarnation = AckedFile::beside(sequence, contents.incarnation.max(sequence) + 1);
         let mut acked_file = AckedFile::open(&acked_path, incarnation - 1, acked).map_err(in_acked)?;
         let reached = Acked { last: contents.bounds.last, vote: contents.vote };
         options.points.pass(Point::LogOpenRead);
-        // What is on disk but was never acknowledged is kept, and counts from now on.
+        // Entries that are on disk but were never acknowledged are kept, and treated as acknowledged from here on.
         acked_file.write(reached).map_err(in_acked)?;
         options.points.pass(Point::LogOpenAcked);
         put_incarnation(&rows, incarnation).map_err(|error| error.at(&path))?;
@@ -126,7 +126,7 @@ impl Log {
     }
 }
 
-/// The identity, which is written for a new log; nothing where one that is not new lacks it.
+/// Reads the identity, or writes it for a new log. Returns `None` if an existing log has no identity file.
 fn open_identity(path: &Path, owner: Owner, is_new: bool) -> Result<Option<Identity>, OpenError> {
     let io = |source| OpenError::Io { path: path.to_owned(), source };
     let Some(found) = identity::read(path).map_err(io)? else {
@@ -147,7 +147,7 @@ fn open_identity(path: &Path, owner: Owner, is_new: bool) -> Result<Option<Ident
     }
 }
 
-/// Why the rows are not what they should be, without the path.
+/// A problem with the stored rows, before the path is attached.
 enum ContentsError {
     Row(RowError),
     Lost(String),
@@ -180,8 +180,8 @@ struct Contents {
 }
 
 impl Contents {
-    /// Reads every entry once: each must be whole, none may be missing from the first or from where it was purged on,
-    /// each must follow the one before, and what was acknowledged must be there.
+    /// Scans and verifies all entries. Each must be intact and follow its predecessor, there must be no gap after the
+    /// start or the purge point, and the acknowledged entry and vote must be present.
     fn read(rows: &Rows, acked: Acked) -> Result<Self, ContentsError> {
         let purged = rows.id(Mark::Purged)?;
         let mut last = purged;
@@ -210,7 +210,7 @@ impl Contents {
         if let Some(acked) = acked.vote
             && !vote.is_some_and(|vote| vote.covers(&acked))
         {
-            let what = format!("a vote of term {} was given, and is not there", acked.term);
+            let what = format!("a vote of term {} was acknowledged but is missing", acked.term);
             return Err(ContentsError::Lost(what));
         }
         let incarnation = rows.number(Mark::Incarnation)?.unwrap_or(0);
@@ -219,7 +219,7 @@ impl Contents {
 }
 
 impl Vote {
-    /// Whether whoever has this vote may also have given `earlier`.
+    /// Whether a node that holds this vote could previously have cast `earlier`.
     fn covers(&self, earlier: &Self) -> bool {
         self.term > earlier.term
             || (self.term == earlier.term && self.node == earlier.node && self.committed >= earlier.committed)
@@ -237,7 +237,7 @@ fn put_incarnation(rows: &Rows, incarnation: u64) -> Result<(), ContentsError> {
 
 fn rocks_options(is_new: bool, recovery: DBRecoveryMode, options: &Options) -> RocksOptions {
     let mut rocks = RocksOptions::default();
-    // A log that has acknowledged something is never made anew.
+    // Never recreate a log that has acknowledged a write.
     rocks.create_if_missing(is_new);
     rocks.set_paranoid_checks(true);
     rocks.set_wal_recovery_mode(recovery);

@@ -1,10 +1,11 @@
-//! Entries, votes and marks as rows of RocksDB, each with a checksum of its own.
+//! Stores entries, votes and metadata (marks) as RocksDB rows, each with its own checksum.
 //!
-//! A value is `[version][CRC-32C of key and payload][payload]`, so a row that was damaged, or that stands under
-//! another key than it was written for, is found when it is read.
+//! A value is `[version][CRC-32C of key and payload][payload]`, so a read detects a row that is corrupt or stored under
+//! the wrong key.
 //!
-//! An entry also carries the term of the one before it. A term and a place name one entry and all that came before, so
-//! a log of whole rows in which these links fit is the log that its last entry belongs to, and not a mixture of two.
+//! Each entry also stores the term of its predecessor. A term and an index identify an entry and all entries before it,
+//! so if all rows are intact and these links match, the rows are the log of their last entry and not a mixture of two
+//! logs.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,32 +24,32 @@ const INDEX_BYTES: usize = 8;
 /// Why a row cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RowError {
-    /// RocksDB says so.
+    /// RocksDB returned an error.
     #[error("the log store failed")]
     RocksDb(#[from] rocksdb::Error),
-    /// A newer build wrote it.
+    /// A newer build wrote the row.
     #[error("the row `{row}` has format version {found}, and this build knows version {VERSION}: upgrade the binary")]
     Version {
-        /// Which row.
+        /// The row's key.
         row: String,
         /// The version that was found.
         found: u8,
     },
-    /// It does not hold what was written.
+    /// The row is corrupt.
     #[error("the row `{row}` is damaged")]
     Damaged {
-        /// Which row.
+        /// The row's key.
         row: String,
     },
-    /// Some of the rows are not there.
-    #[error("of the entries from {} to {} some are missing", range.start, range.end - 1)]
+    /// Some entries are missing.
+    #[error("some entries from {} to {} are missing", range.start, range.end - 1)]
     Missing {
-        /// The places that they should have.
+        /// The range of indexes that was expected.
         range: Range<u64>,
     },
 }
 
-/// The marks: single values.
+/// Single-value metadata rows.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Mark {
     Vote,
@@ -80,7 +81,7 @@ impl Rows {
         key
     }
 
-    /// Writes an entry, and the term of the one before it.
+    /// Writes an entry together with the term of its predecessor.
     pub(super) fn put_entry(&self, batch: &mut WriteBatch, entry: &Entry, previous: Option<LogId>) {
         let key = self.entry_key(entry.id.index);
         let mut payload = entry.id.term.to_be_bytes().to_vec();
@@ -110,7 +111,7 @@ impl Rows {
         Ok(entries)
     }
 
-    /// Shows `visit` the entries of a range, in order, each with the term of the one before it as it was written.
+    /// Calls `visit` for each entry of a range, in order, with the stored term of its predecessor.
     pub(super) fn scan<E: From<RowError>>(
         &self,
         range: Range<u64>,
@@ -200,7 +201,7 @@ impl Rows {
     }
 }
 
-/// The term of an entry, as the one behind it writes it.
+/// Returns the term that an entry stores for its predecessor `id`.
 pub(super) fn term(id: Option<LogId>) -> u64 {
     id.map_or(0, |id| id.term)
 }
@@ -232,7 +233,7 @@ fn unframe<'a>(key: &[u8], value: &'a [u8]) -> Result<&'a [u8], RowError> {
     let expected = crc32c::crc32c_append(crc32c::crc32c(key), payload);
     match (*version, u32::from_be_bytes(*checksum) == expected) {
         (VERSION, true) => Ok(payload),
-        // The version byte is outside the checksum so that a newer layout can be told from damage.
+        // The version byte is outside the checksum so that a newer layout can be distinguished from corruption.
         (found, true) => Err(RowError::Version { row: row(), found }),
         (_, false) => Err(damaged()),
     }
@@ -243,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_are_frozen() {
+    fn frames_match_golden_bytes() {
         let key = [0, 0, 0, 1, ENTRY, 0, 0, 0, 0, 0, 0, 0, 7];
         let value = frame(&key, b"payload");
         assert_eq!(value, [&[1, 0xa4, 0xa9, 0x81, 0x86], b"payload".as_slice()].concat());
@@ -251,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_are_frozen() {
+    fn rows_match_golden_bytes() {
         let folder = tempfile::tempdir().unwrap();
         let rows = Rows { db: Arc::new(DB::open_default(folder.path()).unwrap()), group: 1 };
         let mut batch = WriteBatch::default();
@@ -273,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_and_newer_versions_are_told_apart() {
+    fn corruption_is_distinguished_from_a_newer_version() {
         let value = frame(b"key", b"payload");
         for at in 1..value.len() {
             let mut flipped = value.clone();

@@ -1,19 +1,20 @@
-//! The end of the log, in memory.
+//! The in-memory tail of the log.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
 use super::{Bounds, Entry, LogId};
 
-/// The entries that were written last, and the ends of the log.
+/// The most recent entries, and the bounds of the log.
 pub(super) struct Tail {
     entries: VecDeque<Entry>,
     bytes: usize,
     bytes_max: usize,
     bounds: Bounds,
-    /// Where the log begins if nothing was purged: at the first entry that it was ever given, which is 0 outside tests.
+    /// The first index of the log if nothing was purged: that of the first entry ever appended, which is 0 outside
+    /// tests.
     begin: u64,
-    /// Entries up to here are on disk and may leave memory.
+    /// Entries up to this index are on disk and may be evicted.
     flushed: Option<u64>,
 }
 
@@ -44,7 +45,7 @@ impl Tail {
         self.entries.get(offset).map(|entry| entry.id)
     }
 
-    /// Removes entries from `index` on, after which `last` is the last one.
+    /// Removes the entries from `index` onward. `last` is the new last entry.
     pub(super) fn truncate_from(&mut self, index: u64, last: Option<LogId>) {
         while self.entries.back().is_some_and(|entry| entry.id.index >= index) {
             let gone = self.entries.pop_back().expect("INVARIANT: the entry was just seen");
@@ -54,7 +55,7 @@ impl Tail {
         self.flushed = self.flushed.and_then(|flushed| Some(flushed.min(index.checked_sub(1)?)));
     }
 
-    /// Removes entries up to `id`; one that was purged before changes nothing.
+    /// Removes the entries up to `id`. Does nothing if `id` was already purged.
     pub(super) fn purge(&mut self, id: LogId) {
         if self.bounds.purged.is_some_and(|purged| purged.index >= id.index) {
             return;
@@ -69,8 +70,8 @@ impl Tail {
         }
     }
 
-    /// Lets entries up to `id` leave memory, as far as there are too many. An entry that was truncated meanwhile is on
-    /// disk too, but that says nothing of what came in its place.
+    /// Marks the entries up to `id` as flushed, and evicts flushed entries while the tail is over its limit. If `id`
+    /// has since been truncated, it marks nothing, because the entries that replaced it may not be on disk yet.
     pub(super) fn flushed(&mut self, id: LogId) {
         if self.id(id.index) == Some(id) {
             self.flushed = self.flushed.max(Some(id.index));
@@ -84,7 +85,7 @@ impl Tail {
         }
     }
 
-    /// The entries of a range that are in memory, and the part before them that is on disk only.
+    /// Returns the entries of a range that are in memory, and the preceding subrange that is only on disk.
     pub(super) fn read(&self, range: Range<u64>) -> (Vec<Entry>, Range<u64>) {
         let begin = self.bounds.purged.map_or(self.begin, |purged| purged.index + 1).max(range.start);
         let end = self.bounds.last.map_or(0, |last| last.index + 1).min(range.end);

@@ -1,5 +1,5 @@
-//! The promise of the log: after any crash and any damage there is never less than what was acknowledged, unless
-//! opening or reading says so.
+//! Tests the log's durability guarantee: after any crash or corruption, either all acknowledged data is present, or
+//! opening or reading returns an error.
 
 mod crash;
 mod damage;
@@ -20,8 +20,8 @@ use super::{Bounds, Done, Entry, Log, LogId, OpenError, Options, Owner, Vote, Wr
 
 const OWNER: Owner = Owner { group: 1, node: 3 };
 
-/// A folder of a log, gone with the test. In memory where there is such a place: what is tested is what is in the files
-/// when the machine dies, and not the disk.
+/// Creates a temporary log directory, in memory if possible. The tests cover the file contents at the time of a crash,
+/// not the disk itself.
 fn folder() -> TempDir {
     let memory = Path::new("/dev/shm");
     if memory.is_dir() { tempfile::tempdir_in(memory).unwrap() } else { tempfile::tempdir().unwrap() }
@@ -31,7 +31,7 @@ fn open(path: &Path) -> Result<Log, OpenError> {
     Log::open(path, &Options::default(), OWNER)
 }
 
-/// Has the store stop at a point, as if the machine had died there.
+/// Makes the store fail at a failpoint, simulating a machine crash there.
 fn failing_at(point: Point) -> Points {
     struct FailsAt(Point);
     impl Hook for FailsAt {
@@ -46,14 +46,14 @@ fn open_stopping_at(path: &Path, point: Point) -> Log {
     Log::open(path, &Options { points: failing_at(point), ..Options::default() }, OWNER).unwrap()
 }
 
-/// Asks for an operation, and waits until it is answered.
+/// Submits an operation and waits for it to complete.
 fn wait(ask: impl FnOnce(Done)) -> io::Result<()> {
     let (sender, answer) = mpsc::channel();
     ask(Box::new(move |written| sender.send(written).unwrap()));
     answer.recv().unwrap()
 }
 
-/// An entry whose payload nothing else has, of a length that depends on its place.
+/// Returns an entry with a distinctive payload, the length of which depends on the index.
 fn entry(term: u64, index: u64) -> Entry {
     let text = format!("entry {index} of term {term}, ");
     let bytes = usize::try_from(index * 37 % 90).unwrap();
@@ -72,7 +72,7 @@ fn vote(term: u64, node: u64, committed: bool) -> Vote {
     Vote { term, node, committed }
 }
 
-/// Everything that a log was asked to keep.
+/// The logical contents of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Kept {
     entries: Vec<Entry>,
@@ -84,7 +84,7 @@ impl Kept {
     fn of(log: &Log) -> io::Result<Self> {
         let entries = log.entries(0..u64::MAX)?;
         let Bounds { purged, last } = log.bounds();
-        assert_eq!(entries.last().map(|entry| entry.id).or(purged), last, "the ends are not those of the entries");
+        assert_eq!(entries.last().map(|entry| entry.id).or(purged), last, "the bounds do not match the entries");
         Ok(Self { entries, purged, vote: log.vote() })
     }
 
@@ -93,7 +93,7 @@ impl Kept {
     }
 }
 
-/// Copies a folder with the folders in it.
+/// Copies a directory recursively.
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for path in files(from) {
@@ -103,7 +103,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// The files in a folder and in the folders in it, in order.
+/// Lists the files under a directory recursively, in sorted order.
 fn files(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for item in fs::read_dir(folder).unwrap() {
@@ -114,7 +114,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// The only file of a log's database whose name ends so and that is not empty.
+/// Returns the only non-empty file in the log's database with the given suffix.
 fn only_file(folder: &Path, end: &str) -> PathBuf {
     let mut named = files(&folder.join("entries"));
     named.retain(|path| path.to_string_lossy().ends_with(end) && fs::metadata(path).unwrap().len() > 0);

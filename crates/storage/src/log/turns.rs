@@ -1,5 +1,5 @@
-//! Writing in turns that somebody else gives, in place of a thread: what is on disk when is then decided by the giver, which
-//! is how a simulation says when a disk has synced, and what a crash loses.
+//! Externally scheduled writes, in place of the writer thread. The scheduler decides when data reaches the disk, which
+//! lets a simulation control when a sync completes and what a crash loses.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -8,13 +8,14 @@ use std::sync::{Arc, Mutex};
 use super::Done;
 use super::writer::{Operation, Work, batch};
 
-/// Who writes.
+/// How writes are executed.
 #[derive(Clone, Default)]
 pub enum Writing {
-    /// A thread of the log's own.
+    /// On the log's own writer thread.
     #[default]
     Thread,
-    /// Whoever takes the [`Turn`]s that this is called with. It must not take one before it returns.
+    /// By an external scheduler, which receives each [`Turn`] through this callback. It must not take the turn before
+    /// the callback returns.
     Turns(Arc<dyn Fn(Turn) + Send + Sync>),
 }
 
@@ -27,12 +28,12 @@ impl fmt::Debug for Writing {
     }
 }
 
-/// The right to write one batch: whatever has queued up when it is taken. There is one at a time. One that is dropped is
-/// the end of all writing, as if the machine had died.
+/// A permit to write one batch, consisting of the operations queued when it is taken. At most one exists at a time.
+/// Dropping it stops all writing, simulating a machine crash.
 pub struct Turn(Arc<Turns>);
 
 impl Turn {
-    /// Writes the batch and tells those who wait for it.
+    /// Writes the batch and calls the completion callbacks.
     pub fn take(self) {
         let turns = &self.0;
         let operations = {
@@ -58,8 +59,8 @@ impl Turn {
     }
 }
 
-/// What waits for its turn. It has no limit of its own, because whoever would have to wait for a place may be the one who
-/// gives the turns.
+/// The queue of operations that wait for a turn. It is unbounded, because a caller blocked on a full queue could be the
+/// scheduler itself.
 pub(super) struct Turns {
     begin: Arc<dyn Fn(Turn) + Send + Sync>,
     queue: Mutex<Queue>,
@@ -69,7 +70,7 @@ pub(super) struct Turns {
 #[derive(Default)]
 struct Queue {
     operations: VecDeque<(Operation, Done)>,
-    /// Whether somebody has a turn.
+    /// Whether a turn is outstanding.
     is_under_way: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Writing: what has queued up becomes one batch, by the one who owns all writes.
+//! The log writer, which owns all writes and combines queued operations into one batch.
 
 use std::io;
 use std::ops::Range;
@@ -15,21 +15,21 @@ use super::rows::Mark;
 use super::turns::{Turns, Writing};
 use super::{Done, Entry, LogId, Options, Shared, Vote};
 
-/// How many bytes of entries go into one batch; one operation always does.
+/// The entry bytes at which a batch is closed. A batch always holds at least one operation.
 const BATCH_BYTES_MAX: usize = 16 * 1_024 * 1_024;
-/// How late a batch is written that was said to be on disk, where that rule is broken.
+/// How long the `AckBeforeSync` mutant delays writing a batch that it has already acknowledged.
 const LATE: Duration = Duration::from_millis(200);
 
-/// Something to write.
+/// A write operation.
 pub(super) enum Operation {
     Append(Vec<Entry>),
     Vote(Vote),
-    /// Entries of `range` go; `kept` is the last one then.
+    /// Removes the entries in `range`. `kept` is the new last entry.
     Truncate {
         range: Range<u64>,
         kept: Option<LogId>,
     },
-    /// Entries from `from` to `id` go.
+    /// Removes the entries from `from` to `id`.
     Purge {
         from: u64,
         id: LogId,
@@ -45,7 +45,7 @@ impl Operation {
     }
 }
 
-/// As many operations as go into one batch.
+/// Collects as many operations as fit into one batch.
 pub(super) fn batch(
     first: (Operation, Done),
     mut next: impl FnMut() -> Option<(Operation, Done)>,
@@ -61,7 +61,7 @@ pub(super) fn batch(
     batch
 }
 
-/// The way to whoever writes.
+/// A handle for submitting operations to the writer.
 pub(super) enum Writer {
     Thread(Thread),
     Turns(Arc<Turns>),
@@ -84,7 +84,7 @@ impl Writer {
     }
 }
 
-/// The way to a thread that writes. Dropping it lets the thread finish what is queued, and waits for it.
+/// A handle to the writer thread. Dropping it waits for the thread to finish the queued operations.
 pub(super) struct Thread {
     queue: Mutex<Option<SyncSender<(Operation, Done)>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -99,7 +99,7 @@ impl Thread {
 
     fn submit(&self, operation: Operation, done: Done) {
         let sent = {
-            // The lock keeps operations in the order in which they were asked for.
+            // The lock keeps operations in submission order.
             let queue = self.queue.lock().expect("INVARIANT: nothing panics while holding the queue");
             queue.as_ref().expect("INVARIANT: the queue is open as long as the log is").send((operation, done))
         };
@@ -124,7 +124,7 @@ impl Drop for Thread {
     }
 }
 
-/// Says of a batch that it is on disk, which it is not.
+/// Acknowledges a batch that is not yet on disk, for the `AckBeforeSync` mutant.
 fn acknowledge(batch: &mut [(Operation, Done)]) {
     for (_, done) in batch {
         std::mem::replace(done, Box::new(|_| {}))(Ok(()));
@@ -136,7 +136,7 @@ pub(super) struct Work {
     acked: AckedFile,
     faults: Faults,
     points: Points,
-    /// The first failure; nothing is written after it, because what is on disk is not known any more.
+    /// The first write failure. Nothing is written after it, because the contents of the disk are unknown.
     failure: Option<Arc<io::Error>>,
 }
 
@@ -154,7 +154,7 @@ impl Work {
         }
     }
 
-    /// Writes a batch, and returns whom to tell what came of it.
+    /// Writes a batch and returns each completion callback with its result.
     pub(super) fn carry_out(&mut self, batch: Vec<(Operation, Done)>) -> Vec<(Done, io::Result<()>)> {
         let (batch, callbacks): (Vec<Operation>, Vec<Done>) = batch.into_iter().unzip();
         if !batch.is_empty() {

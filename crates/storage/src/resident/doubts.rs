@@ -1,8 +1,8 @@
-//! What is in doubt: rows that entries which are not visible yet may add or remove.
+//! The pending-write overlay: rows that log entries which are not yet visible may add or remove.
 //!
-//! It is made once for a tenant and the entries behind a version, and laid over that version by [`Numbered::doubted_by`]. What may
-//! be removed counts in the upper bound only, and so does what may be added: whichever of the entries are shown, and
-//! whatever they turn out to do, the answer lies between the bounds.
+//! The overlay is built once for a tenant and the entries after a version, and is layered over that version by
+//! [`Numbered::doubted_by`]. Rows that may be removed or added contribute only to the upper bound of a decision. So the
+//! true decision lies between the bounds, whichever entries become visible and whatever their effects turn out to be.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -23,20 +23,20 @@ mod doubted;
 
 pub use doubted::{Doubted, Numbered};
 
-/// What entries behind a version put in doubt, as far as one tenant is concerned.
+/// The effect that pending entries after a version may have on one tenant.
 #[derive(Debug, Default)]
 pub struct Doubts {
     tenant: Option<TenantDoubts>,
-    /// Whether anything may be in doubt.
+    /// Whether a pending write may affect any row.
     everything: bool,
 }
 
-/// What is in doubt in one tenant.
+/// The rows of one tenant that pending writes may affect.
 #[derive(Debug, Default)]
 pub struct TenantDoubts {
-    /// The tenant itself may be added or removed, or something in it that is not said closely enough.
+    /// Whether the tenant itself may be added or removed, or a pending write to it is not declared precisely enough.
     whole: bool,
-    /// The schema may become another, or something may be added of which it is not said what: nothing is known of any answer.
+    /// Whether the schema may change or unspecified rows may be added, in which case no decision can be bounded.
     unknown: bool,
     roles: BTreeSet<RoleId>,
     risks: BTreeSet<Object>,
@@ -46,7 +46,7 @@ pub struct TenantDoubts {
 
 #[derive(Debug, Default)]
 struct Removed {
-    /// Relationships, from the subject to the userset.
+    /// Relationships, as (subject, userset).
     edges: BTreeSet<(NodeKey, NodeKey)>,
     relationships: Vec<TupleFilter>,
     grants: BTreeSet<GrantHandle>,
@@ -54,7 +54,7 @@ struct Removed {
     locks: BTreeSet<LockHandle>,
 }
 
-/// A filter of grants, by keys.
+/// A grant filter, resolved to index keys.
 #[derive(Debug)]
 struct Selected {
     subject: Option<NodeKey>,
@@ -62,8 +62,8 @@ struct Selected {
     scope: Option<ObjectKey>,
 }
 
-/// What may be added. Names that the index does not know have keys behind its own. So have, of a tenant that was
-/// spilled, the names of what may be removed: its index knows hardly any.
+/// Rows that may be added. Names unknown to the index get keys after the index's own. For a spilled tenant, so do the
+/// names in rows that may be removed, because its index holds very few names.
 #[derive(Debug, Default)]
 pub(crate) struct Added {
     pub(crate) objects: Names,
@@ -73,7 +73,7 @@ pub(crate) struct Added {
     pub(crate) relations: Names,
     ids: Vec<GrantId>,
     role_ids: Vec<RoleId>,
-    /// Relationships, from the subject to the userset and from the userset to the subject.
+    /// Relationships, indexed from subject to userset and from userset to subject.
     up: BTreeSet<(NodeKey, NodeKey)>,
     down: BTreeSet<(NodeKey, NodeKey)>,
     grants: Vec<GrantRow>,
@@ -83,12 +83,13 @@ pub(crate) struct Added {
 #[derive(Debug, Default)]
 pub(crate) struct Names {
     names: Vec<Arc<str>>,
-    /// Where each of `names` stands: a bulk load adds thousands at a time.
+    /// The position of each of `names`. A map, because a bulk load adds thousands at a time.
     places: HashMap<Arc<str>, u32, FixedState>,
 }
 
 impl Doubts {
-    /// What the entries behind a version put in doubt in a tenant; a footprint is `None` where nothing is known of an entry.
+    /// Builds a tenant's overlay from the write sets of the entries after a version. A footprint is `None` if the
+    /// entry's write set is unknown.
     pub fn new<'a>(
         resident: &Resident,
         tenant: &TenantId,
@@ -111,36 +112,37 @@ impl Doubts {
         doubts
     }
 
-    /// Whether anything in any tenant may be in doubt.
+    /// Whether a pending write may affect any row of any tenant.
     pub fn is_everything(&self) -> bool {
         self.everything
     }
 
-    /// What is in doubt in the tenant, if anything is.
+    /// Returns the tenant's overlay, if any pending write affects the tenant.
     pub fn in_tenant(&self) -> Option<&TenantDoubts> {
         self.tenant.as_ref()
     }
 }
 
 impl TenantDoubts {
-    /// Whether the tenant as a whole is in doubt, or which permissions its roles name.
+    /// Whether a pending write may affect the tenant as a whole, or the set of permissions that its roles name.
     pub fn is_whole(&self) -> bool {
         self.whole
     }
 
-    /// Whether every answer is in doubt, whatever it rests on.
+    /// Whether pending writes may affect every decision, regardless of the rows it depends on.
     pub fn is_unknown(&self) -> bool {
         self.unknown
     }
 
-    /// Whether roles are in doubt.
+    /// Whether pending writes affect any role.
     pub fn touches_roles(&self) -> bool {
         !self.roles.is_empty()
     }
 
     fn may_remove(&mut self, index: Option<&TenantIndex>, touch: &Touch) {
         let Some(index) = index else {
-            // Of a tenant that does not exist nothing can go but what may be added to it first, which is in doubt anyhow.
+            // A tenant that does not exist can only lose rows that a pending write adds first, and those are already
+            // uncertain.
             self.whole = true;
             return;
         };
@@ -156,7 +158,7 @@ impl TenantDoubts {
             Touch::Relationship(_, relationship) => self.removed.edges.extend(index.ends(relationship)),
             Touch::Relationships(_, filter) => self.removed.relationships.push(filter.clone()),
             Touch::Risk(_, subject) => drop(self.risks.insert(subject.clone())),
-            // What it takes away is what it adds.
+            // A lock removes access by being added.
             Touch::WholeLock { target, .. } => {
                 let handle = LockHandle(index.locks_end() + number(self.added.locks.len()));
                 let target = self.added.node(index, target.as_subject());
@@ -172,7 +174,7 @@ impl TenantDoubts {
         };
         match touch {
             Touch::Tenant(_) => self.whole = true,
-            // What these would add is not said closely enough to be looked up.
+            // These write sets are too imprecise to look up the added rows.
             Touch::Schema(_) | Touch::Grant(..) | Touch::Grants(..) | Touch::Relationships(..) => self.unknown = true,
             Touch::Risk(_, subject) => drop(self.risks.insert(subject.clone())),
             Touch::Lock(_, id) | Touch::WholeLock { id, .. } => self.removed.locks.extend(index.lock_handle(id)),
@@ -200,22 +202,22 @@ impl TenantDoubts {
 }
 
 impl Names {
-    /// The place of a name behind the keys of the index.
+    /// Returns the offset of a name after the index's keys.
     pub(crate) fn place(&self, name: &str) -> Option<u32> {
         self.places.get(name).copied()
     }
 
-    /// The name at a place.
+    /// Returns the name at an offset.
     pub(crate) fn name(&self, place: u32) -> Option<&Arc<str>> {
         self.names.get(place as usize)
     }
 
-    /// How many names there are.
+    /// Returns the number of names.
     pub(crate) fn len(&self) -> u32 {
         number(self.names.len())
     }
 
-    /// The place of a name, which is a new one if it has none.
+    /// Returns the offset of a name, adding the name if it is new.
     pub(crate) fn add(&mut self, name: &str) -> u32 {
         self.place(name).unwrap_or_else(|| {
             let (name, place) = (Arc::<str>::from(name), number(self.names.len()));
@@ -227,12 +229,12 @@ impl Names {
 }
 
 impl Added {
-    /// The type of the object at a place.
+    /// Returns the type of the object at an offset.
     pub(crate) fn type_of(&self, place: u32) -> Option<TypeKey> {
         self.types_of.get(place as usize).copied()
     }
 
-    /// The nodes between which a relationship leads, from the subject up to the userset.
+    /// Returns the endpoints of a relationship, as (subject, userset).
     fn ends(&mut self, index: &TenantIndex, relationship: &Relationship) -> (NodeKey, NodeKey) {
         let Relationship { resource, relation, subject } = relationship;
         let subject = self.node(index, subject);
@@ -288,10 +290,10 @@ impl Added {
 }
 
 fn number(count: usize) -> u32 {
-    u32::try_from(count).expect("INVARIANT: fewer than 2^32 rows are in doubt")
+    u32::try_from(count).expect("INVARIANT: the overlay has fewer than 2^32 rows")
 }
 
-/// A filter names something that no grant has.
+/// The filter names something unknown to the index, so no grant matches.
 struct NoneMatches;
 
 fn selected(index: &TenantIndex, filter: &GrantFilter) -> Result<Selected, NoneMatches> {
@@ -303,7 +305,7 @@ fn selected(index: &TenantIndex, filter: &GrantFilter) -> Result<Selected, NoneM
     })
 }
 
-/// The key of a part of a filter, if the part is given.
+/// Resolves an optional filter field to its key.
 fn key_of<T, K>(part: Option<&T>, key: impl Fn(&T) -> Option<K>) -> Result<Option<K>, NoneMatches> {
     part.map(|given| key(given).ok_or(NoneMatches)).transpose()
 }

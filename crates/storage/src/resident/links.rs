@@ -1,12 +1,12 @@
-//! The relationships of objects, as each of their ends lists them.
+//! Adjacency lists for relationships, stored at both endpoints.
 //!
-//! Objects have dense numbers, so what an object lists is found by its number: sixteen objects next to each other share
-//! one flat block, and a block is one piece of memory, copied when something in it changes. A relationship takes eight
-//! bytes at each of its ends. Long lists stand apart, in sets of their own, and so do the few whose numbers are too
-//! great for eight bytes.
+//! Objects have dense numbers, which index their lists directly. Sixteen consecutive objects share one flat block, a
+//! single allocation that is copied on write. A relationship takes eight bytes at each endpoint. Long lists are stored
+//! out of line in separate sets, as are the few lists with keys too large to pack into eight bytes.
 //!
-//! A block has a word for each of its objects, with the object's type and the end of its rows, and then the rows, in
-//! order: those of each object by side, by the relation at this end, by the node at the other end.
+//! A block starts with one header word per object, which holds the object's type and the end offset of its rows. The
+//! rows follow. Each object's rows are sorted by side, then by the relation at this endpoint, then by the node at the
+//! other endpoint.
 
 use std::sync::Arc;
 
@@ -18,20 +18,20 @@ use super::vector::Vector;
 
 /// How many objects share a block.
 const OBJECTS: usize = 16;
-/// How many rows of a node, on one side, are listed in the block.
+/// The maximum number of inline rows for one side of a node.
 const INLINE_MAX: usize = 32;
-/// How many rows are passed one by one.
+/// The maximum number of rows that are searched linearly.
 const SCAN_MAX: usize = 8;
-/// How many words a block has, before further lists stand apart.
+/// The block size in words beyond which further lists are stored out of line.
 const WORDS_MAX: usize = 2_048;
 
-/// What a block and what holds it take besides its words, and what a list that stands apart takes besides its rows.
+/// The overhead of a block beyond its words, and of an out-of-line list beyond its rows.
 const BLOCK_BYTES: usize = 56;
 const LARGE_BYTES: usize = 120;
-/// What a row of a list that stands apart takes, on average.
+/// The average size of a row in an out-of-line list.
 const LARGE_ROW_BYTES: usize = 16;
 
-/// At which end of a relationship one looks.
+/// The direction in which a relationship is traversed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Side {
     /// From a subject up to the usersets that it is in.
@@ -44,36 +44,36 @@ pub(super) enum Side {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Row {
     pub(super) node: NodeKey,
-    /// Whether it holds under conditions.
+    /// Whether the relationship has a qualifier (a caveat or an expiration).
     pub(super) qualified: bool,
 }
 
-/// What objects list.
+/// The adjacency lists of all objects.
 ///
-/// INVARIANT: a list has one row for each node, and is in the block of its object or stands apart, never both.
+/// INVARIANT: a list has one row for each node, and is stored either in its object's block or out of line, never both.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Links {
     blocks: Vector<Arc<[u64]>>,
     objects: u32,
     apart: Map<(Side, NodeKey), Set<Row>>,
-    /// Words in all blocks, and rows that stand apart.
+    /// The total number of words in blocks, and of out-of-line rows.
     words: usize,
     rows_apart: usize,
 }
 
 impl Links {
-    /// How many bytes all of it takes.
+    /// Returns the memory used, in bytes.
     pub(super) fn bytes(&self) -> usize {
         let blocks = self.words * size_of::<u64>() + self.blocks.len() * BLOCK_BYTES;
         blocks + self.apart.len() * LARGE_BYTES + self.rows_apart * LARGE_ROW_BYTES
     }
 
-    /// The first key that stands for no object.
+    /// Returns the first unused object key.
     pub(super) fn end(&self) -> u32 {
         self.objects
     }
 
-    /// Adds an object that lists nothing.
+    /// Adds an object with no relationships.
     pub(super) fn add(&mut self, object_type: TypeKey) -> ObjectKey {
         let object = ObjectKey(self.objects);
         assert!(object.0 < u32::MAX, "INVARIANT: fewer than 2^32 objects in a tenant");
@@ -102,13 +102,13 @@ impl Links {
         self.between(side, node, [NodeKey::FIRST, NodeKey::LAST])
     }
 
-    /// The rows of a node from one other end to another, both included, in order.
+    /// Returns the rows of a node with the other endpoint in `first..=last`, in order.
     pub(super) fn between(&self, side: Side, node: NodeKey, [first, last]: [NodeKey; 2]) -> Iter<'_> {
         let rows = match inline_prefix(side, node.relation) {
             Some(prefix) => {
                 let begin = packed(prefix, first, false).unwrap_or(prefix | APART);
                 let rows = from(self.rows(node.object), begin);
-                // The word that says that a list stands apart is the only one, and comes after all that there could be.
+                // The out-of-line marker is the only word of its list, and sorts after every possible row.
                 if rows.first() != Some(&(prefix | APART)) {
                     return Iter::Inline {
                         words: rows.iter(),
@@ -123,7 +123,7 @@ impl Links {
         rows.map_or(Iter::Inline { words: [].iter(), last: 0 }, |rows| Iter::Apart(rows.range(&ends.0, &ends.1)))
     }
 
-    /// The row of a node for another end.
+    /// Returns the row of `node` for the endpoint `other`.
     pub(super) fn find(&self, side: Side, node: NodeKey, other: NodeKey) -> Option<Row> {
         let Some((prefix, word)) = inline_prefix(side, node.relation)
             .and_then(|prefix| packed(prefix, other, false).map(|word| (prefix, word)))
@@ -134,11 +134,11 @@ impl Links {
         if next | 1 == word | 1 {
             return Some(unpacked(next));
         }
-        // The word that says that the list stands apart is the only one, and comes after all that there could be.
+        // The out-of-line marker is the only word of its list, and sorts after every possible row.
         if next == prefix | APART { self.between(side, node, [other, other]).next() } else { None }
     }
 
-    /// Adds a row to a node; the node must not have one for the same other end.
+    /// Adds a row to a node, which must not already have one for the same endpoint.
     pub(super) fn insert(&mut self, side: Side, node: NodeKey, row: Row) {
         if let Some(prefix) = inline_prefix(side, node.relation) {
             let range = self.range(node.object, prefix);
@@ -161,14 +161,14 @@ impl Links {
         self.insert_apart(side, node, row);
     }
 
-    /// Takes a row away from a node, which must have it.
+    /// Removes a row from a node, which must have it.
     pub(super) fn remove(&mut self, side: Side, node: NodeKey, row: Row) {
         if let Some(prefix) = inline_prefix(side, node.relation) {
             let range = self.range(node.object, prefix);
             let listed = self.words_of(node.object, &range);
             if listed != [prefix | APART] {
                 let at = packed(prefix, row.node, row.qualified).and_then(|word| listed.binary_search(&word).ok());
-                let at = range.start + at.expect("INVARIANT: a row that is taken away is listed");
+                let at = range.start + at.expect("INVARIANT: a removed row is in the list");
                 return self.splice(node.object, at..at + 1, None);
             }
             if self.remove_apart(side, node, row) {
@@ -188,11 +188,11 @@ impl Links {
         self.rows_apart += 1;
     }
 
-    /// Takes a row away from a list that stands apart; returns whether the list is gone.
+    /// Removes a row from an out-of-line list. Returns whether the list became empty and was removed.
     fn remove_apart(&mut self, side: Side, node: NodeKey, row: Row) -> bool {
         let rows = self.apart.get_mut(&(side, node));
-        let rows = rows.expect("INVARIANT: a list of which a row is taken away is there");
-        assert!(rows.remove(&row), "INVARIANT: a row that is taken away is listed");
+        let rows = rows.expect("INVARIANT: the list of a removed row exists");
+        assert!(rows.remove(&row), "INVARIANT: a removed row is in the list");
         self.rows_apart -= 1;
         let gone = rows.len() == 0;
         if gone {
@@ -201,7 +201,7 @@ impl Links {
         gone
     }
 
-    /// The rows of an object that are in its block.
+    /// Returns the inline rows of an object.
     fn rows(&self, object: ObjectKey) -> &[u64] {
         let (block, slot) = place(object);
         self.blocks.get(block).map_or(&[], |block| {
@@ -210,7 +210,7 @@ impl Links {
         })
     }
 
-    /// Where the rows of a node are in the block of its object, which was added.
+    /// Returns the range of a node's rows in its object's block. The object must have been added.
     fn range(&self, object: ObjectKey, prefix: u64) -> std::ops::Range<usize> {
         let (block, slot) = place(object);
         let block = self.blocks.get(block).expect("INVARIANT: only objects that were added have rows");
@@ -228,14 +228,15 @@ impl Links {
         self.blocks.get(place(object).0).map_or(0, |block| block.len())
     }
 
-    /// Replaces words of a block, all of one object.
+    /// Replaces a range of words in a block, all of which belong to one object.
     fn splice(&mut self, object: ObjectKey, range: std::ops::Range<usize>, with: Option<u64>) {
         let (block, slot) = place(object);
         let (added, removed) = (usize::from(with.is_some()), range.len());
         self.blocks.replace(block, |block| {
-            // Zeros first: a slice that is known to be as long is copied at once, a chain word by word.
+            // Allocate zeros first: copying slices of known length is a bulk copy, whereas a chained iterator copies
+            // word by word.
             let mut spliced: Arc<[u64]> = std::iter::repeat_n(0, block.len() + added - removed).collect();
-            let words = Arc::get_mut(&mut spliced).expect("INVARIANT: what was just made is not shared");
+            let words = Arc::get_mut(&mut spliced).expect("INVARIANT: a new allocation is not shared");
             words[..range.start].copy_from_slice(&block[..range.start]);
             if let Some(word) = with {
                 words[range.start] = word;
@@ -250,12 +251,12 @@ impl Links {
     }
 }
 
-/// The block of an object, and its place there.
+/// Returns the block of an object and its slot in that block.
 fn place(object: ObjectKey) -> (usize, usize) {
     (object.0 as usize / OBJECTS, object.0 as usize % OBJECTS)
 }
 
-/// The word of an object: its type, and where its rows end.
+/// Packs an object's header word: its type and the end offset of its rows.
 fn head(object_type: TypeKey, end: usize) -> u64 {
     u64::from(object_type.0) << 32 | end as u64
 }
@@ -269,18 +270,19 @@ fn type_of(head: u64) -> TypeKey {
     TypeKey((head >> 32) as u32)
 }
 
-// A row in a word, from the greatest bit: the side, 15 bits of the relation at this end, 15 of the relation at the other
-// end, 32 of the object there, and whether it is qualified.
+// The layout of a packed row, from the most significant bit: the side, 15 bits for the relation at this endpoint, 15
+// for the relation at the other endpoint, 32 for the other object, and the qualified flag.
 const OTHER_SHIFT: u32 = 33;
 const OWN_SHIFT: u32 = 48;
 const SIDE_SHIFT: u32 = 63;
-/// The greatest relation at the other end is that of the word which says that a list stands apart.
+/// The largest relation key at the other endpoint is reserved for the out-of-line marker.
 const RELATIONS: u32 = (1 << 15) - 1;
 const FIRST: u64 = 0;
 const LAST: u64 = (1 << OWN_SHIFT) - 1;
 const APART: u64 = LAST;
 
-/// The words from one on. Most objects list few, and those are passed one by one more quickly than a search begins.
+/// Returns the words that are at least `least`. Most objects have few rows, for which a linear scan beats a binary
+/// search.
 fn from(words: &[u64], least: u64) -> &[u64] {
     let begin = if words.len() <= SCAN_MAX {
         words.iter().take_while(|word| **word < least).count()
@@ -290,7 +292,7 @@ fn from(words: &[u64], least: u64) -> &[u64] {
     &words[begin..]
 }
 
-/// What all rows of a node have in common, if its relation has few enough bits.
+/// Returns the prefix shared by all rows of a node, or `None` if its relation key is too large to pack.
 fn inline_prefix(side: Side, own: RelationKey) -> Option<u64> {
     let side = match side {
         Side::Up => 0,
@@ -299,14 +301,14 @@ fn inline_prefix(side: Side, own: RelationKey) -> Option<u64> {
     (own.0 < RELATIONS).then_some(side | u64::from(own.0) << OWN_SHIFT)
 }
 
-/// A row as a word, if the relation at the other end has few enough bits.
+/// Packs a row into a word, or returns `None` if the other endpoint's relation key is too large.
 fn packed(prefix: u64, other: NodeKey, qualified: bool) -> Option<u64> {
     let NodeKey { relation, object } = other;
     let node = u64::from(relation.0) << OTHER_SHIFT | u64::from(object.0) << 1;
     (relation.0 < RELATIONS).then_some(prefix | node | u64::from(qualified))
 }
 
-#[expect(clippy::cast_possible_truncation, reason = "bits beyond are cut off on purpose")]
+#[expect(clippy::cast_possible_truncation, reason = "the higher bits are truncated on purpose")]
 fn unpacked(word: u64) -> Row {
     let relation = RelationKey((word >> OTHER_SHIFT) as u32 & RELATIONS);
     Row { node: NodeKey { relation, object: ObjectKey((word >> 1) as u32) }, qualified: word & 1 == 1 }
@@ -314,7 +316,7 @@ fn unpacked(word: u64) -> Row {
 
 /// The rows of a node, in order.
 pub(super) enum Iter<'a> {
-    /// As long as the words are not greater than the last.
+    /// Yields words up to and including `last`.
     Inline {
         words: std::slice::Iter<'a, u64>,
         last: u64,

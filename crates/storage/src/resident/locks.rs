@@ -1,16 +1,16 @@
-//! Locks: few in a tenant, and most tenants have none, so they are one flat list.
+//! A tenant's locks. Tenants have few and most have none, so they are kept in one flat list.
 
 use std::sync::Arc;
 
 use portcullis_eval::{Bounds, LockHandle, LockRow, NodeKey};
 use portcullis_model::{Lock, LockId};
 
-/// The locks of a tenant with the nodes that they are on, in the order of these. A handle is a place in the list.
+/// The locks of a tenant, sorted by target node. A handle is an index into the list.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Locks(Arc<[(NodeKey, Arc<Lock>)]>);
 
 impl Locks {
-    /// How many there are.
+    /// Returns the number of locks.
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }
@@ -23,7 +23,7 @@ impl Locks {
         self.0.get(handle.0 as usize).map(|(_, lock)| lock)
     }
 
-    /// Those on the nodes between two, both included.
+    /// Returns the locks with a target in `first..=last`.
     pub(super) fn between(&self, [first, last]: [NodeKey; 2]) -> impl Iterator<Item = LockRow> {
         let begin = self.0.partition_point(|(target, _)| *target < first);
         let found = self.0[begin..].iter().take_while(move |(target, _)| *target <= last);
@@ -34,7 +34,7 @@ impl Locks {
         })
     }
 
-    /// Adds a lock, in place of one with its id.
+    /// Adds a lock, replacing any with the same ID.
     pub(super) fn put(&mut self, target: NodeKey, lock: Lock) {
         self.delete(&lock.id);
         let (before, after) = self.0.split_at(self.0.partition_point(|(known, _)| *known <= target));

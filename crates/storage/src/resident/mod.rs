@@ -1,11 +1,11 @@
-//! What checks read, in memory: immutable maps that share their structure from version to version.
+//! The in-memory index that checks read: persistent maps that share structure between versions.
 //!
-//! A clone costs nothing and never changes, so a version that was published can be read while the next is made. It is
-//! never written to disk: it is rebuilt from the rows of the state store at start, from which it follows.
+//! A clone is cheap and immutable, so a published version can be read while the next is built. The index is never
+//! written to disk. It is derived from the rows of the state store and rebuilt at startup.
 //!
-//! It holds what decides: roles, active grants and relationships. Grants that have not begun or have ended, and who
-//! uses a role, are questions to the rows. So are the relationships of a tenant that was spilled, because there was no
-//! room for them.
+//! It holds the data that determines decisions: roles, active grants and relationships. Queries about scheduled or
+//! ended grants, and about the users of a role, read the rows instead. So do queries about the relationships of a
+//! tenant that was spilled for lack of memory.
 
 mod doubts;
 mod links;
@@ -36,25 +36,26 @@ pub use tenant::TenantIndex;
 pub(crate) use usage::Turnover;
 pub use usage::Usage;
 
-/// A persistent map, hashed alike in every process, so that no order depends on chance.
+/// A persistent map with a fixed hasher, so that iteration order is the same in every process.
 pub(crate) type Map<K, V> = imbl::GenericHashMap<K, V, FixedState, DefaultSharedPtr>;
 
 /// The webhooks of all tenants.
 pub type Webhooks = BTreeMap<(TenantId, WebhookId), Arc<Webhook>>;
 
-/// What checks read of all tenants.
+/// The in-memory index of all tenants.
 #[derive(Clone, Debug, Default)]
 pub struct Resident {
     tenants: Map<TenantId, Arc<TenantIndex>>,
-    /// What all of them take.
+    /// The estimated memory use of all tenants, in bytes.
     bytes: u64,
-    /// How many were spilled.
+    /// The number of spilled tenants.
     spilled: usize,
-    /// What tenants may take, of those that have limits. No answer depends on it.
+    /// The quotas of the tenants that have any. No decision depends on them.
     quotas: Map<TenantId, Arc<Quotas>>,
-    /// Before which time what callers proved themselves with counts no more.
+    /// Each caller's not-before time. Credentials issued earlier are invalid.
     not_before: Map<Object, Timestamp>,
-    /// Whom the leader tells what changes. No answer depends on it; it is copied when one is made or deleted.
+    /// The webhooks that the leader delivers events to. No decision depends on them. The map is copied when one is
+    /// created or deleted.
     webhooks: Arc<Webhooks>,
 }
 
@@ -64,26 +65,26 @@ impl Resident {
         self.tenants.get(tenant)
     }
 
-    /// All tenants, in no order.
+    /// Returns all tenants, in unspecified order.
     pub fn tenants(&self) -> impl Iterator<Item = &TenantId> {
         self.tenants.keys()
     }
 
-    /// How many bytes all tenants take. An estimate from counts, not a measurement.
+    /// Returns the memory use of all tenants in bytes, estimated from counts rather than measured.
     pub fn bytes_estimate(&self) -> u64 {
         self.bytes
     }
 
-    /// How many tenants have their relationships on disk alone.
+    /// Returns the number of tenants with relationships only on disk.
     pub fn spilled(&self) -> usize {
         self.spilled
     }
 
-    /// Leaves the relationships of the tenant that takes most memory to the disk, and returns which it was, and what it was;
-    /// `None` if no tenant has relationships here.
+    /// Spills the relationships of the tenant that uses the most memory, and returns its ID and its index from before
+    /// the spill. Returns `None` if no tenant has relationships in memory.
     pub fn spill_largest(&mut self) -> Option<(TenantId, Arc<TenantIndex>)> {
         let here = self.tenants.iter().filter(|(_, index)| index.relationships() > 0);
-        // Of two that take the same, the one that comes first by its name: no order of a map may decide.
+        // Ties go to the first tenant by name, so that the choice does not depend on map order.
         let (tenant, index) = here.max_by(|(a, this), (b, other)| {
             this.bytes_estimate().cmp(&other.bytes_estimate()).then_with(|| b.cmp(a))
         })?;
@@ -92,7 +93,7 @@ impl Resident {
         Some((tenant, before))
     }
 
-    /// Leaves the relationships of a tenant to the disk, for good.
+    /// Permanently drops a tenant's relationships from memory, leaving them only on disk.
     pub(crate) fn spill(&mut self, tenant: &TenantId) {
         if !self.is_spilled(tenant) {
             self.change(tenant, TenantIndex::spill);
@@ -100,7 +101,7 @@ impl Resident {
         }
     }
 
-    /// Adds a tenant without contents; one that exists keeps its own, as its rows do.
+    /// Adds an empty tenant. An existing tenant keeps its contents, as it keeps its rows.
     pub fn put_tenant(&mut self, tenant: &TenantId) {
         self.tenants.entry(tenant.clone()).or_default();
     }
@@ -127,7 +128,7 @@ impl Resident {
         self.change(tenant, |index| index.delete_role(role));
     }
 
-    /// Adds a grant that is active, in place of what it was; removes one in any other state.
+    /// Adds or replaces an active grant. Removes a grant in any other state.
     pub fn put_grant(&mut self, tenant: &TenantId, grant: &Grant) {
         self.change(tenant, |index| index.put_grant(grant));
     }
@@ -142,44 +143,44 @@ impl Resident {
         self.change(tenant, |index| index.delete_lock(lock));
     }
 
-    /// Says how risky a subject is.
+    /// Sets a subject's risk score.
     pub fn put_risk(&mut self, tenant: &TenantId, risk: &Risk) {
         self.change(tenant, |index| index.put_risk(risk));
     }
 
-    /// Forgets how risky a subject is.
+    /// Removes a subject's risk score.
     pub fn delete_risk(&mut self, tenant: &TenantId, subject: &Object) {
         self.change(tenant, |index| index.delete_risk(subject));
     }
 
-    /// Adds a relationship with what it holds under, in place of what there was of it.
+    /// Adds a relationship with its qualifier, replacing any existing version.
     pub fn put_tuple(&mut self, tenant: &TenantId, tuple: &Tuple) {
         if !self.is_spilled(tenant) {
             self.change(tenant, |index| index.put_tuple(tuple));
         }
     }
 
-    /// Gives a tenant a schema, in place of an earlier one.
+    /// Sets or replaces a tenant's schema.
     pub fn put_schema(&mut self, tenant: &TenantId, schema: &Schema) {
         self.change(tenant, |index| index.put_schema(schema));
     }
 
-    /// Has what a caller proved itself with before a time count no more.
+    /// Invalidates a caller's credentials that were issued before `time`.
     pub fn put_not_before(&mut self, subject: &Object, time: Timestamp) {
         self.not_before.insert(subject.clone(), time);
     }
 
-    /// Forgets that time of a caller.
+    /// Removes a caller's not-before time.
     pub fn remove_not_before(&mut self, subject: &Object) {
         self.not_before.remove(subject);
     }
 
-    /// That time of a caller, if there is one.
+    /// Returns a caller's not-before time, if it has one.
     pub fn not_before(&self, subject: &Object) -> Option<Timestamp> {
         self.not_before.get(subject).copied()
     }
 
-    /// Says what a tenant may take.
+    /// Sets a tenant's quotas.
     pub fn put_quotas(&mut self, tenant: &TenantId, quotas: &Quotas) {
         if quotas.is_empty() {
             self.quotas.remove(tenant);
@@ -188,7 +189,7 @@ impl Resident {
         }
     }
 
-    /// What a tenant may take, if it has limits.
+    /// Returns a tenant's quotas, if it has any.
     pub fn quotas(&self, tenant: &TenantId) -> Option<&Quotas> {
         if self.quotas.is_empty() { None } else { self.quotas.get(tenant).map(|quotas| &**quotas) }
     }
@@ -204,12 +205,12 @@ impl Resident {
         Arc::make_mut(&mut self.webhooks).remove(&(tenant.clone(), webhook.clone()));
     }
 
-    /// The webhooks of all tenants. As long as none is made, changed or deleted it is the same value.
+    /// Returns the webhooks of all tenants. The `Arc` stays the same until a webhook is created, changed or deleted.
     pub fn webhooks(&self) -> &Arc<Webhooks> {
         &self.webhooks
     }
 
-    /// Counts what a tenant has gained and lost, if it is still there.
+    /// Applies a usage change to a tenant, if it still exists.
     pub(crate) fn count(&mut self, tenant: &TenantId, Turnover { gained, lost }: Turnover) {
         if let Some(index) = self.tenants.get_mut(tenant) {
             let index = Arc::make_mut(index);

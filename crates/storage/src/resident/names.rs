@@ -1,7 +1,7 @@
-//! Names, interned: a name's number is its place in a list, and a name stays once it was mentioned.
+//! Name interning. A name's key is its index in a list, and interned names are never removed.
 //!
-//! Of objects there are many, and their names are read by people only, or compared. So sixteen of them share one piece
-//! of memory, without their types, which are numbers elsewhere.
+//! Objects are numerous, and their IDs are only displayed or compared. Sixteen IDs therefore share one allocation,
+//! without their types, which are stored elsewhere as keys.
 
 use std::iter;
 use std::sync::Arc;
@@ -12,33 +12,34 @@ use portcullis_model::TypeName;
 use super::places::{Hash, Places};
 use super::vector::Vector;
 
-/// What stands for all objects of a type, where the id of one stands otherwise.
+/// The object ID that denotes all objects of a type.
 pub(super) const WILDCARD: &str = "*";
 /// How many ids share a block.
 const IDS: usize = 16;
-/// What a block and what holds it take besides its ids.
+/// The overhead of a block beyond its IDs.
 const BLOCK_BYTES: usize = 56;
 
 /// The ids of objects by number, and the numbers of objects by type and id.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ids {
-    /// For each id where it ends behind the heads, and the ids.
+    /// Each block holds a header with the end offset of each ID, relative to the end of the header, followed by the
+    /// IDs.
     blocks: Vector<Arc<[u8]>>,
     places: Places,
     bytes: usize,
 }
 
-/// Where an id ends.
+/// The end offset of an ID.
 type Head = [u8; 2];
 const HEADS: usize = IDS * size_of::<Head>();
 
 impl Ids {
-    /// How many bytes all of it takes.
+    /// Returns the memory used, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes + self.blocks.len() * BLOCK_BYTES + self.places.bytes()
     }
 
-    /// The number of an object; `is_type` says whether the object with a number has the type.
+    /// Returns the key of an object. `is_type` checks whether a candidate key has the requested type.
     pub(super) fn find(&self, object_type: TypeKey, id: &str, is_type: impl Fn(u32) -> bool) -> Option<u32> {
         let is_it = |object| self.bytes_of(object) == id.as_bytes() && is_type(object);
         self.places.find(Hash::of_kind(object_type.0, id), is_it)
@@ -55,7 +56,7 @@ impl Ids {
         self.blocks.replace(block, |block| {
             let mut longer: Arc<[u8]> = std::iter::repeat_n(0, block.len() + id.len()).collect();
             let end = u16::try_from(longer.len() - HEADS).expect("INVARIANT: ids have a limit");
-            let bytes = Arc::get_mut(&mut longer).expect("INVARIANT: what was just made is not shared");
+            let bytes = Arc::get_mut(&mut longer).expect("INVARIANT: a new allocation is not shared");
             bytes[..block.len()].copy_from_slice(block);
             bytes[block.len()..].copy_from_slice(id.as_bytes());
             bytes[slot * size_of::<Head>()..][..size_of::<Head>()].copy_from_slice(&end.to_le_bytes());
@@ -66,7 +67,7 @@ impl Ids {
         self.places.add(Hash::of_kind(object_type.0, id), object);
     }
 
-    /// The id of a number.
+    /// Returns the ID for an object key.
     pub(super) fn id(&self, object: u32) -> &str {
         str::from_utf8(self.bytes_of(object)).expect("INVARIANT: ids were text when they were added")
     }
@@ -100,7 +101,7 @@ impl Names {
         &self.names[key as usize]
     }
 
-    /// The first number that stands for no name.
+    /// Returns the first unused key.
     pub(super) fn end(&self) -> u32 {
         u32::try_from(self.names.len()).expect("INVARIANT: fewer than 2^32 names in a tenant")
     }

@@ -1,10 +1,10 @@
-//! Where things stand in a list, by what they are called.
+//! A hash index from names to positions in a list.
 //!
-//! Only hashes and places are kept here, in small flat buckets; the names stand in the list, and whoever looks compares
-//! them there. So a place costs ten bytes, and a change copies a bucket without a look at any name.
+//! The index stores only hashes and positions, in small flat buckets. The names stay in the list, where the caller
+//! compares them. An entry therefore costs ten bytes, and an update copies a bucket without reading any name.
 //!
-//! The buckets grow one at a time (linear hashing): each new one takes its share of one other, so that no change has to
-//! move more than two buckets.
+//! The table grows one bucket at a time (linear hashing). Each new bucket splits one existing bucket, so no update
+//! moves more than two buckets.
 
 use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use foldhash::fast::FixedState;
 
 use super::vector::Vector;
 
-/// How many places a bucket holds, on average.
+/// The average number of entries per bucket.
 const LOAD: usize = 16;
-/// What a bucket and what holds it take besides its places.
+/// The overhead of a bucket beyond its entries.
 const BUCKET_BYTES: usize = 48;
 
-/// The hash of a name. Few names have the same.
+/// The hash of a name. Collisions are rare but possible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Hash(pub(super) u32);
 
@@ -27,7 +27,7 @@ impl Hash {
         Self::folded(FixedState::default().hash_one(name))
     }
 
-    /// The hash of a name of a kind: the same name may be there for every kind.
+    /// Hashes a name together with its kind, because the same name may exist for every kind.
     pub(super) fn of_kind(kind: u32, name: &str) -> Self {
         let mut hasher = FixedState::default().build_hasher();
         hasher.write_u32(kind);
@@ -35,13 +35,13 @@ impl Hash {
         Self::folded(hasher.finish())
     }
 
-    #[expect(clippy::cast_possible_truncation, reason = "both halves are in what is kept")]
+    #[expect(clippy::cast_possible_truncation, reason = "both halves are folded into the result")]
     fn folded(hash: u64) -> Self {
         Self((hash ^ (hash >> 32)) as u32)
     }
 }
 
-/// Places by the hash of their names.
+/// List positions, indexed by the hash of their names.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Places {
     buckets: Vector<Arc<[Entry]>>,
@@ -55,23 +55,23 @@ struct Entry {
 }
 
 impl Places {
-    /// How many there are.
+    /// Returns the number of entries.
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
-    /// How many bytes all of it takes.
+    /// Returns the memory used, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.len * size_of::<Entry>() + self.buckets.len() * BUCKET_BYTES
     }
 
-    /// The place of a name; `is_it` says whether the name at a place is the one that is sought.
+    /// Returns the position of a name. `is_it` checks whether the name at a candidate position matches.
     pub(super) fn find(&self, hash: Hash, is_it: impl Fn(u32) -> bool) -> Option<u32> {
         let bucket = self.buckets.get(self.bucket_of(hash))?;
         bucket.iter().filter(|entry| entry.hash == hash).map(|entry| entry.place).find(|place| is_it(*place))
     }
 
-    /// Adds a place of a name that has none.
+    /// Adds the position of a name that is not yet indexed.
     pub(super) fn add(&mut self, hash: Hash, place: u32) {
         if self.len >= self.buckets.len() * LOAD {
             self.grow();
@@ -81,18 +81,19 @@ impl Places {
         self.len += 1;
     }
 
-    /// Takes away a place that was added.
+    /// Removes a position that was added.
     pub(super) fn remove(&mut self, hash: Hash, place: u32) {
         let taken = Entry { hash, place };
         self.buckets.replace(self.bucket_of(hash), |bucket| {
             let others: Arc<[Entry]> = bucket.iter().copied().filter(|entry| *entry != taken).collect();
-            assert!(others.len() + 1 == bucket.len(), "INVARIANT: what is taken away was added, once");
+            assert!(others.len() + 1 == bucket.len(), "INVARIANT: a removed entry was added exactly once");
             *bucket = others;
         });
         self.len -= 1;
     }
 
-    /// The bucket of a hash: as many of its bits as tell the buckets apart, one less where the bucket is not there yet.
+    /// Returns the bucket for a hash, using enough low bits to address all buckets, or one bit fewer if that bucket
+    /// does not exist yet.
     fn bucket_of(&self, hash: Hash) -> usize {
         let (all, hash) = (self.buckets.len(), hash.0 as usize);
         let mask = all.next_power_of_two() - 1;
@@ -100,7 +101,7 @@ impl Places {
         if bucket < all { bucket } else { bucket & (mask >> 1) }
     }
 
-    /// Adds a bucket, with its share of the one from which it is told apart by one more bit.
+    /// Adds a bucket by splitting an existing one on the next hash bit.
     fn grow(&mut self) {
         let added = self.buckets.len();
         self.buckets.push(Arc::new([]));
@@ -121,7 +122,7 @@ mod tests {
     use crate::dice::{self, Dice};
 
     #[test]
-    fn names_with_the_same_hash_are_told_apart() {
+    fn colliding_names_are_distinguished() {
         let names = ["a", "b", "c"];
         let (mut places, same) = (Places::default(), Hash(7));
         let find =
@@ -144,9 +145,9 @@ mod tests {
         assert_eq!(places.find(Hash(9), |_| true), None);
     }
 
-    /// `PLACES_SEED` makes other sequences.
+    /// Set `PLACES_SEED` to run other sequences.
     #[test]
-    fn places_are_those_of_a_plain_map_and_versions_never_change() {
+    fn index_matches_a_plain_map_and_old_versions_are_immutable() {
         for seed in dice::seeds("PLACES_SEED", 4) {
             println!("replay with PLACES_SEED={seed}");
             let (mut dice, mut places, mut plain) = (Dice(seed), Places::default(), BTreeMap::new());

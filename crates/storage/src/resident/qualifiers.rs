@@ -1,4 +1,5 @@
-//! What relationships hold under. Few have any, so it stands apart from their rows.
+//! Relationship qualifiers (caveats and expirations). Few relationships have one, so they are stored separately from
+//! the rows.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -8,17 +9,17 @@ use portcullis_model::Qualifier;
 
 use super::Map;
 
-/// Qualifiers by number. A number is used again once its qualifier is gone.
+/// Qualifiers by key. A key is reused after its qualifier is removed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Qualifiers {
-    /// The number of the qualifier of a relationship, from its userset to its subject.
+    /// The qualifier key of each relationship, by (userset, subject).
     of: Map<(NodeKey, NodeKey), QualifierKey>,
     slots: imbl::Vector<Option<Arc<Qualifier>>>,
     free: imbl::Vector<u32>,
 }
 
 impl Qualifiers {
-    /// Gives a relationship that has none one; returns whether it has one now: what holds always has no number.
+    /// Stores the qualifier of a relationship that has none. Returns `false` for an empty qualifier, which gets no key.
     pub(super) fn add(&mut self, edge: (NodeKey, NodeKey), qualifier: &Qualifier) -> bool {
         if qualifier.is_none() {
             return false;
@@ -33,26 +34,26 @@ impl Qualifiers {
         true
     }
 
-    /// Takes that of a relationship away, which has one.
+    /// Removes the qualifier of a relationship, which must have one.
     pub(super) fn remove(&mut self, edge: (NodeKey, NodeKey)) {
-        let key = self.of.remove(&edge).expect("INVARIANT: what is taken away was added, once");
+        let key = self.of.remove(&edge).expect("INVARIANT: a removed qualifier was added exactly once");
         let place = key.0.get() - 1;
         assert!(self.slots[place as usize].take().is_some(), "INVARIANT: a number that is used has its qualifier");
         self.free.push_back(place);
     }
 
-    /// That of a relationship that has one.
+    /// Returns the qualifier key of a relationship, which must have one.
     pub(super) fn of(&self, edge: (NodeKey, NodeKey)) -> QualifierKey {
-        *self.of.get(&edge).expect("INVARIANT: rows that say so have a qualifier")
+        *self.of.get(&edge).expect("INVARIANT: a row marked as qualified has a qualifier")
     }
 
     pub(super) fn get(&self, key: QualifierKey) -> &Qualifier {
         self.slots[key.0.get() as usize - 1]
             .as_ref()
-            .expect("INVARIANT: rows have numbers of qualifiers that are there")
+            .expect("INVARIANT: a row's qualifier key is in use")
     }
 
-    /// How many there are.
+    /// Returns the number of qualifiers.
     pub(super) fn len(&self) -> u64 {
         self.of.len() as u64
     }

@@ -1,7 +1,7 @@
-//! Roles, with what they inherit flattened into them.
+//! Roles, with inherited permissions flattened into each role.
 //!
-//! INVARIANT: `held` of a role that exists is the union of what it and all roles that it inherits name, however far
-//! away. Roles may be put in any order: one that arrives after its heirs is flattened into them when it does.
+//! INVARIANT: for an existing role, `held` is the union of its own permissions and those of all roles that it inherits
+//! transitively. Roles may be added in any order: a role added after its heirs is flattened into them at that point.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use super::Map;
 /// The roles of a tenant.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Roles {
-    /// Ids are interned: a role's key is its place here. An id stays once it was mentioned.
+    /// Interned role IDs. A role's key is its index here. IDs are never removed.
     ids: imbl::Vector<RoleId>,
     keys: Map<RoleId, RoleKey>,
     written: Map<RoleId, Arc<Role>>,
-    /// What each role holds, by itself and by inheritance.
+    /// Each role's own and inherited permissions.
     held: Map<RoleKey, Arc<BTreeSet<PermissionPattern>>>,
     /// The roles that inherit a role directly.
     heirs: Map<RoleId, BTreeSet<RoleId>>,
@@ -34,7 +34,7 @@ impl Roles {
         self.flatten_with_heirs(&role.id);
     }
 
-    /// A role that others inherit is never deleted: the machine refuses.
+    /// Deletes a role. The state machine refuses to delete a role that others inherit.
     pub(super) fn delete(&mut self, role: &RoleId) {
         self.disinherit(role);
         self.written.remove(role);
@@ -57,7 +57,7 @@ impl Roles {
         key
     }
 
-    /// The first key that stands for no role.
+    /// Returns the first unused role key.
     pub(super) fn end(&self) -> u32 {
         u32::try_from(self.ids.len()).expect("INVARIANT: fewer than 2^32 roles in a tenant")
     }
@@ -102,7 +102,7 @@ impl Roles {
         if is_held { Bounds::YES } else { Bounds::NO }
     }
 
-    /// Takes a role out of the heirs of those that it inherits.
+    /// Removes a role from the heir sets of the roles that it inherits.
     fn disinherit(&mut self, role: &RoleId) {
         let Some(old) = self.written.get(role).cloned() else { return };
         for inherited in &old.inherits {
@@ -114,7 +114,7 @@ impl Roles {
         }
     }
 
-    /// Flattens a role again, and every role that inherits it, however far away.
+    /// Recomputes the permissions of a role and of all its transitive heirs.
     fn flatten_with_heirs(&mut self, changed: &RoleId) {
         let heirs = closure(changed, |role| self.heirs.get(role).into_iter().flatten());
         for role in heirs {
@@ -127,7 +127,7 @@ impl Roles {
     }
 }
 
-/// A role and all that `next` leads to from it, each once.
+/// Returns a role and all roles reachable from it through `next`.
 fn closure<'a, I: Iterator<Item = &'a RoleId>>(start: &RoleId, next: impl Fn(&RoleId) -> I) -> BTreeSet<RoleId> {
     let (mut reached, mut waiting) = (BTreeSet::from([start.clone()]), vec![start.clone()]);
     while let Some(role) = waiting.pop() {

@@ -1,5 +1,5 @@
-//! Small sorted sets: the item itself, a flat list while they are small, a persistent tree once a copy would cost too
-//! much.
+//! Sorted sets optimized for small sizes: a single inline item, then a flat list, then a persistent tree once copying
+//! the list would cost too much.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ const FLAT_MAX: usize = 1_000;
 pub(crate) enum Set<T: Ord> {
     #[default]
     Empty,
-    /// Most sets hold one item, and copying it is cheaper than counting a reference to it.
+    /// Most sets hold one item, and copying it is cheaper than reference counting.
     One(T),
     Flat(Arc<[T]>),
     Tree(imbl::OrdSet<T>),
@@ -103,7 +103,7 @@ impl<T: Clone + Ord> Set<T> {
                 }
                 true
             }
-            // A set that was large stays a tree, so that one at the limit does not change its form again and again.
+            // A set that was large stays a tree, so that a set near the limit does not keep switching representation.
             Self::Tree(items) => items.remove(item).is_some(),
         }
     }
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn few_items_are_the_same_set_in_every_form() {
+    fn small_sets_behave_the_same_in_every_representation() {
         let mut set = Set::default();
         assert!(!set.remove(&1) && set.insert(2) && !set.insert(2) && !set.remove(&1));
         assert!(set.iter().eq(&[2]) && set.len() == 1);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn both_forms_are_the_same_set() {
+    fn flat_and_tree_sets_behave_the_same() {
         let mut set = Set::default();
         let most = u32::try_from(FLAT_MAX).unwrap() + 10;
         for item in (0..most).rev() {

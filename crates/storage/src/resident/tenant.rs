@@ -1,4 +1,4 @@
-//! One tenant.
+//! The in-memory index of one tenant.
 
 use std::sync::Arc;
 
@@ -22,21 +22,21 @@ use super::roles::Roles;
 use super::set::{self, Set};
 use super::usage::Usage;
 
-/// What a grant, a lock, a role, a risk score and a qualifier take in memory, in bytes, maps included; of a qualifier a sum of its parts, with a
-/// small context.
+/// The memory used by a grant, a lock, a role, a risk score and a qualifier, in bytes, including map overhead. The
+/// qualifier size is the sum of its parts with a small context.
 const GRANT_BYTES: u64 = 320;
 const LOCK_BYTES: u64 = 400;
 const ROLE_BYTES: u64 = 160;
 const RISK_BYTES: u64 = 280;
 const QUALIFIER_BYTES: u64 = 400;
-/// How much an allocator gives for what it is asked for, as a fraction. For 15.3 million relationships between 8.6 million
-/// objects with short ids it was within 2 % of what was measured, 43 bytes for each, and for a tenth of that within 6 %.
+/// The ratio of allocated to requested bytes. For 15.3 million relationships between 8.6 million objects with short
+/// IDs, the estimate was within 2% of the measured 43 bytes each. For a tenth of that size it was within 6%.
 const ALLOCATED: (u64, u64) = (6, 5);
 
-/// What checks read of one tenant.
+/// The data of one tenant that checks read.
 ///
 /// INVARIANT: a grant is in the slot of its handle, in `handles`, in the list of its subject and in the list of its
-/// scope, or in none of these. A relationship is in the lists of both of its ends, or in neither.
+/// scope, or in none of these. A relationship is in the lists of both of its endpoints, or in neither.
 #[derive(Clone, Debug, Default)]
 pub struct TenantIndex {
     ids: Ids,
@@ -48,20 +48,21 @@ pub struct TenantIndex {
     program: Option<Arc<Program>>,
     grants_on: Map<ObjectKey, Set<GrantRow>>,
     grants_of: Map<NodeKey, Set<GrantRow>>,
-    /// How many subjects of grants are usersets, by their type and relation.
+    /// The number of grants with a userset subject, by type and relation.
     granted_usersets: imbl::OrdMap<(TypeKey, RelationKey), u64>,
-    /// The grants in the lists above, so that each can be taken out again as it was put in. Handles are places here.
+    /// The grants in the lists above, kept so that each row can be removed exactly as it was inserted. Handles are
+    /// indexes into this vector.
     slots: imbl::Vector<Option<Slot>>,
-    /// The places in `slots` that are empty.
+    /// The empty positions in `slots`.
     free: imbl::Vector<GrantHandle>,
     handles: Places,
     locks: Locks,
     risks: Map<Object, RiskScore>,
     roles: Roles,
     relationships: u64,
-    /// Whether its relationships are on disk alone.
+    /// Whether the tenant's relationships are only on disk.
     spilled: bool,
-    /// What it has stored. Kept up in the newest version; those that are made again from it do not count.
+    /// The tenant's storage usage. Maintained in the latest version only, not in rebuilt historical versions.
     pub(super) usage: Usage,
 }
 
@@ -72,7 +73,7 @@ struct Slot {
 }
 
 impl TenantIndex {
-    /// How many bytes the tenant takes: a sum over what it holds, with what holds it estimated.
+    /// Estimates the tenant's memory use in bytes, as the size of its contents plus estimated overhead.
     pub fn bytes_estimate(&self) -> u64 {
         let objects = (self.ids.bytes() + self.links.bytes()) as u64 * ALLOCATED.0 / ALLOCATED.1;
         let qualifiers = self.qualifiers.len() * QUALIFIER_BYTES;
@@ -85,22 +86,22 @@ impl TenantIndex {
         self.handles.len() as u64
     }
 
-    /// How many relationships are here: none of a tenant that was spilled.
+    /// Returns the number of relationships in memory, which is zero for a spilled tenant.
     pub fn relationships(&self) -> u64 {
         self.relationships
     }
 
-    /// Whether its relationships are on disk alone.
+    /// Whether the tenant's relationships are only on disk.
     pub fn is_spilled(&self) -> bool {
         self.spilled
     }
 
-    /// What it has stored, as of the newest version.
+    /// Returns the tenant's storage usage as of the latest version.
     pub fn usage(&self) -> Usage {
         self.usage
     }
 
-    /// Leaves all relationships to the disk, and with them the names that only they mention.
+    /// Drops all relationships from memory, along with the names that only they use.
     pub(super) fn spill(&mut self) {
         let mut rest = Self {
             names: self.names.clone(),
@@ -112,7 +113,7 @@ impl TenantIndex {
             ..Self::default()
         };
         for Slot { id, row } in self.slots.iter().flatten() {
-            let parsed = "INVARIANT: what was interned is read again as it was";
+            let parsed = "INVARIANT: an interned name parses back to its original value";
             let subject = self.name(row.subject).parse().expect(parsed);
             let scope = self.name(NodeKey::object(row.scope)).parse().expect(parsed);
             rest.add_grant(id, (&subject, row.role, &scope), row.end);
@@ -121,27 +122,27 @@ impl TenantIndex {
         *self = rest;
     }
 
-    /// The first key that stands for no object.
+    /// Returns the first unused object key.
     pub(crate) fn objects_end(&self) -> u32 {
         self.links.end()
     }
 
-    /// The first key that stands for no relation.
+    /// Returns the first unused relation key.
     pub(crate) fn relations_end(&self) -> u32 {
         self.names.relations_end()
     }
 
-    /// The first handle that stands for no grant, now or at an earlier time.
+    /// Returns the first grant handle that has never been used.
     pub(super) fn grants_end(&self) -> u32 {
         u32::try_from(self.slots.len()).expect("INVARIANT: fewer than 2^32 grants in a tenant")
     }
 
-    /// The first handle that stands for no lock.
+    /// Returns the first unused lock handle.
     pub(super) fn locks_end(&self) -> u32 {
         u32::try_from(self.locks.len()).expect("INVARIANT: there is a limit to locks")
     }
 
-    /// The first key that stands for no role.
+    /// Returns the first unused role key.
     pub(super) fn roles_end(&self) -> u32 {
         self.roles.end()
     }
@@ -157,19 +158,19 @@ impl TenantIndex {
         self.handles.find(Hash::of(grant.as_str()), is_it).map(GrantHandle)
     }
 
-    /// The handle of a lock, if it is there.
+    /// Returns the handle of a lock, if it exists.
     pub(super) fn lock_handle(&self, lock: &LockId) -> Option<LockHandle> {
         let rows = self.locks.between([NodeKey::FIRST, NodeKey::LAST]);
         rows.map(|row| row.handle).find(|handle| self.locks.get(*handle).is_some_and(|known| known.id == *lock))
     }
 
-    /// The locks, in no order.
+    /// Returns the locks, in unspecified order.
     pub(crate) fn all_locks(&self) -> impl Iterator<Item = &Arc<Lock>> {
         self.locks.iter()
     }
 
-    /// Whether a relationship may take access away by being there: it may be what a permission excludes, or bring something under a
-    /// lock.
+    /// Whether adding a relationship may remove access, because a permission may exclude it or it may extend the reach
+    /// of a lock.
     pub fn takes_away(&self, relationship: &Relationship) -> bool {
         let Relationship { resource, relation, .. } = relationship;
         let schema = self.program.as_ref().map(|program| program.schema());
@@ -212,7 +213,7 @@ impl TenantIndex {
         self.add_grant(&grant.id, (&grant.subject, role, &grant.scope), grant.window.end);
     }
 
-    /// Adds a grant that is not there.
+    /// Adds a grant that is not yet in the index.
     fn add_grant(
         &mut self,
         id: &GrantId,
@@ -236,7 +237,7 @@ impl TenantIndex {
         self.slots[row.handle.0 as usize] = Some(Slot { id: id.clone(), row });
     }
 
-    /// Adds a tuple, in place of what there was of its relationship.
+    /// Adds a tuple, replacing any existing version of its relationship.
     pub(super) fn put_tuple(&mut self, tuple: &Tuple) {
         let Tuple { relationship: Relationship { resource, relation, subject }, qualifier } = tuple;
         let subject = self.intern(subject);
@@ -261,14 +262,14 @@ impl TenantIndex {
         }
     }
 
-    /// What a relationship holds under, if it is here.
+    /// Returns the qualifier of a relationship, if the relationship is in the index.
     pub(crate) fn qualifier_of(&self, relationship: &Relationship) -> Option<Qualifier> {
         let (subject, userset) = self.ends(relationship)?;
         let key = self.edge((userset, subject), self.row(userset, subject)?).qualifier;
         Some(key.map(|key| self.qualifiers.get(key).clone()).unwrap_or_default())
     }
 
-    /// Takes away what a userset lists.
+    /// Removes an edge from the lists of both endpoints.
     fn delete_edge(&mut self, userset: NodeKey, row: Row) {
         self.links.remove(Side::Down, userset, row);
         self.links.remove(Side::Up, row.node, Row { node: userset, ..row });
@@ -278,7 +279,7 @@ impl TenantIndex {
         self.relationships -= 1;
     }
 
-    /// Compiles a schema, in place of an earlier one.
+    /// Compiles a schema and replaces the current one.
     pub(super) fn put_schema(&mut self, schema: &Schema) {
         self.program = Some(Arc::new(Program::new(schema, &mut self.names)));
     }
@@ -288,13 +289,14 @@ impl TenantIndex {
         self.links.find(Side::Down, userset, subject)
     }
 
-    /// A row as evaluations see it. Everything here is certain: what is only possible is not in the state.
+    /// Converts a row to an edge for the evaluator. It is always certain, because the index holds no pending writes.
     fn edge(&self, (userset, subject): (NodeKey, NodeKey), row: Row) -> Edge {
         let qualifier = row.qualified.then(|| self.qualifiers.of((userset, subject)));
         Edge { node: row.node, certainty: Bounds::YES, qualifier }
     }
 
-    /// The nodes between which a relationship leads, from the subject up to the userset; `None` if it cannot be stored.
+    /// Returns the endpoints of a relationship as (subject, userset), or `None` if a name is unknown, so that it cannot
+    /// be in the index.
     pub(super) fn ends(&self, relationship: &Relationship) -> Option<(NodeKey, NodeKey)> {
         let Relationship { resource, relation, subject } = relationship;
         let userset = NodeKey { relation: self.relation(relation.as_str())?, object: self.object(resource)? };
@@ -324,7 +326,7 @@ impl TenantIndex {
         (self.type_of(userset.object), userset.relation)
     }
 
-    /// A handle whose slot is empty.
+    /// Allocates a handle with an empty slot.
     fn handle(&mut self) -> GrantHandle {
         self.free.pop_back().unwrap_or_else(|| {
             let place = u32::try_from(self.slots.len()).expect("INVARIANT: fewer than 2^32 grants in a tenant");
@@ -334,7 +336,7 @@ impl TenantIndex {
     }
 
     fn slot(&self, grant: GrantHandle) -> &Slot {
-        self.slots[grant.0 as usize].as_ref().expect("INVARIANT: rows have handles of grants that are there")
+        self.slots[grant.0 as usize].as_ref().expect("INVARIANT: a row's grant handle is in use")
     }
 
     fn intern(&mut self, subject: &Subject) -> NodeKey {
@@ -371,18 +373,18 @@ impl TenantIndex {
         self.ids.find(object_type, id, is_type).map(ObjectKey)
     }
 
-    /// The key of a type; `None` if nothing mentions it.
+    /// Returns the key of a type, or `None` if the type has not been interned.
     pub(crate) fn type_named(&self, object_type: &str) -> Option<TypeKey> {
         self.names.object_type(object_type)
     }
 
-    /// The first key that stands for no type.
+    /// Returns the first unused type key.
     pub(crate) fn types_end(&self) -> u32 {
         self.names.types_end()
     }
 }
 
-/// What sets are found by.
+/// The key type of a map of sets.
 trait Key: Copy + Eq + std::hash::Hash {}
 
 impl Key for NodeKey {}
@@ -399,7 +401,7 @@ fn insert<K: Key, T: Clone + Ord>(sets: &mut Map<K, Set<T>>, node: K, item: T) -
     true
 }
 
-/// Takes an item out of a node's set, and the set away with its last item.
+/// Removes an item from a node's set, and removes the set if it becomes empty.
 fn remove<K: Key, T: Clone + Ord>(sets: &mut Map<K, Set<T>>, node: K, item: &T) -> bool {
     let Some(set) = sets.get_mut(&node) else { return false };
     let removed = set.remove(item);

@@ -1,4 +1,4 @@
-//! The index against worlds in plain maps, and against its own past.
+//! Compares the index with a plain-map reference model, and checks that old versions stay unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -15,7 +15,7 @@ use crate::dice::{self, Dice};
 
 const NOW: Timestamp = Timestamp(1_000_000);
 const CLOCK: Clock = Clock { reading: NOW, error_ms: 250 };
-/// Sequences of mutations, each from a seed of its own.
+/// The number of mutation sequences, each with its own seed.
 const SEEDS: u64 = 12;
 const MUTATIONS: usize = 3_000;
 /// Mutations between two comparisons.
@@ -72,7 +72,7 @@ impl Dice {
         script::grant(words.each_ref().map(String::as_str), end, states[self.below(4)].clone()).unwrap()
     }
 
-    /// A role that inherits only roles of smaller numbers that exist, so that there is no cycle.
+    /// Returns a role that inherits only existing roles with smaller numbers, so that there is no cycle.
     fn role(&mut self, known: &BTreeMap<RoleId, Role>) -> Role {
         let number = self.below(5);
         let patterns = ["document#view", "document#edit", "folder#view", "folder#*", "document#*"];
@@ -87,7 +87,7 @@ impl Dice {
     }
 }
 
-/// What is so, as plainly as can be.
+/// The reference model.
 #[derive(Clone, Default)]
 struct Facts {
     roles: BTreeMap<RoleId, Role>,
@@ -154,7 +154,7 @@ struct Shares {
     undecided: u32,
 }
 
-/// Compares every answer and every explanation, word by word.
+/// Compares every decision and every explanation exactly.
 fn compare(index: &TenantIndex, facts: &Facts, shares: &mut Shares) {
     let (memory, budget) = (facts.load(), Budget::new(&in_time));
     assert_eq!(index.grants(), facts.active() as u64);
@@ -181,9 +181,9 @@ fn compare(index: &TenantIndex, facts: &Facts, shares: &mut Shares) {
     }
 }
 
-/// `RESIDENT_SEED` makes other sequences.
+/// Set `RESIDENT_SEED` to run other sequences.
 #[test]
-fn answers_are_those_of_the_surviving_facts_and_versions_never_change() {
+fn decisions_match_the_model_and_old_versions_are_immutable() {
     let mut shares = Shares::default();
     for seed in dice::seeds("RESIDENT_SEED", SEEDS) {
         println!("replay with RESIDENT_SEED={seed}");
@@ -192,7 +192,7 @@ fn answers_are_those_of_the_surviving_facts_and_versions_never_change() {
     let Shares { allows, denies, undecided } = shares;
     let all = allows + denies + undecided;
     println!("{allows} allows, {denies} denies, {undecided} undecided of {all}");
-    assert!(allows * 100 / all >= 20 && denies * 100 / all >= 20, "the worlds are too thin to mean anything");
+    assert!(allows * 100 / all >= 20 && denies * 100 / all >= 20, "the generated data has too few allows or denies to be meaningful");
 }
 
 fn sequence(dice: &mut Dice, shares: &mut Shares) {
@@ -213,7 +213,7 @@ fn sequence(dice: &mut Dice, shares: &mut Shares) {
 }
 
 #[test]
-fn scripts_play_as_they_do_over_plain_maps() {
+fn scripts_give_the_same_results_as_over_plain_maps() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../eval/testscripts");
     let mut paths: Vec<_> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
@@ -222,7 +222,8 @@ fn scripts_play_as_they_do_over_plain_maps() {
         let script = fs::read_to_string(&path).unwrap();
         let load = |facts: &[Fact]| {
             let (mut resident, mut has_schema) = (resident(), false);
-            // Heirs before what they inherit, and so on: the order in which rows are loaded is none of the script's.
+            // Load in reverse, for example heirs before the roles they inherit, because rows are not loaded in script
+            // order.
             for fact in facts.iter().rev() {
                 match fact {
                     Fact::Role(role) => resident.put_role(&tenant(), role),
@@ -230,7 +231,7 @@ fn scripts_play_as_they_do_over_plain_maps() {
                     Fact::Tuple(tuple) => resident.put_tuple(&tenant(), tuple),
                     Fact::Lock(lock) => resident.put_lock(&tenant(), lock),
                     Fact::Risk(risk) => resident.put_risk(&tenant(), risk),
-                    // The last is the one that counts.
+                    // Only the script's last schema applies.
                     Fact::Schema(_) if has_schema => {}
                     Fact::Schema(schema) => {
                         resident.put_schema(&tenant(), schema);
@@ -245,9 +246,9 @@ fn scripts_play_as_they_do_over_plain_maps() {
     }
 }
 
-/// Lists that have become trees, on both sides, and back down to nothing.
+/// Grows lists on both sides until they become trees, then empties them again.
 #[test]
-fn long_lists_answer_like_short_ones() {
+fn long_lists_behave_like_short_ones() {
     let (tenant, mut resident) = (tenant(), resident());
     resident.put_role(&tenant, &script::role("viewer", &["document#view"]).unwrap());
     let view = |resident: &Resident, subject: &str| {
@@ -279,7 +280,7 @@ fn long_lists_answer_like_short_ones() {
 }
 
 #[test]
-fn tenants_are_worlds_of_their_own() {
+fn tenants_are_isolated() {
     let (here, there) = (tenant(), TenantId::system());
     let mut resident = resident();
     resident.put_tenant(&there);
@@ -287,7 +288,7 @@ fn tenants_are_worlds_of_their_own() {
     resident.put_tuple(&here, &member.into());
     let relationships = |resident: &Resident, tenant| resident.tenant(tenant).map(|index| index.relationships());
     assert_eq!((relationships(&resident, &here), relationships(&resident, &there)), (Some(1), Some(0)));
-    // A tenant that exists keeps what it has.
+    // An existing tenant keeps its contents.
     resident.put_tenant(&here);
     let before = resident.clone();
     resident.drop_tenant(&here);
@@ -297,7 +298,7 @@ fn tenants_are_worlds_of_their_own() {
     assert_eq!(relationships(&resident, &here), Some(0));
 }
 
-/// Questions and deletions about what is not there add nothing.
+/// Queries and deletions of unknown names intern nothing.
 #[test]
 fn names_are_interned_by_facts_only() {
     let mut resident = resident();

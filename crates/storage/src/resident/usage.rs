@@ -1,14 +1,15 @@
-//! What a tenant has stored.
+//! Per-tenant storage usage.
 
-/// What a tenant has stored, by which its quotas are measured.
+/// A tenant's storage usage, which quotas are checked against.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// Grants that are live, or wait for their start.
+    /// The number of live grants, including scheduled ones.
     pub grants: u64,
-    /// Relationships, also of a tenant that was spilled.
+    /// The number of relationships, even if the tenant is spilled.
     pub relationships: u64,
-    /// Bytes of the rows of these, of roles and of the schema, keys included, before they are compressed. Not of what the tenant
-    /// cannot delete: indexes, history, change records, grants that have ended and outcomes that are remembered.
+    /// The uncompressed size of the rows of these grants and relationships, roles and the schema, including keys.
+    /// Excludes data that the tenant cannot delete: indexes, history, change records, ended grants and idempotency
+    /// records.
     pub bytes: u64,
 }
 
@@ -22,7 +23,7 @@ impl Usage {
     }
 
     pub(crate) fn minus(self, other: Self) -> Self {
-        let less = |ours: u64, theirs| ours.checked_sub(theirs).expect("INVARIANT: what is taken away was counted");
+        let less = |ours: u64, theirs| ours.checked_sub(theirs).expect("INVARIANT: subtracted usage was added earlier");
         Self {
             grants: less(self.grants, other.grants),
             relationships: less(self.relationships, other.relationships),
@@ -31,7 +32,7 @@ impl Usage {
     }
 }
 
-/// What a change has added to a tenant, and what it has taken away.
+/// The usage that a change added to and removed from a tenant.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Turnover {
     pub(crate) gained: Usage,

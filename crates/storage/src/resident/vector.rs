@@ -1,7 +1,7 @@
-//! A list that shares its structure with its past: a tree of wide nodes, of which a change copies those on one path.
+//! A persistent vector: a tree of wide nodes, in which an update copies only the nodes on one path.
 //!
-//! `imbl` has one too. Its nodes hold 64 items, and copying a node counts a reference to each, which is a trip to memory
-//! for each; here an item stands for many things, and a node holds few.
+//! `imbl` has one too, but its nodes hold 64 items, and copying a node increments the reference count of each, at the
+//! cost of one memory access per item. Here each item is a block of many values, and nodes are narrower.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ const BITS: usize = 5;
 #[derive(Clone, Debug)]
 pub(super) struct Vector<T> {
     root: Node<T>,
-    /// How many nodes lie between the root and a leaf, the leaf included.
+    /// The number of levels below the root, including the leaf level.
     height: usize,
     len: usize,
 }
@@ -36,7 +36,7 @@ impl<T: Clone> Vector<T> {
         self.len
     }
 
-    /// An item, if there are so many.
+    /// Returns the item at an index, or `None` if the index is out of bounds.
     pub(super) fn get(&self, at: usize) -> Option<&T> {
         if at >= self.len {
             return None;
@@ -52,7 +52,7 @@ impl<T: Clone> Vector<T> {
         }
     }
 
-    /// Replaces an item by what is made of it.
+    /// Updates an item with `change`, copying shared nodes first.
     pub(super) fn replace<R>(&mut self, at: usize, change: impl FnOnce(&mut T) -> R) -> R {
         assert!(at < self.len, "INVARIANT: only items that are there are replaced");
         let item = self.root.slot(at, self.height).as_mut();
@@ -72,7 +72,7 @@ impl<T: Clone> Vector<T> {
 }
 
 impl<T: Clone> Node<T> {
-    /// The place of an item, in nodes that no other list has.
+    /// Returns a mutable slot for an item, copying any node on the path that is shared with another version.
     fn slot(&mut self, at: usize, height: usize) -> &mut Option<T> {
         if matches!(self, Self::Nothing) {
             *self = if height == 0 {
@@ -84,7 +84,7 @@ impl<T: Clone> Node<T> {
         match self {
             Self::Inner(children) => Arc::make_mut(children)[place(at, height)].slot(at, height - 1),
             Self::Leaf(items) => &mut Arc::make_mut(items)[place(at, 0)],
-            Self::Nothing => unreachable!("INVARIANT: a node that was nothing was made above"),
+            Self::Nothing => unreachable!("INVARIANT: an empty node was allocated above"),
         }
     }
 }
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_is_what_was_pushed_and_versions_never_change() {
+    fn vector_matches_a_vec_and_old_versions_are_immutable() {
         let (mut list, mut plain, mut kept) = (Vector::default(), Vec::new(), Vec::new());
         for item in 0..5_000_usize {
             list.push(item);

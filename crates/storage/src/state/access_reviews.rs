@@ -1,4 +1,4 @@
-//! Reading access reviews and the grants that they are about, as commands and lists do.
+//! Reads of access reviews and their grants, for commands and list requests.
 
 use portcullis_machine::elevation::access_review::CompleteReview;
 use portcullis_model::{AccessReview, AccessReviewId, GrantId, ReviewedGrant, TenantId, Timestamp};
@@ -32,7 +32,7 @@ impl Keys {
 }
 
 impl Reads {
-    /// The grants that an access review is about.
+    /// Returns the grants that an access review covers.
     pub(super) fn grants_of_review(
         &self,
         tenant: &TenantId,
@@ -42,7 +42,7 @@ impl Reads {
         rows.map(|row| row.and_then(|(key, row)| decode(&key, &row))).collect()
     }
 
-    /// When a tenant's open access reviews are due.
+    /// Returns the due-index keys of a tenant's open access reviews.
     pub(super) fn access_review_dues_of(&self, tenant: &TenantId) -> Result<Vec<Key>, StoreError> {
         let mut dues = Vec::new();
         for id in self.last_texts::<AccessReviewId>(&self.keys.open_access_reviews(tenant)) {
@@ -54,7 +54,7 @@ impl Reads {
 }
 
 impl Reader {
-    /// Up to `most` access reviews that have been due since `by`.
+    /// Returns up to `most` access reviews that were due at or before `by`.
     pub(super) fn due_access_reviews(&self, by: Timestamp, most: usize) -> Result<Vec<CompleteReview>, StoreError> {
         let reads = self.reads();
         reads.due(Family::AccessReviewDue, by, most, |tenant, id: AccessReviewId| {
@@ -71,7 +71,7 @@ impl Present {
         self.get(&self.keys().access_review(tenant, id))
     }
 
-    /// Access reviews of a tenant of which `is_wanted` is true, in the order of their ids.
+    /// Lists a tenant's access reviews that satisfy `is_wanted`, ordered by ID.
     pub fn access_reviews(
         &self,
         tenant: &TenantId,
@@ -83,7 +83,7 @@ impl Present {
         self.page(&all, after, most, |key, row| Ok(Some(decode(key, row)?).filter(is_wanted)))
     }
 
-    /// The grants that an access review is about, in the order of their ids.
+    /// Lists the grants that an access review covers, ordered by ID.
     pub fn reviewed_grants(
         &self,
         tenant: &TenantId,
@@ -102,7 +102,7 @@ impl Past {
         self.get(tenant, &self.reads.keys.access_review(tenant, id))
     }
 
-    /// Access reviews of a tenant of which `is_wanted` is true, in the order of their ids.
+    /// Lists a tenant's access reviews that satisfy `is_wanted`, ordered by ID.
     pub fn access_reviews(
         &self,
         tenant: &TenantId,
@@ -113,7 +113,7 @@ impl Past {
         self.page(tenant, Family::AccessReview, after, most, |key, row| Ok(Some(decode(key, row)?).filter(is_wanted)))
     }
 
-    /// The grants that an access review is about, in the order of their ids.
+    /// Lists the grants that an access review covers, ordered by ID.
     pub fn reviewed_grants(
         &self,
         tenant: &TenantId,

@@ -1,4 +1,4 @@
-//! The state as commands ask for it, from rows.
+//! Implements the state machine's `State` trait on top of the stored rows.
 
 use portcullis_lease::Configuration;
 use portcullis_machine::elevation::Group;

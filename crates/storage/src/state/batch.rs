@@ -1,4 +1,4 @@
-//! From effects to rows.
+//! Translates effects into row writes.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -23,23 +23,23 @@ use super::row;
 use super::sum::Sum;
 use crate::resident::Turnover;
 
-/// What is counted and summed for one tenant, so that it can be dropped without a walk over it.
+/// Running totals for one tenant, which allow it to be dropped without scanning its rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) struct Totals {
-    /// The sum of its rows, as [`Sum::to_bytes`].
+    /// The sum of the tenant's row hashes, as [`Sum::to_bytes`].
     pub(super) sum: [u8; 32],
-    /// How many outcomes are remembered for it.
+    /// The number of the tenant's idempotency records.
     pub(super) remembered: u64,
 }
 
-/// The rows that one change writes, to what is pending.
+/// Writes the rows of one change into the pending rows.
 pub(super) struct Batch<'a> {
     reads: &'a mut Reads,
     keys: Keys,
     revision: Revision,
     totals: BTreeMap<TenantId, Totals>,
     sum: Sum,
-    /// Whom the change erases.
+    /// The subject that the change erases, if any.
     erasure: Option<Erasure>,
 }
 
@@ -63,7 +63,7 @@ impl<'a> Batch<'a> {
         self.put(None, Family::Change, self.keys.change(change.revision), nameless.as_ref().unwrap_or(change))
     }
 
-    /// Ends the change: totals and the state hash join the rows.
+    /// Finishes the change by writing the tenant totals and the state hash.
     pub(super) fn finish(mut self) -> Sum {
         for (tenant, totals) in std::mem::take(&mut self.totals) {
             let key = self.keys.of(&tenant, Family::Totals);
@@ -74,7 +74,7 @@ impl<'a> Batch<'a> {
         self.sum
     }
 
-    /// Writes a row that only this copy has.
+    /// Writes a row that is local to this replica.
     pub(super) fn meta<T: serde::Serialize>(&mut self, name: &str, value: &T) {
         let key = self.keys.global(Family::Meta).text(name);
         self.write(key, Some(row::encode(self.revision, value)));
@@ -111,7 +111,7 @@ impl<'a> Batch<'a> {
             Effect::AdmitNode(node) => self.put(None, Family::AdmittedNode, keys.admitted(*node), &()),
             Effect::RetireNode(node) => self.put(None, Family::RetiredNode, keys.retired(*node), &()),
             Effect::PutTenant(tenant) => {
-                // One that exists keeps its own, as its rows do.
+                // An existing tenant keeps its totals, as it keeps its rows.
                 self.totals(&tenant.id)?;
                 self.put(None, Family::Tenant, keys.tenant(&tenant.id), tenant)
             }
@@ -139,7 +139,7 @@ impl<'a> Batch<'a> {
             Effect::PutQuotas { tenant, quotas } => self.put(Some(tenant), Family::Quotas, keys.quotas(tenant), quotas),
             Effect::Elevation { tenant, put } => self.elevation(tenant, put),
             Effect::Webhook { tenant, id, effect } => self.change_webhook(tenant, id, effect),
-            // The change record and the leaf are all that is left of it.
+            // An alert is stored only in the change record and the audit leaf.
             Effect::Alert { .. } => Ok(()),
             Effect::Remember { tenant, caller, key, remembered } => {
                 let memory = MemoryKey { tenant: tenant.clone(), caller: caller.clone(), key: key.clone() };
@@ -201,7 +201,7 @@ impl<'a> Batch<'a> {
         if was_live && !is_live {
             self.leave_groups(tenant, grant)?;
         }
-        // One that lasts longer ends at another time.
+        // Extending a grant changes its end time.
         let due = |live: bool, end: Option<Timestamp>| end.filter(|_| live);
         let ended = due(was_live, known.as_ref().and_then(|known| known.window.end));
         let ends = due(is_live, grant.window.end);
@@ -227,7 +227,7 @@ impl<'a> Batch<'a> {
         self.write_tuple(tenant, relationship, Some((row::encode(self.revision, qualifier), qualifier.expires)))
     }
 
-    /// Writes a relationship, and when it ends by itself, in place of what was stored of it; or removes it.
+    /// Writes a relationship and its expiry index entry, replacing any stored version. Deletes them if `new` is `None`.
     fn write_tuple(
         &mut self,
         tenant: &TenantId,
@@ -300,7 +300,7 @@ impl<'a> Batch<'a> {
         self.totals.remove(tenant);
         self.sum = self.sum.minus(Sum::from_bytes(dropped.sum));
         self.ahead().oldest.drop_tenant(tenant);
-        // The dues of its grants, locks and relationships stand outside its range.
+        // The due-index entries for its grants, locks and relationships are outside the tenant's key range.
         for (family, at, grant) in self.reads.dues_of(tenant)? {
             self.index(self.keys.due(family, at, tenant, &grant), false);
         }
@@ -325,7 +325,7 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// Writes or removes a row that is derived from others.
+    /// Writes or deletes a secondary index row.
     fn index(&mut self, key: Key, present: bool) {
         self.write(key, present.then(Vec::new));
     }
@@ -344,7 +344,7 @@ impl<'a> Batch<'a> {
         self.replace(Some(tenant), family, key, None)
     }
 
-    /// Writes a row in place of an old one, which joins the history and leaves the state hash.
+    /// Replaces a row. The old version moves to the history and is subtracted from the state hash.
     fn replace(
         &mut self,
         tenant: Option<&TenantId>,
@@ -356,7 +356,7 @@ impl<'a> Batch<'a> {
         self.replace_old(tenant, family, key, old.as_deref(), value)
     }
 
-    /// The same for a row that was read.
+    /// Like `replace`, for a row that has already been read.
     fn replace_old(
         &mut self,
         tenant: Option<&TenantId>,
@@ -367,7 +367,7 @@ impl<'a> Batch<'a> {
     ) -> Result<(), StoreError> {
         if let (Some(old), Some(tenant), true) = (old, tenant, family.keeps_history()) {
             let created = row::revision(old).map_err(|error| StoreError::damaged(&key, error))?;
-            // What this very change wrote was never seen by anybody.
+            // A version written by this same change was never visible, so it needs no history.
             if created < self.revision {
                 self.write(self.keys.history(tenant, &key, created, self.revision), Some(old.to_vec()));
             }
@@ -375,7 +375,7 @@ impl<'a> Batch<'a> {
         self.swap(tenant, family, key, old, value)
     }
 
-    /// Writes a row in place of an old one, of which nothing is left.
+    /// Replaces a row without keeping the old version in the history.
     fn swap(
         &mut self,
         tenant: Option<&TenantId>,
@@ -393,7 +393,7 @@ impl<'a> Batch<'a> {
                 totals.sum = Sum::from_bytes(totals.sum).minus(gone).plus(new).to_bytes();
             }
         }
-        // A grant is counted where it is known whether it has ended.
+        // Grant usage is accounted for by the caller, which knows whether the grant has ended.
         if let Some(tenant) = tenant.filter(|_| family != Family::Grant) {
             self.count(tenant, family, &key, old, value.as_deref());
         }
@@ -401,7 +401,7 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// Counts a row that is gone and one that has come, in what the tenant has stored.
+    /// Updates the tenant's usage for a removed row and an added row.
     fn count(&mut self, tenant: &TenantId, family: Family, key: &Key, gone: Option<&[u8]>, come: Option<&[u8]>) {
         let measured = |row: Option<&[u8]>| row.map(|row| measure(family, key.as_bytes(), row)).unwrap_or_default();
         let (gone, come) = (measured(gone), measured(come));

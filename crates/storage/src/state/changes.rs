@@ -1,7 +1,7 @@
-//! Reading the change records in order, a piece at a time.
+//! Reads change records in order, in bounded batches.
 //!
-//! Records are never removed, and a snapshot brings all of them, so what lies between two revisions is the same in every copy
-//! and at any time.
+//! Records are never deleted and a snapshot includes all of them, so the changes between two revisions are the same on
+//! every replica and at any time.
 
 use portcullis_machine::Change;
 use portcullis_model::Revision;
@@ -11,36 +11,36 @@ use super::reader::Reader;
 use super::reads::StoreError;
 use super::row;
 
-/// How much is read in one go.
+/// Limits for one read.
 #[derive(Clone, Copy, Debug)]
 pub struct Most {
-    /// This many records.
+    /// The maximum number of records.
     pub records: usize,
-    /// Records of about this many bytes, as they are stored; one record always fits.
+    /// The approximate maximum stored size in bytes. One record always fits.
     pub bytes: usize,
 }
 
-/// A record, and what it takes.
+/// A change record and its size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// The record.
     pub change: Change,
-    /// How many bytes it takes as it is stored.
+    /// The stored size in bytes.
     pub bytes: usize,
 }
 
-/// Some records, without a gap.
+/// A contiguous run of change records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Records {
-    /// In the order of the log.
+    /// The records, in log order.
     pub records: Vec<Record>,
-    /// No more were made up to here.
+    /// The revision up to which `records` is complete.
     pub reached: Revision,
 }
 
 impl Reader {
-    /// The records behind `after`, up to `upto` or as many as are good for one go. Nothing behind what is published may be
-    /// shown to anybody, so `upto` must not be either. Blocks on the disk.
+    /// Returns the records after `after`, up to `upto` or the limits in `most`. `upto` must not exceed the published
+    /// revision, because later changes must not be exposed. Blocks on disk I/O.
     pub fn changes(&self, after: Revision, upto: Revision, most: Most) -> Result<Records, StoreError> {
         let reads = self.reads();
         let last = reads.keys.change(upto);

@@ -1,9 +1,9 @@
-//! Letting go of history.
+//! History compaction.
 //!
-//! A row of the history is of use to whoever reads at a revision before the one that replaced it. Once history begins at
-//! `floor`, those that were replaced at `floor` or before are of use to nobody. Which those are is said by the change
-//! records, so neither finding them nor removing them needs a walk over the history; and because a command names the floor,
-//! every node has the same history at the same entry.
+//! A history row is needed only by reads at revisions before the one that replaced it. Once history begins at `floor`,
+//! rows replaced at or before `floor` are unreachable. The change records identify those rows, so neither finding nor
+//! deleting them requires a scan of the history. The floor is set by a command, so every node has the same history at
+//! the same log entry.
 
 use std::collections::BTreeSet;
 
@@ -16,23 +16,23 @@ use super::reads::{Reads, StoreError};
 use super::row;
 use crate::codec::DecodeError;
 
-/// How many changes are looked at in one go.
+/// The maximum number of changes examined in one step.
 const CHANGES_MAX: usize = 1_000;
-/// How many effects of changes are looked at in one go, unless one change has more.
+/// The maximum number of effects examined in one step, unless a single change has more.
 const EFFECTS_MAX: usize = 10_000;
 
-/// How far history may be compacted in one go.
+/// How far history can be compacted in one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ripe {
     /// The last change that is old enough.
     pub upto: Revision,
-    /// Whether anything would go.
+    /// Whether compaction would delete anything.
     pub replaces: bool,
-    /// Whether there may be more behind it.
+    /// Whether later changes may also be old enough.
     pub more: bool,
 }
 
-/// The changes behind `after` that were made at `by` or before, as many as are good for one go.
+/// Finds the changes after `after` that were made at or before `by`, up to the limits for one step.
 pub(super) fn ripe(reads: &Reads, after: Revision, by: Timestamp) -> Result<Option<Ripe>, StoreError> {
     let mut ripe: Option<Ripe> = None;
     let (mut changes, mut effects) = (0, 0);
@@ -54,7 +54,7 @@ pub(super) fn ripe(reads: &Reads, after: Revision, by: Timestamp) -> Result<Opti
     Ok(ripe)
 }
 
-/// The rows of the history that go once it begins at `floor`.
+/// Returns the history rows to delete when history begins at `floor`.
 pub(super) fn outdated(reads: &Reads, floor: Revision) -> Result<Vec<Key>, StoreError> {
     let before = reads.get(&reads.keys.history_floor())?.unwrap_or_default();
     let mut rows = BTreeSet::new();
@@ -71,7 +71,7 @@ pub(super) fn outdated(reads: &Reads, floor: Revision) -> Result<Vec<Key>, Store
             let (key, _) = version?;
             let damaged = || StoreError::Damaged { key: key.to_vec(), source: DecodeError::Empty };
             let (_, deleted) = lifetime(&key).ok_or_else(damaged)?;
-            // One after the other, so the rest is younger.
+            // Versions are in revision order, so the rest are newer.
             if deleted > floor {
                 break;
             }
@@ -89,8 +89,8 @@ fn changes_behind(reads: &Reads, after: Revision) -> impl Iterator<Item = Result
     })
 }
 
-/// Where the earlier versions of the row that an effect replaces begin, if it may have any. A tenant that goes takes its
-/// history with it.
+/// Returns the history key prefix of the row that an effect replaces, if that row can have earlier versions. Dropping a
+/// tenant deletes its history with it.
 fn replaced(keys: Keys, effect: &Effect) -> Option<Key> {
     let (tenant, key) = match effect {
         Effect::PutRole { tenant, role } if role.created < role.modified => (tenant, keys.role(tenant, &role.id)),
@@ -107,7 +107,7 @@ fn replaced(keys: Keys, effect: &Effect) -> Option<Key> {
         Effect::DeleteRisk { tenant, subject } => (tenant, keys.risk(tenant, subject)),
         Effect::PutRole { .. }
         | Effect::PutGrant { .. }
-        // It takes the place of none.
+        // A new lock never replaces an existing row.
         | Effect::PutLock { .. }
         | Effect::Cluster(_)
         | Effect::ActiveVersion(_)

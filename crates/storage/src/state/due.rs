@@ -1,4 +1,4 @@
-//! What time brings: rows whose keys begin with when they are due.
+//! Scans of the due indexes, which are keyed by deadline.
 
 use std::str::FromStr;
 
@@ -9,8 +9,9 @@ use super::reads::{Reads, StoreError};
 use crate::codec::DecodeError;
 
 impl Reads {
-    /// What was due at `by` or before, of the first `most` rows of a family whose keys are a time, a tenant and what is due. `find`
-    /// says what has become of it: another batch may have ended it since the rows were listed.
+    /// Returns the items due at or before `by` among the first `most` rows of a table keyed by time, tenant and item
+    /// ID. `find` looks up the current state of each item, because another batch may have ended it since the rows were
+    /// listed.
     pub(super) fn due<I: FromStr, T>(
         &self,
         family: Family,

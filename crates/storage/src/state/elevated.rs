@@ -1,4 +1,4 @@
-//! Reading entitlements, requests and the terms of grants, as commands and lists do.
+//! Reads of entitlements, access requests and grant constraints, for commands and list requests.
 
 use portcullis_machine::elevation::{self, DueRequest, Group, Memberships, Preview, Put, RequestAccess};
 use portcullis_machine::{Change, Read};
@@ -20,7 +20,7 @@ impl Keys {
         self.of(tenant, Family::Entitlement).text(entitlement.as_str())
     }
 
-    /// The row that holds what was stored.
+    /// Returns the key of the row that a `Put` writes.
     pub(super) fn of_put(self, tenant: &TenantId, put: &Put) -> Key {
         match put {
             Put::Entitlement(entitlement) => self.entitlement(tenant, &entitlement.id),
@@ -49,7 +49,7 @@ impl Keys {
         self.of(tenant, Family::External).object(subject)
     }
 
-    /// The external subjects for which somebody answers.
+    /// The key prefix of the external subjects that `sponsor` sponsors.
     pub(super) fn sponsored(self, tenant: &TenantId, sponsor: &Object) -> Key {
         self.of(tenant, Family::ExternalBySponsor).object(sponsor)
     }
@@ -103,7 +103,7 @@ impl Reads {
         self.last_texts(&self.keys.grants_by_group(tenant, group)).take(most).collect()
     }
 
-    /// When a grant by an entitlement last ended that somebody had.
+    /// Returns when `who` last stopped holding a grant from the entitlement.
     pub(super) fn held_until(
         &self,
         tenant: &TenantId,
@@ -123,12 +123,12 @@ impl Reads {
         rows.map(|row| row.and_then(|(key, row)| decode(&key, &row))).collect()
     }
 
-    /// An emergency access of somebody whose use nobody has judged.
+    /// Returns an emergency access request of `who` that still awaits review of its use.
     pub(super) fn first_use_to_judge(&self, tenant: &TenantId, who: &Object) -> Result<Option<RequestId>, StoreError> {
         self.last_texts(&self.keys.uses_to_judge(tenant, who)).next().transpose()
     }
 
-    /// When it is too late for a tenant's requests that still wait.
+    /// Returns the expiry-index keys of a tenant's pending requests.
     pub(super) fn request_dues_of(&self, tenant: &TenantId) -> Result<Vec<Key>, StoreError> {
         let mut dues = Vec::new();
         for id in self.last_texts::<RequestId>(&self.keys.open_requests(tenant)) {
@@ -141,7 +141,7 @@ impl Reads {
 }
 
 impl Reader {
-    /// What somebody is in, as of now; a refusal where that is too much.
+    /// Returns a subject's current group memberships, or a refusal if there are too many.
     pub fn memberships(
         &self,
         tenant: &TenantId,
@@ -151,14 +151,14 @@ impl Reader {
         elevation::memberships(&**self.reads(), tenant, who, clock)
     }
 
-    /// By what whoever made a change that is published has given themself more than they had.
+    /// Returns the object through which the author of a published change expanded their own access, if any.
     pub fn expansion(&self, change: &Change) -> Read<Option<Object>> {
         let before = self.past(Revision(change.revision.0.saturating_sub(1)));
-        // What a role was is not kept for ever.
+        // The role's previous version may have been compacted.
         portcullis_machine::expansion(&**self.reads(), change, |tenant, role| before.role(tenant, role).ok().flatten())
     }
 
-    /// What a request for access would come to now.
+    /// Previews the current outcome of an access request.
     pub fn preview(
         &self,
         tenant: &TenantId,
@@ -169,7 +169,7 @@ impl Reader {
         elevation::preview(&**self.reads(), tenant, actor, clock, reason, asked)
     }
 
-    /// Up to `most` requests for which it has been too late since `by`.
+    /// Returns up to `most` pending requests that expired at or before `by`.
     pub(super) fn due_requests(&self, by: Timestamp, most: usize) -> Result<Vec<DueRequest>, StoreError> {
         let reads = self.reads();
         reads.due(Family::RequestDue, by, most, |tenant, id: RequestId| {
@@ -180,7 +180,7 @@ impl Reader {
     }
 }
 
-/// A grant if it matches, has not ended, and nobody asked for it.
+/// Returns the grant if it matches, is live and is standing, meaning that it did not come from an access request.
 fn standing(
     grant: Grant,
     filter: &GrantFilter,
@@ -199,7 +199,7 @@ impl Present {
         self.get(&self.keys().external(tenant, subject))
     }
 
-    /// External subjects of a tenant, in their order.
+    /// Lists a tenant's external subjects, ordered by subject.
     pub fn externals(
         &self,
         tenant: &TenantId,
@@ -209,12 +209,12 @@ impl Present {
         self.page(&self.keys().of(tenant, Family::External), after, most, |key, row| decode(key, row).map(Some))
     }
 
-    /// Whether a role counts only where it was asked for.
+    /// Whether a role applies only when it was granted through an access request.
     pub fn is_elevated_only(&self, tenant: &TenantId, role: &RoleId) -> Result<bool, StoreError> {
         Ok(self.get::<()>(&self.keys().elevated_only(tenant, role))?.is_some())
     }
 
-    /// Live grants of a tenant that match and that nobody asked for, in the order of their ids.
+    /// Lists a tenant's matching live grants that did not come from an access request, ordered by ID.
     pub fn standing_grants(
         &self,
         tenant: &TenantId,
@@ -227,7 +227,7 @@ impl Present {
         self.page(&grants, after, most, |key, row| standing(decode(key, row)?, filter, terms))
     }
 
-    /// The separations of duty of a tenant, in the order of their ids.
+    /// Returns a tenant's separations of duty, ordered by ID.
     pub fn separations(&self, tenant: &TenantId) -> Result<Vec<Separation>, StoreError> {
         let most = limit::SEPARATIONS_MAX;
         let sets = self.keys().of(tenant, Family::Separation);
@@ -239,7 +239,7 @@ impl Present {
         self.get(&self.keys().entitlement(tenant, id))
     }
 
-    /// Entitlements of a tenant, in the order of their ids.
+    /// Lists a tenant's entitlements, ordered by ID.
     pub fn entitlements(
         &self,
         tenant: &TenantId,
@@ -249,7 +249,7 @@ impl Present {
         self.page(&self.keys().of(tenant, Family::Entitlement), after, most, |key, row| decode(key, row).map(Some))
     }
 
-    /// The entitlements that name one of some subjects, in the order of their ids.
+    /// Lists the entitlements that name any of `subjects`, ordered by ID.
     pub fn entitlements_of<'a>(
         &self,
         tenant: &TenantId,
@@ -266,29 +266,29 @@ impl Present {
         self.get(&self.keys().access_request(tenant, id))
     }
 
-    /// What a grant is under beside its window, if anything.
+    /// Returns a grant's constraints other than its time window, if it has any.
     pub fn terms(&self, tenant: &TenantId, grant: &GrantId) -> Result<Option<Terms>, StoreError> {
         self.get(&self.keys().terms(tenant, grant))
     }
 }
 
 impl Past {
-    /// A subject that was external.
+    /// Returns an external subject as of this revision.
     pub fn external(&self, tenant: &TenantId, subject: &Object) -> Result<Option<External>, PastError> {
         self.get(tenant, &self.reads.keys.external(tenant, subject))
     }
 
-    /// Subjects of a tenant that were external, in their order.
+    /// Lists a tenant's external subjects as of this revision, ordered by subject.
     pub fn externals(&self, tenant: &TenantId, after: Option<&[u8]>, most: usize) -> Result<Page<External>, PastError> {
         self.page(tenant, Family::External, after, most, |key, row| decode(key, row).map(Some))
     }
 
-    /// Whether a role counted only where it was asked for.
+    /// Whether, at this revision, a role applied only when it was granted through an access request.
     pub fn is_elevated_only(&self, tenant: &TenantId, role: &RoleId) -> Result<bool, PastError> {
         Ok(self.get::<()>(tenant, &self.reads.keys.elevated_only(tenant, role))?.is_some())
     }
 
-    /// Grants of a tenant that match, had not ended, and that nobody had asked for, in the order of their ids.
+    /// Lists a tenant's matching grants that were live and did not come from an access request, ordered by ID.
     pub fn standing_grants(
         &self,
         tenant: &TenantId,
@@ -298,12 +298,12 @@ impl Past {
     ) -> Result<Page<Grant>, PastError> {
         let terms = |grant: &Grant| self.reads.get::<Terms>(&self.reads.keys.terms(tenant, &grant.id));
         self.page(tenant, Family::Grant, after, most, |key, row| {
-            // By what a grant came never changes, so its terms of now say it.
+            // A grant's origin never changes, so its current constraints can be used.
             standing(decode(key, row)?, filter, terms)
         })
     }
 
-    /// The separations of duty of a tenant, in the order of their ids.
+    /// Returns a tenant's separations of duty, ordered by ID.
     pub fn separations(&self, tenant: &TenantId) -> Result<Vec<Separation>, PastError> {
         let most = limit::SEPARATIONS_MAX;
         Ok(self.page(tenant, Family::Separation, None, most, |key, row| decode(key, row).map(Some))?.items)
@@ -314,7 +314,7 @@ impl Past {
         self.get(tenant, &self.reads.keys.entitlement(tenant, id))
     }
 
-    /// Entitlements of a tenant, in the order of their ids.
+    /// Lists a tenant's entitlements, ordered by ID.
     pub fn entitlements(
         &self,
         tenant: &TenantId,
@@ -329,7 +329,7 @@ impl Past {
         self.get(tenant, &self.reads.keys.access_request(tenant, id))
     }
 
-    /// Requests of a tenant that match and of which `is_wanted` is true, in the order of their ids.
+    /// Lists a tenant's requests that match `filter` and satisfy `is_wanted`, ordered by ID.
     pub fn access_requests(
         &self,
         tenant: &TenantId,
@@ -342,7 +342,7 @@ impl Past {
         self.page(tenant, Family::AccessRequest, after, most, |key, row| Ok(Some(decode(key, row)?).filter(wanted)))
     }
 
-    /// What a grant was under beside its window, if anything.
+    /// Returns a grant's constraints other than its time window as of this revision, if it had any.
     pub fn terms(&self, tenant: &TenantId, grant: &GrantId) -> Result<Option<Terms>, PastError> {
         self.get(tenant, &self.reads.keys.terms(tenant, grant))
     }

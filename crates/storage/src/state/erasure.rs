@@ -1,11 +1,11 @@
-//! What is kept of somebody, and what becomes of it when that is erased.
+//! Finds the rows that mention a subject, and decides what erasure does to each.
 //!
-//! Names are in too many rows to list where each of them is, so all rows are looked through, by whoever proposes the erasure and a
-//! piece at a time. Each command then names the rows, and every node decides on them by itself, as here. What is alive is never
-//! touched: where somebody still has something, that has to end first.
+//! Names occur in too many rows to index, so the node that proposes an erasure scans all rows in bounded batches. Each
+//! command lists the rows that were found, and every node decides independently, with the code here, how to change
+//! them. Live data is never touched: anything that the subject still holds must end first.
 //!
-//! What is kept of the past stays, with something else in place of the name. So a read at an earlier revision answers about others what
-//! it did before, and what belonged to the erased belongs to nobody who could be found.
+//! History is kept, with a pseudonym in place of the name. A read at an earlier revision therefore returns the same
+//! results for other subjects, and the erased subject's data belongs to a pseudonym that cannot be traced back.
 
 use memchr::memmem;
 use portcullis_audit::Salt;
@@ -27,61 +27,62 @@ use super::row;
 use crate::codec::DecodeError;
 use crate::tables;
 
-/// How many bytes of rows are looked through in one go, about.
+/// The approximate number of row bytes scanned in one batch.
 const LOOKED_AT_BYTES: usize = 64 * 1_024 * 1_024;
 
-/// The row that says up to which erasure the files of this copy were rewritten.
+/// The name of the row that records the last erasure after which this replica's files were rewritten.
 pub(super) const CLEAN: &str = "clean";
 
-/// Something that somebody still has. It has to end before the name can go.
+/// A live reference to the subject, which must end before the subject can be erased.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InUse {
-    /// A grant to it, or on it; an API key is one as well.
-    #[error("grant `{1}` of tenant `{0}` is live: revoke it, and the key that it may be")]
+    /// A grant to or on the subject. An API key is also a grant.
+    #[error("grant `{1}` of tenant `{0}` is live: revoke it, and the API key if it is one")]
     Grant(TenantId, GrantId),
     /// A relationship.
     #[error("relationship `{1}` of tenant `{0}` is stored: delete it")]
     Relationship(TenantId, Box<Relationship>),
-    /// A lock on it.
-    #[error("lock `{1}` of tenant `{0}` is on it: delete the lock once nothing is left that it denies")]
+    /// A lock on the subject.
+    #[error("lock `{1}` of tenant `{0}` targets the subject: delete the lock once it has no access left to deny")]
     Lock(TenantId, LockId),
-    /// A risk score of it.
-    #[error("tenant `{0}` has a risk score of it: remove that")]
+    /// A risk score for the subject.
+    #[error("tenant `{0}` has a risk score for the subject: remove the score")]
     Risk(TenantId),
-    /// An entitlement that names it.
-    #[error("entitlement `{1}` of tenant `{0}` names it: update the entitlement")]
+    /// An entitlement that names the subject.
+    #[error("entitlement `{1}` of tenant `{0}` names the subject: update the entitlement")]
     Entitlement(TenantId, EntitlementId),
-    /// A request for access that is open.
+    /// An open access request.
     #[error(
-        "access request `{1}` of tenant `{0}` is open: decide or cancel it, and judge what was used in an emergency"
+        "access request `{1}` of tenant `{0}` is open: decide or cancel it, and review any emergency use"
     )]
     Request(TenantId, RequestId),
-    /// An access review that is open.
+    /// An open access review.
     #[error("access review `{1}` of tenant `{0}` is open: complete or cancel it")]
     AccessReview(TenantId, AccessReviewId),
-    /// It is from outside, or answers for somebody who is.
-    #[error("external subject `{1}` of tenant `{0}` is it, or has it as sponsor: delete or update that")]
+    /// The subject is external, or sponsors an external subject.
+    #[error("external subject `{1}` of tenant `{0}` is the subject or is sponsored by it: delete or update the \
+     external subject")]
     External(TenantId, Object),
-    /// What it proved itself with counts no more.
+    /// The subject has a not-before time that invalidates its earlier credentials.
     #[error(
-        "what it proved itself with before {0} counts no more, and would count again: wait until certificates and tokens of then \
-         have expired, and say that they have"
+        "the subject's credentials issued before {0} are invalidated and would become valid again: wait until \
+         those certificates and tokens have expired, then confirm that they have"
     )]
     NotBefore(Timestamp),
 }
 
-/// Rows that name somebody.
+/// Rows that mention a subject.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NamedIn {
     /// Their keys, at most [`limit::ERASED_ROWS_MAX`].
     pub rows: Vec<Vec<u8>>,
-    /// What somebody still has.
+    /// A live reference that blocks the erasure, if any.
     pub in_use: Option<InUse>,
-    /// Behind which key to go on; `None` at the end.
+    /// The key after which the scan continues, or `None` at the end.
     pub next: Option<Vec<u8>>,
 }
 
-/// What becomes of a row.
+/// What erasure does to a row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     Stays,
@@ -91,7 +92,7 @@ pub(super) enum Fate {
 }
 
 impl Reader {
-    /// Looks for rows that name somebody, behind a key, as many as are good for one go. Blocks on the disk.
+    /// Scans one batch of rows after the key `after` for mentions of `subject`. Blocks on disk I/O.
     pub fn named_in(&self, subject: &Object, after: Option<&[u8]>) -> Result<NamedIn, StoreError> {
         let reads = self.reads();
         let erasure = reads.erasure(subject)?;
@@ -110,7 +111,7 @@ impl Reader {
             } else if name.find(&key).or_else(|| name.find(&value)).is_some() {
                 match reads.fate(&erasure, &key, &value)? {
                     Fate::Goes | Fate::Becomes(..) => found.rows.push(key.to_vec()),
-                    // What may be forgotten hides nothing that may not.
+                    // A not-before time can be overridden, so it must not hide a reference that cannot.
                     Fate::InUse(what) if matches!(found.in_use, None | Some(InUse::NotBefore(_))) => {
                         found.in_use = Some(what);
                     }
@@ -125,7 +126,7 @@ impl Reader {
         Ok(found)
     }
 
-    /// Where the last erasure ended, unless this copy was rewritten since.
+    /// Returns the revision of the last completed erasure, unless this replica's files have been rewritten since.
     pub fn to_leave_nothing_of(&self) -> Result<Option<Revision>, StoreError> {
         let reads = self.reads();
         let erased: Option<Revision> = reads.get(&reads.keys.erased())?;
@@ -133,15 +134,15 @@ impl Reader {
         Ok(erased.filter(|erased| done.is_none_or(|done| done < *erased)))
     }
 
-    /// Writes every table anew, without what was replaced or removed. Blocks for as long as that takes; the state is read and
-    /// written meanwhile.
+    /// Compacts every SST file to drop overwritten and deleted data. Blocks until done. The state remains readable and
+    /// writable meanwhile.
     pub fn rewrite_tables(&self) -> Result<(), StoreError> {
         let reads = self.reads();
         Ok(tables::rewrite(&reads.db)?)
     }
 
-    /// Notes in this copy that its files hold nothing of what was erased up to a revision. No other row is written by who does not own
-    /// the store; nobody reads this one but who writes it.
+    /// Records that this replica's files contain no data erased up to a revision. This is the only row that is written
+    /// by anything but the store's owner, and only its writer reads it.
     pub fn has_left_nothing_of(&self, erased: Revision) -> Result<(), StoreError> {
         let reads = self.reads();
         Ok(reads.db.put(reads.keys.global(Family::Meta).text(CLEAN).as_bytes(), row::encode(erased, &erased))?)
@@ -149,7 +150,8 @@ impl Reader {
 }
 
 impl Reads {
-    /// Has what stands for somebody in the change log do so everywhere; zeros, if it was never named there.
+    /// Builds an erasure that uses the subject's audit log pseudonym everywhere, or an all-zero pseudonym if the
+    /// subject never appeared in the audit log.
     fn erasure(&self, subject: &Object) -> Result<Erasure, StoreError> {
         let salt: Option<Salt> = self.get(&self.keys.salt_of(subject))?;
         let commitment = salt.map(|salt| portcullis_audit::commit(&salt, &subject.to_string()));
@@ -157,7 +159,7 @@ impl Reads {
         Ok(Erasure::new(subject.clone(), Object { object_type: subject.object_type.clone(), key }))
     }
 
-    /// What becomes of a row when somebody is erased.
+    /// Decides what an erasure does to a row.
     pub(super) fn fate(&self, erasure: &Erasure, key: &[u8], value: &[u8]) -> Result<Fate, StoreError> {
         let row = Row { reads: self, erasure, key, value };
         let Some(family) = Family::of(key) else { return Ok(Fate::Stays) };
@@ -177,7 +179,7 @@ impl Reads {
             Family::History => row.earlier(),
             Family::LastHeld => row.held(),
             Family::LeafReason => row.reason(),
-            // These name nobody, go with the last step, or follow from others.
+            // These tables contain no names, are cleaned up by the last erasure step, or are derived from other tables.
             Family::Meta
             | Family::Tenant
             | Family::RetiredNode
@@ -221,7 +223,7 @@ impl Reads {
     }
 }
 
-/// A row that may name somebody.
+/// A row that may mention the subject.
 #[derive(Clone, Copy)]
 struct Row<'a> {
     reads: &'a Reads,
@@ -231,7 +233,7 @@ struct Row<'a> {
 }
 
 impl Row<'_> {
-    /// The same row with a value that names nobody, unless what it says is in use.
+    /// Returns the row with the name replaced in its value, unless `in_use` reports a live reference.
     fn renamed<T: Serialize + DeserializeOwned>(
         &self,
         in_use: impl FnOnce(&T) -> Option<InUse>,
@@ -297,13 +299,14 @@ impl Row<'_> {
         Ok(if is_theirs { Fate::InUse(InUse::NotBefore(decode(self.key, self.value)?)) } else { Fate::Stays })
     }
 
-    /// What is remembered of calls. Those of others keep their keys, so that none is carried out again.
+    /// Handles an idempotency record. Other callers' records keep their keys, so that their requests are not executed
+    /// twice.
     fn remembered(&self) -> Result<Fate, StoreError> {
         let is_theirs = self.first_text().is_some_and(|caller| self.is(&caller));
         if is_theirs { Ok(Fate::Goes) } else { self.renamed::<Remembered>(|_| None) }
     }
 
-    /// Whether somebody is meant, or those that have some relation to it.
+    /// Whether `subject` is the erased subject or one of its usersets.
     fn is(&self, subject: &Subject) -> bool {
         match subject {
             Subject::Object(object) | Subject::Userset { object, .. } => object == self.erasure.subject(),
@@ -311,7 +314,7 @@ impl Row<'_> {
         }
     }
 
-    /// An earlier version of a row.
+    /// Handles a history row.
     fn earlier(&self) -> Result<Fate, StoreError> {
         let keys = self.reads.keys;
         let (created, deleted) = lifetime(self.key).ok_or_else(|| self.damaged())?;
@@ -343,7 +346,7 @@ impl Row<'_> {
             Some(Family::AccessRequest) => (None, row.renamed::<AccessRequest>(|_| None)?),
             Some(Family::AccessReview) => (None, row.renamed::<AccessReview>(|_| None)?),
             Some(Family::ReviewedGrant) => (None, row.renamed::<ReviewedGrant>(|_| None)?),
-            // Of the other families either there is no history, or it names nobody.
+            // The other tables either have no history or contain no names.
             Some(_) | None => (None, Fate::Stays),
         };
         let value = match fate {
@@ -357,7 +360,7 @@ impl Row<'_> {
         Ok(Fate::Becomes(key, value.unwrap_or_else(|| self.value.to_vec())))
     }
 
-    /// When somebody last had what it had asked for.
+    /// Handles a row that records when a subject last held an entitlement.
     fn held(&self) -> Result<Fate, StoreError> {
         let mut parts = self.key[self.skip()..].splitn(3, |byte| *byte == 0);
         let (Some(entitlement), Some(who), Some(when)) = (parts.next(), parts.next(), parts.next()) else {
@@ -371,7 +374,7 @@ impl Row<'_> {
         Ok(Fate::Becomes(Key::read(&[held.as_bytes(), when].concat()), self.value.to_vec()))
     }
 
-    /// A reason that has the name, or stands beside a leaf about the one who has it.
+    /// Deletes an audit reason if it contains the name or belongs to a leaf that mentions the subject.
     fn reason(&self) -> Result<Fate, StoreError> {
         let (_, reason): (Salt, String) = decode(self.key, self.value)?;
         if self.erasure.of(&reason).is_some() {
@@ -388,14 +391,14 @@ impl Row<'_> {
         texts(self.key, self.skip()).first()?.parse().ok()
     }
 
-    /// Whose row it is.
+    /// Returns the tenant that owns the row.
     fn tenant(&self) -> TenantId {
         let group = Key::group(self.reads.keys.group).as_bytes().len();
         let tenant = texts(self.key, group).first().and_then(|tenant| tenant.parse().ok());
-        tenant.expect("INVARIANT: only rows of tenants are asked whose they are")
+        tenant.expect("INVARIANT: the row belongs to a tenant")
     }
 
-    /// How many bytes of the key say whose row it is and what it is about.
+    /// Returns the length of the key prefix that holds the group, tenant and table.
     fn skip(&self) -> usize {
         let group = Key::group(self.reads.keys.group).as_bytes().len();
         let tenant = self.key[group..].iter().take_while(|byte| **byte != 0).count();

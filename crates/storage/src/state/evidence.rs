@@ -1,4 +1,4 @@
-//! Reading the change log.
+//! Reads of the audit log.
 
 use portcullis_audit::{Hash, Opening, Salt};
 use portcullis_model::{Object, SigningKeys, WitnessedHead, limit};
@@ -9,17 +9,17 @@ use super::reads::StoreError;
 use crate::codec::DecodeError;
 
 impl Present {
-    /// How many leaves the change log has.
+    /// Returns the number of leaves in the audit log.
     pub fn tree_size(&self) -> Result<u64, StoreError> {
         Ok(self.get(&self.keys().tree_size())?.unwrap_or_default())
     }
 
-    /// What heads of the change log are signed with.
+    /// Returns the keys that sign audit log heads.
     pub fn signing_keys(&self) -> Result<SigningKeys, StoreError> {
         Ok(self.get(&self.keys().signing_keys())?.unwrap_or_default())
     }
 
-    /// The last heads of other change logs that were witnessed, by the names of the logs.
+    /// Returns the last witnessed head of each external audit log, ordered by log name.
     pub fn witnessed_heads(&self) -> Result<Vec<WitnessedHead>, StoreError> {
         let prefix = self.keys().global(Family::WitnessedHead);
         let heads =
@@ -27,13 +27,13 @@ impl Present {
         Ok(heads?.items)
     }
 
-    /// What is kept at a place of the tree of the change log.
+    /// Returns the hash stored at a position of the audit log's Merkle tree.
     pub fn tree_hash(&self, place: u64) -> Result<Hash, StoreError> {
         let key = self.keys().tree_hash(place);
         self.get(&key)?.ok_or_else(|| StoreError::damaged(&key, DecodeError::Empty))
     }
 
-    /// Leaves of the change log from one on, so many at most, as they were hashed.
+    /// Returns up to `most` audit log leaves starting at `from`, as the exact bytes that were hashed.
     pub fn leaves(&self, from: u64, most: usize) -> Result<Vec<Vec<u8>>, StoreError> {
         let before = from.checked_sub(1).map(u64::to_be_bytes);
         let after = before.as_ref().map(<[u8; 8]>::as_slice);
@@ -41,7 +41,7 @@ impl Present {
         Ok(self.page(&prefix, after, most, |key, row| super::past::decode(key, row).map(Some))?.items)
     }
 
-    /// What opens a commitment of a leaf, unless it was erased.
+    /// Returns the opening of a commitment in a leaf, unless it was erased.
     pub fn opening(&self, leaf: u64, stands: &str) -> Result<Option<Opening<'static>>, StoreError> {
         if stands.starts_with('~') {
             let reason: Option<(Salt, String)> = self.get(&self.keys().leaf_reason(leaf))?;

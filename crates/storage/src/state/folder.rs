@@ -1,15 +1,15 @@
-//! The folder of the state: one generation of the database at a time.
+//! The state directory, in which one generation of the database is current at a time.
 //!
-//! A snapshot from another node is a database of its own, so installing it replaces the whole copy. Each copy is a
-//! generation, a folder that carries its number, and the file `GENERATION` says which one counts. It is replaced as a
-//! whole, so a crash leaves the copy before or the copy after, and never a mixture. What does not count is removed when
-//! the store opens.
+//! A snapshot from another node is a complete database, so installing it replaces the whole replica. Each database is a
+//! generation, stored in a numbered directory, and the `GENERATION` file names the current one. That file is replaced
+//! atomically, so a crash leaves either the old or the new database, never a mixture. Stale directories are removed
+//! when the store opens.
 //!
 //! ```text
-//! GENERATION        the number of the generation that counts, as text
+//! GENERATION        the number of the current generation, as text
 //! gen-3/            its database
-//! snapshot-120-1/   a frozen copy that is being sent, gone with its last user
-//! incoming/         a snapshot that is being received, kept so that receiving goes on where it stopped
+//! snapshot-120-1/   a checkpoint that is being sent, deleted with its last user
+//! incoming/         a snapshot that is being received, kept so that the transfer can resume
 //! ```
 
 use std::fs::{self, File};
@@ -26,14 +26,14 @@ const INCOMING: &str = "incoming";
 const GENERATION_PREFIX: &str = "gen-";
 const SNAPSHOT_PREFIX: &str = "snapshot-";
 
-/// The folder of the state.
+/// The state directory.
 #[derive(Clone, Debug)]
 pub(super) struct Folder {
     root: PathBuf,
     points: Points,
 }
 
-/// Why `GENERATION` does not say which generation counts.
+/// `GENERATION` does not contain a generation number.
 #[derive(Debug, thiserror::Error)]
 #[error("`{text}` is not the number of a generation")]
 struct NotANumber {
@@ -41,7 +41,7 @@ struct NotANumber {
 }
 
 impl Folder {
-    /// Opens the folder, removes what no longer counts, and returns it with the number of its generation.
+    /// Opens the directory, removes stale subdirectories, and returns it with the current generation number.
     pub(super) fn open(root: &Path, points: &Points) -> io::Result<(Self, u64)> {
         let folder = Self { root: root.to_owned(), points: points.clone() };
         fs::create_dir_all(root)?;
@@ -60,7 +60,7 @@ impl Folder {
         Ok((folder, number))
     }
 
-    /// Makes a generation the one that counts. It is so on disk on return.
+    /// Makes a generation current. The change is durable on return.
     pub(super) fn choose(&self, number: u64) -> io::Result<()> {
         let new = self.root.join("GENERATION.new");
         let mut file = File::create(&new)?;
@@ -75,7 +75,7 @@ impl Folder {
         self.root.join(format!("{GENERATION_PREFIX}{number}"))
     }
 
-    /// Where a frozen copy as of an index lies; `nth` tells apart those that this process makes.
+    /// Returns the path for a checkpoint at `index`. `nth` distinguishes the checkpoints that this process creates.
     pub(super) fn snapshot(&self, index: u64, nth: u64) -> PathBuf {
         self.root.join(format!("{SNAPSHOT_PREFIX}{index}-{nth}"))
     }
@@ -103,9 +103,9 @@ impl Folder {
     }
 }
 
-/// A database, and its folder if that is to go with it.
+/// A database, with a guard that can delete its directory when it is dropped.
 pub(super) struct Copy {
-    // The order counts: the database is closed before its folder goes.
+    // Field order matters: the database must be closed before its directory is deleted.
     db: DB,
     removal: Removal,
 }
@@ -115,7 +115,7 @@ impl Copy {
         Self { db, removal: Removal::new(path, false) }
     }
 
-    /// Lets the folder go with the last user of the database.
+    /// Marks the directory for deletion when the last user of the database drops it.
     pub(super) fn is_obsolete(&self) {
         self.removal.armed.store(true, Ordering::Release);
     }
@@ -145,7 +145,7 @@ impl Removal {
         &self.path
     }
 
-    /// Lets the folder stay.
+    /// Keeps the directory from being deleted.
     pub(super) fn disarm(&self) {
         self.armed.store(false, Ordering::Release);
     }
@@ -157,8 +157,8 @@ impl Drop for Removal {
             && let Err(error) = fs::remove_dir_all(&self.path)
             && error.kind() != io::ErrorKind::NotFound
         {
-            // It costs space until the next start, which removes it.
-            tracing::warn!(%error, folder = %self.path.display(), "a folder that is not needed any more stays");
+            // The directory wastes space until the next start, which removes it.
+            tracing::warn!(%error, folder = %self.path.display(), "failed to remove an obsolete folder");
         }
     }
 }
@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_generation_that_counts_survives_an_opening() {
+    fn opening_removes_all_but_the_current_generation() {
         let root = tempfile::tempdir().unwrap();
         let (folder, number) = Folder::open(root.path(), &Points::default()).unwrap();
         assert_eq!(number, 1);
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_choice_is_refused() {
+    fn corrupt_generation_file_is_rejected() {
         let root = tempfile::tempdir().unwrap();
         fs::write(root.path().join(CURRENT), "two\n").unwrap();
         assert_eq!(
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_goes_with_its_removal_unless_that_is_disarmed() {
+    fn removal_deletes_the_folder_unless_disarmed() {
         let root = tempfile::tempdir().unwrap();
         let paths = ["kept", "gone"].map(|name| root.path().join(name));
         for path in &paths {

@@ -1,10 +1,10 @@
-//! What entries will come to that may not be applied yet.
+//! Speculative apply: computes the outcome of entries that may not be applied yet.
 //!
-//! An entry that is committed is decided by what came before it, whoever may see it. Foresight decides it on rows of its
-//! own, over the rows of the copy, and shows them to nobody.
+//! The outcome of a committed entry depends only on the entries before it, whether or not it is visible. `Foresight`
+//! applies entries to a private overlay on top of the replica's rows, and never exposes that overlay.
 //!
-//! INVARIANT: the rows of its own hold everything that the entries up to `at` change. So what they do not hold is in the
-//! copy as it was, also while the copy takes these entries in; but not once it takes in later ones.
+//! INVARIANT: the overlay holds every row that the entries up to `at` change. Any other row is therefore unchanged in
+//! the replica, even while the replica applies these same entries, but not once it applies later ones.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use super::reads::{Reads, StoreError};
 use super::store::ApplyError;
 use super::sum::Sum;
 
-/// The state as it will be after some entries.
+/// The speculative state after some entries.
 pub struct Foresight {
     reader: Reader,
     reads: Reads,
@@ -27,7 +27,7 @@ pub struct Foresight {
 }
 
 impl Foresight {
-    /// The state as it is.
+    /// Starts from the replica's current state.
     pub fn begin(reader: &Reader) -> Result<Self, StoreError> {
         let stored = reader.reads();
         let mut foresight = Self { reader: reader.clone(), reads: stored.owned(None), at: 0 };
@@ -40,16 +40,18 @@ impl Foresight {
         self.at
     }
 
-    /// Whether it says more than the copy does. Once it does not, it must not decide any more, and nobody needs it.
+    /// Whether the speculative state is ahead of the replica. Once it is not, it is useless and must not apply further
+    /// entries.
     pub fn is_ahead(&self) -> Result<bool, StoreError> {
         Ok(Arc::ptr_eq(&self.reads.db, &self.reader.reads().db) && self.stored_at()? < self.at)
     }
 
-    /// Decides the entry after the last one. `None` if the copy has come to include it meanwhile: then it is decided there.
+    /// Speculatively applies the next entry. Returns `None` if the replica has reached that entry meanwhile, in which
+    /// case the replica's outcome is used.
     ///
     /// # Panics
     ///
-    /// When the entry is not the next one.
+    /// If the entry is not the next one.
     pub fn decide(&mut self, index: u64, envelope: Envelope) -> Result<Option<Applied>, ApplyError> {
         assert_eq!(index, self.at + 1, "INVARIANT: entries are decided in order");
         let applied = portcullis_machine::apply(&self.reads, Revision(index), envelope)?;
@@ -57,17 +59,17 @@ impl Foresight {
         batch.change(&applied.change)?;
         batch.finish();
         self.at = index;
-        // Only now is it known what all of this was read from.
+        // Check the replica's position last, because only then is it known which state the reads saw.
         Ok((self.stored_at()? < index).then_some(applied))
     }
 
-    /// Moves past an entry that decides nothing.
+    /// Skips an entry that has no command.
     pub fn skip(&mut self, index: u64) {
         assert_eq!(index, self.at + 1, "INVARIANT: entries are decided in order");
         self.at = index;
     }
 
-    /// The last entry that the copy includes, or is about to.
+    /// Returns the last entry that the replica has applied or is about to publish.
     fn stored_at(&self) -> Result<u64, StoreError> {
         let key = self.reads.keys.global(Family::Meta).text("applied");
         let stored: Option<(u64, u64)> = Reads::stored(Arc::clone(&self.reads.db), self.reads.keys).get(&key)?;

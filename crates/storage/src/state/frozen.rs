@@ -1,4 +1,4 @@
-//! The keys of every family, the values that only the store knows, and the state hash.
+//! Golden encoding tests for the keys of every table, the store's internal values and the state hash.
 
 use portcullis_machine::MemoryKey;
 use portcullis_machine::elevation::Group;
@@ -11,7 +11,7 @@ use super::requests::{self, List};
 use super::row;
 use crate::frozen::Frozen;
 
-/// The family after another, so that none lacks a key here.
+/// Returns the table after `previous`, so that every table gets a sample key.
 fn after(previous: Option<Family>) -> Option<Family> {
     Some(match previous {
         None => Family::Meta,
@@ -141,7 +141,7 @@ fn key(family: Family) -> Key {
 }
 
 #[test]
-fn keys_and_rows_are_frozen() {
+fn keys_and_rows_match_golden_bytes() {
     let mut frozen = Frozen::new(include_str!("../../frozen/state-v1.txt"));
     let mut family = after(None);
     while let Some(one) = family {
@@ -149,7 +149,7 @@ fn keys_and_rows_are_frozen() {
         assert_eq!(Family::of(key(one).as_bytes()), Some(one));
         family = after(Some(one));
     }
-    // What a relationship holds under is its row, and nothing if it holds always.
+    // A relationship's row value is its qualifier, or empty if it is unconditional.
     frozen.bytes("row/Tuple", &row::encode(Revision(0x0506), &()));
     frozen.bytes("row/Tuple/qualified", &row::encode(Revision(0x0506), &crate::frozen::tuple().qualifier));
     let keys = Keys { group: GroupId(1) };

@@ -1,10 +1,12 @@
-//! Stored rows in memory: those that every command reads, and those that the entries at hand have read.
+//! An in-memory row cache, for the rows that every command reads and the rows that the current batch of entries has
+//! read.
 //!
-//! A command reads most of its rows more than once: whether an id is new is asked when it is decided, and again when the
-//! rows are written. Probing RocksDB costs microseconds each time, also for a row that does not exist.
+//! A command reads most of its rows more than once. For example, it checks that an ID is new when the command is
+//! evaluated and again when the rows are written. Each RocksDB lookup costs microseconds, even for a row that does not
+//! exist.
 //!
-//! INVARIANT: what is here is what RocksDB holds. The owner of the store alone reads through it, and settles it with
-//! every batch that it writes.
+//! INVARIANT: the cache matches RocksDB. Only the owner of the store reads through it, and updates it with every batch
+//! that it writes.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -14,7 +16,7 @@ use foldhash::fast::FixedState;
 use super::keys::{Family, Key};
 use super::pending::{Known, Pending};
 
-/// How many bytes of rows are kept of each kind; once there are more, all go, and what is read next comes again.
+/// The size limit of each cache, in bytes. When it is exceeded, that cache is cleared and refilled by later reads.
 const BYTES_MAX: usize = 4 * 1_024 * 1_024;
 
 /// Rows by key.
@@ -27,11 +29,11 @@ pub(super) struct Hot {
 struct Rows {
     /// Rows that every command reads.
     lasting: Kept,
-    /// Rows that were read since a batch was written.
+    /// Rows read since the last batch was written.
     passing: Kept,
 }
 
-/// A row that is known not to exist has no value.
+/// Cached rows. `None` marks a row that is known not to exist.
 #[derive(Default)]
 struct Kept {
     by_key: HashMap<Key, Option<Vec<u8>>, FixedState>,
@@ -39,7 +41,7 @@ struct Kept {
 }
 
 impl Hot {
-    /// What RocksDB has of a row.
+    /// Looks up a row in the cache.
     pub(super) fn get(&self, key: &Key) -> Known<Vec<u8>> {
         match self.lock().of(key).by_key.get(key) {
             Some(Some(value)) => Known::Row(value.clone()),
@@ -48,12 +50,12 @@ impl Hot {
         }
     }
 
-    /// Notes what was read.
+    /// Caches the result of a read.
     pub(super) fn put(&self, key: &Key, value: Option<&[u8]>) {
         self.lock().of(key).put(key, value);
     }
 
-    /// Follows a batch that was written.
+    /// Updates the cache after a batch has been written.
     pub(super) fn settle(&self, written: &Pending) {
         let mut rows = self.lock();
         rows.passing = Kept::default();
@@ -89,7 +91,7 @@ impl Kept {
     }
 }
 
-/// Whether a row is one of the few that commands read whatever they are about.
+/// Whether a row belongs to one of the few tables that all kinds of commands read.
 fn is_read_by_all(key: &Key) -> bool {
     matches!(
         Family::of(key.as_bytes()),
@@ -112,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_replaces_what_is_read_by_all_and_ends_the_rest() {
+    fn written_batch_updates_common_rows_and_evicts_the_rest() {
         let (hot, mut pending) = (Hot::default(), Pending::default());
         let (role, absent, grant) = (key(Family::Role, "r"), key(Family::Role, "s"), key(Family::Grant, "g"));
         for (key, value) in [(&role, Some(b"1".as_slice())), (&absent, None), (&grant, Some(b"2"))] {
@@ -132,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn there_are_never_too_many() {
+    fn cache_size_is_bounded() {
         let hot = Hot::default();
         let large = vec![0; BYTES_MAX / 3];
         for name in ["a", "b", "c"] {

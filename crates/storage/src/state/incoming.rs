@@ -17,10 +17,10 @@ use super::sum::Sum;
 use crate::codec::{self, DecodeError};
 use crate::journal;
 
-/// The row that says which snapshot is being received.
+/// The name of the row that identifies the snapshot being received.
 const MARK: &str = "incoming";
 
-/// Why a piece is not taken, or a snapshot is not believed.
+/// An error from receiving a snapshot chunk or verifying a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiveError {
     /// The folder cannot be used.
@@ -29,16 +29,16 @@ pub enum ReceiveError {
     /// The database cannot be used.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The piece was damaged on its way; it may be sent again.
-    #[error("a piece of the snapshot was damaged on its way")]
+    /// The chunk was corrupted in transit and may be sent again.
+    #[error("a snapshot chunk was corrupted in transit")]
     Damaged,
-    /// The piece does not begin where the last one ended.
-    #[error("a piece of the snapshot does not follow the one before")]
+    /// The chunk does not begin where the previous one ended.
+    #[error("a snapshot chunk is out of order")]
     OutOfOrder,
-    /// The rows are not a list of rows.
-    #[error("a piece of the snapshot is malformed")]
+    /// The chunk does not decode to a list of rows.
+    #[error("a snapshot chunk is malformed")]
     Malformed(#[from] DecodeError),
-    /// All rows together are not what was announced. They are dropped, so the snapshot has to be sent anew.
+    /// The received rows do not match the announced state hash. They are discarded, so the snapshot must be sent again.
     #[error("the snapshot does not have the state hash that was announced")]
     WrongSum,
 }
@@ -55,7 +55,7 @@ impl From<rocksdb::Error> for ReceiveError {
     }
 }
 
-/// Makes room for snapshots. Cheap to clone, and usable beside the store.
+/// Receives snapshots. Cheap to clone, and usable concurrently with the store.
 #[derive(Clone, Debug)]
 pub struct Inbox {
     pub(super) folder: Folder,
@@ -73,7 +73,7 @@ pub struct Incoming {
     points: Points,
 }
 
-/// A snapshot that was received as a whole. Its folder goes with it unless it is installed.
+/// A completely received snapshot. Its directory is deleted on drop unless it is installed.
 #[derive(Debug)]
 pub struct Received {
     pub(super) header: Header,
@@ -81,12 +81,12 @@ pub struct Received {
 }
 
 impl Inbox {
-    /// Begins to receive a snapshot, or goes on with it if it is the one that was being received. `sender` tells apart
-    /// snapshots of the same entry by different nodes, whose rows need not be cut into the same pieces.
+    /// Starts receiving a snapshot, or resumes if it is the one that was already being received. `sender` distinguishes
+    /// snapshots of the same entry from different nodes, which may split the rows into different chunks.
     pub fn receive(&self, sender: u64, header: &Header) -> Result<Incoming, ReceiveError> {
         let (path, keys) = (self.folder.incoming(), Keys { group: self.options.group });
         let mark = (sender, header.clone());
-        // What RocksDB would read for ever, or only in part, is received anew.
+        // Start over if the partial database has corruption that would make RocksDB loop forever or drop records.
         let same = if journal::flaws(&path)?.is_empty() { open(&path, &self.options, false).ok() } else { None };
         let same = same.filter(|db| marked(db, keys).as_ref() == Some(&mark));
         let db = if let Some(db) = same {
@@ -107,19 +107,19 @@ impl Inbox {
 }
 
 impl Received {
-    /// What it is of.
+    /// Returns the snapshot's header.
     pub fn header(&self) -> &Header {
         &self.header
     }
 }
 
 impl Incoming {
-    /// The key behind which the next piece begins; `None` is the beginning.
+    /// Returns the key after which the next chunk begins, or `None` at the start.
     pub fn after(&self) -> Option<&[u8]> {
         self.last_key.as_deref()
     }
 
-    /// Takes a piece. Blocks on the disk.
+    /// Writes a chunk. Blocks on disk I/O.
     pub fn take(&mut self, piece: &Piece) -> Result<(), ReceiveError> {
         if crc32c::crc32c(&piece.rows) != piece.checksum {
             return Err(ReceiveError::Damaged);
@@ -144,7 +144,7 @@ impl Incoming {
         Ok(())
     }
 
-    /// Checks the whole, and closes it. Blocks on the disk for as long as it takes to read everything once.
+    /// Verifies the complete snapshot and closes it. Blocks while it reads every row once.
     pub fn finish(self) -> Result<Received, ReceiveError> {
         let Self { db, keys, header, folder, faults, points, .. } = self;
         let path = folder.incoming();
@@ -177,7 +177,7 @@ impl Incoming {
     }
 }
 
-/// Loses which calls were made, behind the back of the sum over all rows.
+/// Deletes the idempotency records after the state hash has been verified, for the `SnapshotForgetsOutcomes` mutant.
 fn forget_outcomes(db: &DB) -> Result<(), rocksdb::Error> {
     let is_outcome = |key: &[u8]| matches!(Family::of(key), Some(Family::Remembered | Family::RememberedByAge));
     for row in db.iterator(IteratorMode::Start) {

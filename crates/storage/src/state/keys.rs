@@ -1,8 +1,8 @@
-//! The keys of the state, in an order that makes each question one range.
+//! The key layout of the state store, ordered so that each query is a single range scan.
 //!
-//! A key is `[group][tenant] 0 [family][parts…]`. Texts end with a zero byte, which no name can contain; numbers are
-//! big-endian. What belongs to no tenant stands under the empty tenant, so a tenant's rows are one range that can be
-//! dropped at once.
+//! A key is `[group][tenant] 0 [family][parts…]`, where the family identifies the table. Strings end with a zero byte,
+//! which no name can contain, and numbers are big-endian. Global rows use the empty tenant, so each tenant's rows form
+//! one range that can be deleted at once.
 
 use std::borrow::Borrow;
 
@@ -13,39 +13,40 @@ use portcullis_model::{
 
 use portcullis_machine::MemoryKey;
 
-/// What a row is about. The numbers are on disk: they are never used again for something else.
+/// The table that a row belongs to. This is a key prefix, not a RocksDB column family. The numbers are stored on disk
+/// and must never be reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Family {
-    /// Where this copy stands. The only rows that are not the same on every node.
+    /// This replica's position and local metadata. These are the only rows that differ between nodes.
     Meta = 0x01,
     /// Tenants by id.
     Tenant = 0x02,
-    /// Node ids that are used up.
+    /// Retired node IDs, which cannot be reused.
     RetiredNode = 0x03,
     /// Change records by revision.
     Change = 0x04,
-    /// Single values that every node has, of the cluster or of a tenant.
+    /// Replicated single values, for the cluster or for a tenant.
     Cluster = 0x05,
-    /// Grants that wait for their start, by start.
+    /// Scheduled grants, by start time.
     StartDue = 0x06,
-    /// Live grants that have an end, by end.
+    /// Live grants that expire, by end time.
     EndDue = 0x07,
-    /// Node ids under which a node was let in.
+    /// The IDs of admitted nodes.
     AdmittedNode = 0x08,
-    /// Relationships that have an end, by end.
+    /// Relationships that expire, by expiry time.
     TupleDue = 0x09,
-    /// Before which time what callers proved themselves with counts no more, by caller.
+    /// Not-before times, which invalidate earlier credentials, by caller.
     NotBefore = 0x0a,
-    /// Requests for access that wait for their reviews, by when it is too late.
+    /// Pending access requests, by expiry time.
     RequestDue = 0x0f,
-    /// Locks that have an end, by end.
+    /// Locks that expire, by end time.
     LockDue = 0x0b,
-    /// The leaves of the change log, by number.
+    /// Audit log leaves, by index.
     Leaf = 0x0c,
-    /// The hashes of whole subtrees of the change log, by place.
+    /// Hashes of complete subtrees of the audit log, by position.
     TreeHash = 0x0d,
-    /// Access reviews that are open, by when they are due.
+    /// Open access reviews, by due time.
     AccessReviewDue = 0x0e,
     /// Roles by id.
     Role = 0x10,
@@ -61,7 +62,7 @@ pub enum Family {
     GrantByRole = 0x23,
     /// Locks by id.
     Lock = 0x24,
-    /// How risky subjects are, by subject.
+    /// Risk scores by subject.
     Risk = 0x25,
     /// Relationships by resource.
     Tuple = 0x30,
@@ -69,69 +70,69 @@ pub enum Family {
     TupleBySubject = 0x31,
     /// The schema of a tenant: one row.
     Schema = 0x32,
-    /// Remembered outcomes by caller and key.
+    /// Idempotency records by caller and key.
     Remembered = 0x40,
-    /// Remembered outcomes by revision.
+    /// Idempotency records by revision.
     RememberedByAge = 0x41,
-    /// What is counted and summed for a tenant.
+    /// A tenant's running totals.
     Totals = 0x42,
-    /// What a tenant may take: one row.
+    /// A tenant's quotas: one row.
     Quotas = 0x43,
     /// Earlier versions of rows, as [created, deleted).
     History = 0x50,
     /// Entitlements by id.
     Entitlement = 0x60,
-    /// Entitlements by who may ask for them.
+    /// Entitlements by the subjects that may request them.
     EntitlementByWho = 0x61,
-    /// Requests for access by id.
+    /// Access requests by ID.
     AccessRequest = 0x62,
-    /// Requests that wait for reviews, of themselves or of their use.
+    /// Access requests that await approval, or review of their emergency use.
     OpenRequest = 0x63,
-    /// Emergency access whose use has to be judged, by who had it.
+    /// Emergency access that awaits review of its use, by holder.
     UseToJudge = 0x64,
-    /// What grants are under beside their windows, by grant.
+    /// Grant constraints other than the time window, by grant.
     Terms = 0x65,
     /// Live grants by entitlement, session and tag.
     GrantByGroup = 0x66,
-    /// When grants by an entitlement ended, by who had them, the last first.
+    /// End times of grants from an entitlement, by holder, latest first.
     LastHeld = 0x67,
     /// Separations of duty by id.
     Separation = 0x68,
-    /// Roles that count only where they were asked for, by id.
+    /// Roles that apply only when granted through an access request, by ID.
     ElevatedOnly = 0x69,
     /// External subjects.
     External = 0x6a,
-    /// External subjects by who answers for them.
+    /// External subjects by sponsor.
     ExternalBySponsor = 0x6b,
     /// Access reviews by id.
     AccessReview = 0x6c,
-    /// Access reviews that are open.
+    /// Open access reviews.
     OpenAccessReview = 0x6d,
-    /// The grants that access reviews are about, by review.
+    /// The grants that access reviews cover, by review.
     ReviewedGrant = 0x6e,
-    /// Requests for access by who made them or is to have the role, by who is asked about them, and by entitlement.
+    /// Access requests by requester or beneficiary, by reviewer, and by entitlement.
     RequestList = 0x6f,
     /// Webhooks by id.
     Webhook = 0x70,
-    /// How far webhooks have come, by id.
+    /// Webhook delivery progress, by webhook ID.
     WebhookProgress = 0x71,
-    /// Events that webhooks have given up, by webhook and place.
+    /// Dead-lettered webhook events, by webhook and event position.
     DeadLetter = 0x72,
-    /// What the commitments to names of the change log are salted with, by name.
+    /// The salts of the audit log's name commitments, by name.
     Salt = 0x80,
-    /// The names that commitments of the change log stand for.
+    /// The real names for the audit log's pseudonyms.
     Named = 0x81,
-    /// The reasons that leaves of the change log have commitments to, by leaf.
+    /// The reasons that audit log leaves commit to, by leaf.
     LeafReason = 0x82,
-    /// The last heads of other change logs that were witnessed, by the names of the logs.
+    /// The last witnessed head of each external audit log, by log name.
     WitnessedHead = 0x7a,
 }
 
-/// What keys hardly ever exceed.
+/// The initial capacity of a key, which few keys exceed.
 const USUAL_BYTES: usize = 128;
 const GROUP_BYTES: usize = 4;
 const REVISION_BYTES: usize = 8;
-/// How much of a key of the history tells when the row was so.
+/// The length of the suffix of a history key that holds the version's revision range.
 pub(super) const LIFETIME_BYTES: usize = 2 * REVISION_BYTES;
 
 const ALL: [Family; 54] = [
@@ -192,8 +193,8 @@ const ALL: [Family; 54] = [
 ];
 
 impl Family {
-    /// Whether rows of this family are part of the state hash. The others can be derived from those, or
-    /// belong to one copy alone; history follows from the change records and from where it begins.
+    /// Whether this table's rows are included in the state hash. The other tables are derived from hashed ones or are
+    /// local to a replica. History is determined by the change records and the history floor.
     pub(super) fn is_hashed(self) -> bool {
         match self {
             Self::Tenant
@@ -253,7 +254,7 @@ impl Family {
         }
     }
 
-    /// The family of a whole key; `None` if it is none that this build knows.
+    /// Returns the table of a full key, or `None` if this build does not know it.
     pub(super) fn of(key: &[u8]) -> Option<Self> {
         let tenant_and_rest = key.get(GROUP_BYTES..)?;
         let end = tenant_and_rest.iter().position(|byte| *byte == 0)?;
@@ -261,7 +262,8 @@ impl Family {
         ALL.into_iter().find(|known| *known as u8 == *family)
     }
 
-    /// Whether a row is new whenever it is written, so that there is no old one to look for. Only an erasure changes it, which has it.
+    /// Whether this table's rows are always new when written, so there is no old version to look up. Only an erasure
+    /// changes them, and it has already read the old version.
     pub(super) fn is_written_once(self) -> bool {
         matches!(self, Self::Change | Self::Leaf | Self::TreeHash | Self::Salt | Self::Named | Self::LeafReason)
     }
@@ -293,7 +295,7 @@ impl Family {
 pub struct Key(Vec<u8>);
 
 impl Key {
-    /// A key of a family for a tenant; `None` is what belongs to no tenant.
+    /// Starts a key in a table of a tenant, or in a global table for `None`.
     pub fn new(group: GroupId, tenant: Option<&TenantId>, family: Family) -> Self {
         let mut bytes = Vec::with_capacity(USUAL_BYTES);
         bytes.extend_from_slice(&group.0.to_be_bytes());
@@ -303,19 +305,19 @@ impl Key {
         Self(bytes)
     }
 
-    /// The beginning of every key of a group.
+    /// Returns the prefix of every key of a group.
     pub(super) fn group(group: GroupId) -> Self {
         Self(group.0.to_be_bytes().to_vec())
     }
 
-    /// The beginning of every key of a tenant.
+    /// Returns the prefix of every key of a tenant.
     pub fn tenant(group: GroupId, tenant: &TenantId) -> Self {
         let mut key = Self::new(group, Some(tenant), Family::Meta);
         key.0.pop();
         key
     }
 
-    /// Appends a text and its end.
+    /// Appends a string and its terminator.
     #[must_use]
     pub fn text(mut self, text: &str) -> Self {
         self.0.extend_from_slice(text.as_bytes());
@@ -323,13 +325,13 @@ impl Key {
         self
     }
 
-    /// Appends `type:id` and its end.
+    /// Appends `type:id` and a terminator.
     #[must_use]
     pub(super) fn object(self, object: &Object) -> Self {
         self.beginning(object.object_type.as_str()).beginning(":").text(object.key.as_str())
     }
 
-    /// Appends a subject as it is written, and its end.
+    /// Appends a subject in its text form, and a terminator.
     #[must_use]
     pub(super) fn subject(self, subject: &Subject) -> Self {
         match subject {
@@ -342,7 +344,7 @@ impl Key {
         }
     }
 
-    /// Appends what a text begins with.
+    /// Appends a string without a terminator.
     #[must_use]
     pub fn beginning(mut self, text: &str) -> Self {
         self.0.extend_from_slice(text.as_bytes());
@@ -356,24 +358,24 @@ impl Key {
         self
     }
 
-    /// Appends a point in time, earlier ones first.
+    /// Appends a timestamp that sorts in ascending order.
     #[must_use]
     pub fn time(self, time: Timestamp) -> Self {
         self.number(time.0.cast_unsigned() ^ (1 << 63))
     }
 
-    /// Appends a point in time, later ones first.
+    /// Appends a timestamp that sorts in descending order.
     #[must_use]
     pub(super) fn last_first(self, time: Timestamp) -> Self {
         self.number(!(time.0.cast_unsigned() ^ (1 << 63)))
     }
 
-    /// Whether it begins with all of another key.
+    /// Whether this key starts with `beginning`.
     pub(super) fn begins_with(&self, beginning: &Self) -> bool {
         self.0.starts_with(&beginning.0)
     }
 
-    /// A key that was read.
+    /// Creates a key from stored bytes.
     pub(super) fn read(bytes: &[u8]) -> Self {
         Self(bytes.to_vec())
     }
@@ -383,7 +385,7 @@ impl Key {
         &self.0
     }
 
-    /// The least byte string above every key that begins with this one.
+    /// Returns the smallest byte string that is greater than every key with this prefix.
     pub fn end_of_prefix(&self) -> Vec<u8> {
         let mut end = self.0.clone();
         while let Some(last) = end.last_mut() {
@@ -411,12 +413,12 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// A key of a family that belongs to no tenant.
+    /// Starts a key in a global table.
     pub fn global(self, family: Family) -> Key {
         Key::new(self.group, None, family)
     }
 
-    /// A key of a family of a tenant.
+    /// Starts a key in a tenant's table.
     pub fn of(self, tenant: &TenantId, family: Family) -> Key {
         Key::new(self.group, Some(tenant), family)
     }
@@ -469,7 +471,7 @@ impl Keys {
         self.global(Family::Change).number(revision.0)
     }
 
-    /// How many leaves the change log has.
+    /// The key of the number of leaves in the audit log.
     pub(super) fn tree_size(self) -> Key {
         self.global(Family::Cluster).text("tree")
     }
@@ -482,7 +484,7 @@ impl Keys {
         self.global(Family::Salt).object(somebody)
     }
 
-    /// The row that says for whom something stands in the change log.
+    /// The key of the row that maps an audit log pseudonym to the real name.
     pub(super) fn named(self, stand_in: &str) -> Key {
         self.global(Family::Named).text(stand_in)
     }
@@ -491,7 +493,7 @@ impl Keys {
         self.global(Family::LeafReason).number(index)
     }
 
-    /// Where the last erasure ended, of which nothing may be left on a disk.
+    /// The key of the revision at which the last erasure completed. The erased data must not remain on disk.
     pub(super) fn erased(self) -> Key {
         self.global(Family::Cluster).text("erased")
     }
@@ -586,12 +588,12 @@ impl Keys {
         key.text(&memory.caller.to_string()).text(memory.key.as_str())
     }
 
-    /// The earlier version, from `created` up to `deleted`, of the row at `key` of a tenant.
+    /// The history key of the version of a tenant's row `key` that was current from `created` until `deleted`.
     pub(super) fn history(self, tenant: &TenantId, key: &Key, created: Revision, deleted: Revision) -> Key {
         self.history_of(tenant, key).number(created.0).number(deleted.0)
     }
 
-    /// The beginning of the keys of all earlier versions of a row of a tenant, or of all rows whose keys begin with `key`.
+    /// The history key prefix for all earlier versions of a tenant's row, or of all rows with the prefix `key`.
     pub(super) fn history_of(self, tenant: &TenantId, key: &Key) -> Key {
         let mut history = self.of(tenant, Family::History);
         let prefix_bytes = Key::tenant(self.group, tenant).as_bytes().len();
@@ -604,20 +606,20 @@ impl Keys {
     }
 }
 
-/// The end of the key of a relationship, which orders those of a tenant: a page of them may begin behind it.
+/// Returns the key suffix of a relationship. It orders a tenant's relationships, so it can be used as a page cursor.
 pub fn place(relationship: &Relationship) -> String {
     let Relationship { resource, relation, subject } = relationship;
     format!("{}\0{}\0{relation}\0{subject}\0", resource.object_type, resource.key)
 }
 
-/// What the end of a key of the history says: when the row became so, and when it became something else.
+/// Returns the revisions at which a history row's version was created and replaced, from the end of its key.
 pub(super) fn lifetime(key: &[u8]) -> Option<(Revision, Revision)> {
     let (rest, deleted) = key.split_last_chunk::<REVISION_BYTES>()?;
     let (_, created) = rest.split_last_chunk::<REVISION_BYTES>()?;
     Some((Revision(u64::from_be_bytes(*created)), Revision(u64::from_be_bytes(*deleted))))
 }
 
-/// The texts that follow `skip` bytes of a key, in order.
+/// Returns the strings that follow the first `skip` bytes of a key, in order.
 pub(super) fn texts(key: &[u8], skip: usize) -> Vec<&str> {
     let tail = key.get(skip..).unwrap_or_default();
     let parts = tail.split(|byte| *byte == 0).filter(|part| !part.is_empty());

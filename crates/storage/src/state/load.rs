@@ -1,4 +1,4 @@
-//! From rows to what checks read.
+//! Builds the in-memory index from stored rows.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,18 +17,18 @@ use crate::resident::{Resident, TenantIndex, Turnover, Usage};
 
 /// How many rows are loaded between two calls of [`Progress`].
 const PROGRESS_ROWS: u64 = 50_000;
-/// How many rows are loaded between two looks at what they take.
+/// How many rows are loaded between two checks of the memory budget.
 const ROWS_BETWEEN_LOOKS: u64 = 1_000;
 
-/// Rows of tenants, of now or of then.
+/// A source of tenant rows, either current or historical.
 pub(super) trait Rows {
-    /// Why they cannot be had.
+    /// The error from reading rows.
     type Error: From<StoreError>;
 
     /// The keys of the rows.
     fn keys(&self) -> Keys;
 
-    /// The rows of a family of a tenant, in order.
+    /// Returns the rows of a tenant's table, in order.
     fn of(&self, tenant: &TenantId, family: Family) -> impl Iterator<Item = Result<RawRow, Self::Error>>;
 }
 
@@ -44,7 +44,7 @@ impl Rows for Reads {
     }
 }
 
-/// Loads all tenants as they are. Those that take most are spilled where all of them would take more than `budget` bytes.
+/// Loads the current state of all tenants, spilling the largest ones if the total would exceed `budget` bytes.
 pub(super) fn everything(reads: &Reads, budget: u64, progress: Progress<'_>) -> Result<Resident, StoreError> {
     let mut loader =
         Loader { rows: reads, resident: Resident::default(), budget, count: 0, usage: Usage::default(), progress };
@@ -72,7 +72,7 @@ pub(super) fn one<R: Rows>(rows: &R, tenant: &TenantId) -> Result<Resident, R::E
     Ok(loader.resident)
 }
 
-/// The same, but for its relationships.
+/// Loads one tenant without its relationships.
 pub(super) fn spilled<R: Rows>(rows: &R, tenant: &TenantId) -> Result<Resident, R::Error> {
     let mut nobody = |_| {};
     let mut loader = Loader::of_one(rows, &mut nobody);
@@ -81,14 +81,14 @@ pub(super) fn spilled<R: Rows>(rows: &R, tenant: &TenantId) -> Result<Resident, 
     Ok(loader.resident)
 }
 
-/// Spills tenants until the others take no more than `budget` bytes; returns what those were that it spilled.
+/// Spills tenants until the index fits in `budget` bytes. Returns the indexes that the spilled tenants had before.
 pub(super) fn keep_to(resident: &mut Resident, budget: u64) -> Vec<Arc<TenantIndex>> {
     let mut spilled = Vec::new();
     while resident.bytes_estimate() > budget {
         let Some((tenant, before)) = resident.spill_largest() else { break };
         tracing::warn!(
             %tenant, bytes = before.bytes_estimate(), budget,
-            "there is no room in memory for the relationships of a tenant: checks read them from the disk from now on"
+            "a tenant's relationships exceed the memory budget: checks read them from disk from now on"
         );
         spilled.push(before);
     }
@@ -100,7 +100,7 @@ struct Loader<'a, R> {
     resident: Resident,
     budget: u64,
     count: u64,
-    /// What the tenant at hand has stored.
+    /// The storage usage of the tenant being loaded.
     usage: Usage,
     progress: Progress<'a>,
 }
@@ -118,7 +118,7 @@ impl<'a, R: Rows> Loader<'a, R> {
             let (key, value) = row?;
             self.measure(Family::Tuple, &key, &value);
             self.count();
-            // What was spilled is still counted.
+            // Spilled relationships still count toward the tenant's usage.
             if is_spilled {
                 continue;
             }
@@ -170,7 +170,7 @@ impl<'a, R: Rows> Loader<'a, R> {
         Ok(())
     }
 
-    /// Roles are loaded so that each comes after those that it inherits.
+    /// Loads roles in dependency order, each after the roles that it inherits.
     fn roles(&mut self, tenant: &TenantId) -> Result<(), R::Error> {
         let mut waiting = Vec::new();
         for row in self.rows.of(tenant, Family::Role) {

@@ -1,10 +1,10 @@
-//! What rows count for in what a tenant has stored.
+//! How much each row contributes to a tenant's storage usage.
 
 use super::keys::Family;
 use crate::resident::Usage;
 
-/// What a row counts for. Grants that have ended count for nothing, and whoever asks knows whether one has. Neither do locks, which are
-/// few, and have to be made however much there is.
+/// Returns the usage of a row. Ended grants contribute nothing, which the caller must check. Locks contribute nothing
+/// either: they are few, and must be possible even when a tenant is over its quota.
 pub(super) fn measure(family: Family, key: &[u8], value: &[u8]) -> Usage {
     let bytes = (key.len() + value.len()) as u64;
     match family {

@@ -1,11 +1,11 @@
-//! The state store: what was decided, in RocksDB, and what checks read, in memory.
+//! The state store: the applied state in RocksDB, and the index for checks in memory.
 //!
 //! One write batch holds the effects of all commands that are applied together, their change records, the state hash
-//! and the position in the log, so the copy on disk is always exactly the state after some command. The batches are not
-//! synced: after a crash the store reopens at an earlier command and the log brings it forward again. There is a single
-//! column family, so that there is a single order in which rows reach the disk.
+//! and the log position, so the data on disk is always exactly the state after some command. Batches are not synced.
+//! After a crash, the store reopens at an earlier command and the log is replayed from there. There is a single column
+//! family, so rows reach the disk in a single order.
 //!
-//! INVARIANT: the log is never purged beyond what this store has flushed (see [`Store::snapshot`]).
+//! INVARIANT: the log is never purged beyond the position that this store has flushed (see [`Store::snapshot`]).
 
 mod access_reviews;
 mod asked;

@@ -1,8 +1,8 @@
-//! Which changes were made by a point in time.
+//! Maps a point in time to a revision.
 //!
-//! Change records carry the time at which they were made, by the leader's clock then, and it never decreases from one to the
-//! next. So those that were made by a time are the first ones, and the last of them is found by halves. Where the time of
-//! the log was reset, that holds for the times that [`TimeResets`] gives; the records themselves stay as they were audited.
+//! Each change record carries the leader's clock time at which it was made, and these times never decrease. The changes
+//! made by a given time are therefore a prefix of the log, and binary search finds the last one. If the log's time was
+//! reset, this holds for the adjusted times from [`TimeResets`]. The records themselves stay as they were audited.
 
 use portcullis_machine::Change;
 use portcullis_model::{Revision, Timestamp};
@@ -13,16 +13,16 @@ use super::reader::Reader;
 use super::reads::{Reads, StoreError};
 use super::row;
 
-/// A point in time among the changes.
+/// The position of a point in time in the sequence of changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Moment {
-    /// The last change that was made by then; 0 if none was.
+    /// The last change made at or before that time, or 0 if there is none.
     pub last: Revision,
-    /// Whether a later one was made after it, so that none can come any more that was made by then.
+    /// Whether a change with a later time exists, so that `last` is final.
     pub is_over: bool,
 }
 
-/// The revisions at which the time of the log was reset, and to what.
+/// The revisions at which the log's time was reset, and the time after each reset.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimeResets(Vec<(Revision, Timestamp)>);
 
@@ -44,17 +44,17 @@ impl TimeResets {
 }
 
 impl Reader {
-    /// Returns the resets of the log's time. Blocks on the disk.
+    /// Returns the resets of the log's time. Blocks on disk I/O.
     pub fn time_resets(&self) -> Result<TimeResets, StoreError> {
         TimeResets::read(&self.reads())
     }
 
-    /// Where a time lies among the changes up to `upto`. Nothing behind what is published may be shown to anybody, so `upto` must
-    /// not be either. Blocks on the disk.
+    /// Locates a time among the changes up to `upto`. `upto` must not exceed the published revision, because later
+    /// changes must not be exposed. Blocks on disk I/O.
     pub fn moment(&self, time: Timestamp, upto: Revision) -> Result<Moment, StoreError> {
         let reads = self.reads();
         let resets = TimeResets::read(&reads)?;
-        // INVARIANT: what was made by then lies behind `low` only up to `high`, and nothing behind `high` was.
+        // INVARIANT: the last change made at or before `time` has a revision in `low..=high`.
         let (mut low, mut high) = (0, upto.0);
         while low < high {
             let middle = low.midpoint(high);
@@ -67,8 +67,8 @@ impl Reader {
         Ok(Moment { last: Revision(high), is_over })
     }
 
-    /// The first change that the state can be read at, and when it was made. `None` before anything was written. Blocks on the
-    /// disk.
+    /// Returns the revision and time of the oldest change at which the state can be read, or `None` before the first
+    /// write. Blocks on disk I/O.
     pub fn history_begins(&self) -> Result<Option<(Revision, Timestamp)>, StoreError> {
         let reads = self.reads();
         let floor: Revision = reads.get(&reads.keys.history_floor())?.unwrap_or_default();
@@ -78,7 +78,7 @@ impl Reader {
     }
 }
 
-/// The first change behind a revision.
+/// Returns the first change after a revision.
 fn next(reads: &Reads, after: Revision, upto: Revision) -> Result<Option<Change>, StoreError> {
     let mut rows = reads.rows_after(&reads.keys.global(Family::Change), Some(&after.0.to_be_bytes()));
     let Some(row) = rows.next() else { return Ok(None) };

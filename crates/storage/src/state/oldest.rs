@@ -1,4 +1,4 @@
-//! The oldest remembered outcome of each tenant, in memory: every command looks at it, and it seldom changes.
+//! Caches each tenant's oldest idempotency record, which every command reads and which seldom changes.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use portcullis_machine::{MemoryKey, Remembered};
 use portcullis_model::TenantId;
 
-/// What was read, until it changes.
+/// The cached records, each kept until it changes.
 #[derive(Default)]
 pub(super) struct Oldest {
     read: Mutex<BTreeMap<TenantId, (MemoryKey, Remembered)>>,
@@ -21,7 +21,7 @@ impl Oldest {
         self.read.lock().expect("INVARIANT: nothing panics while holding it").insert(tenant.clone(), oldest);
     }
 
-    /// An outcome goes or is replaced. New ones are never older than those that are there.
+    /// Invalidates the cache when a record is deleted or replaced. New records are never older than existing ones.
     pub(super) fn changes(&self, memory: &MemoryKey) {
         let mut read = self.read.lock().expect("INVARIANT: nothing panics while holding it");
         if read.get(&memory.tenant).is_some_and(|(oldest, _)| oldest == memory) {
@@ -29,7 +29,7 @@ impl Oldest {
         }
     }
 
-    /// All of a tenant go.
+    /// Invalidates the cache for a dropped tenant.
     pub(super) fn drop_tenant(&self, tenant: &TenantId) {
         self.read.lock().expect("INVARIANT: nothing panics while holding it").remove(tenant);
     }

@@ -1,4 +1,4 @@
-//! Opening the state store, and rebuilding what checks read.
+//! Opens the state store and rebuilds the in-memory index.
 
 use std::collections::VecDeque;
 use std::fs::OpenOptions;
@@ -24,43 +24,43 @@ use crate::journal::{self, Flaw};
 use crate::log::LogId;
 use crate::resident::Resident;
 
-/// How much memory blocks of rows may take.
+/// The size of the block cache.
 const BLOCK_CACHE_BYTES: usize = 64 * 1_024 * 1_024;
-/// One read in a hundred looks for a row in vain.
+/// Gives a false positive rate of about 1%.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
-/// The share of a write buffer that tells which rows are not in it.
+/// The size of the memtable Bloom filter, as a fraction of the write buffer.
 const MEMTABLE_BLOOM_RATIO: f64 = 0.05;
-/// How hard the tables that last are compressed, with the window that RocksDB chooses.
+/// The Zstandard level for the bottommost SST files, which use RocksDB's default window.
 const ZSTD_LEVEL: i32 = 1;
 const ZSTD_WINDOW_DEFAULT: i32 = -14;
-/// How many tables are flushed before they are merged.
+/// The number of level 0 files that triggers a compaction.
 const FRESH_TABLES: i32 = 8;
-/// How full the hash index of a block is.
+/// The load factor of a data block's hash index.
 const BLOCK_HASH_RATIO: f64 = 0.75;
 
-/// How the store is opened.
+/// State store options.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The group whose state it is.
+    /// The Raft group that the state belongs to.
     pub group: GroupId,
     /// Memory for rows that are not yet on disk, in bytes.
     pub write_buffer_bytes: usize,
-    /// How much of the disk is set aside for its journal, in bytes; as much as for the buffer, at the most.
+    /// The disk space preallocated for the write-ahead log, in bytes. It is never more than for the write buffer.
     pub journal_bytes: u64,
-    /// How many threads open its tables.
+    /// The number of threads that open SST files.
     pub opening_threads: u16,
-    /// How much of memory what checks read may take, as an estimate, in bytes. Tenants for whose relationships there is no
-    /// room are read from the disk.
+    /// The limit on the estimated size of the in-memory index, in bytes. Tenants with relationships that do not fit are
+    /// spilled and read from disk.
     pub memory_budget_bytes: u64,
-    /// Rules that are broken to see whether it is noticed: none, outside of checks.
+    /// Mutants to enable, to verify that tests detect them. Empty outside checking builds.
     pub faults: Faults,
-    /// Who is told of the points that the store passes: nobody, outside of tests.
+    /// The failpoint observer. Unset outside tests.
     pub points: Points,
 }
 
 impl Options {
-    /// The defaults for a group: 32 MiB of write buffer, so that a flush does not stop applying for long, and
-    /// all the memory that there is.
+    /// Returns the defaults for a group: no memory limit, and a 32 MiB write buffer so that a flush does not stall
+    /// apply for long.
     pub fn new(group: GroupId) -> Self {
         Self {
             group,
@@ -74,10 +74,10 @@ impl Options {
     }
 }
 
-/// Told now and then how many rows were loaded at start.
+/// A callback that periodically receives the number of rows loaded at startup.
 pub type Progress<'a> = &'a mut dyn FnMut(u64);
 
-/// Why a store does not open. The node must not start.
+/// An error from opening the state store. The node must not start.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The folder cannot be used.
@@ -85,11 +85,11 @@ pub enum OpenError {
     Folder {
         /// The folder.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
-    /// RocksDB does not open the folder.
+    /// RocksDB failed to open the database.
     #[error(
         "the state in `{}` does not open: if it is damaged, wipe the node's data folder and let it join again under a \
          new node id",
@@ -98,20 +98,20 @@ pub enum OpenError {
     RocksDb {
         /// The folder.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: rocksdb::Error,
     },
-    /// RocksDB's list of its files is not what was written.
+    /// RocksDB's manifest is corrupt.
     #[error(
-        "the state is damaged: the record at byte {at} of `{}` is not what was written; wipe the node's data folder and \
+        "the state is damaged: the record at byte {at} of `{}` is corrupt; wipe the node's data folder and \
          let it join again under a new node id",
         path.display()
     )]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// Where in it.
+        /// The byte offset of the corrupt record.
         at: u64,
     },
     /// A row cannot be read.
@@ -119,14 +119,14 @@ pub enum OpenError {
     Store {
         /// The folder.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: StoreError,
     },
 }
 
 impl Store {
-    /// Opens the store in a folder, which is made if it is missing, and loads what checks read into memory.
+    /// Opens the store in a directory, creating it if needed, and loads the in-memory index.
     pub fn open(path: &Path, options: &Options, progress: Progress<'_>) -> Result<Self, OpenError> {
         let (folder, generation) = Folder::open(path, &options.points)
             .map_err(|source| OpenError::Folder { path: path.to_owned(), source })?;
@@ -158,7 +158,7 @@ impl Store {
     }
 }
 
-/// What a database holds of the state.
+/// The state loaded from a database.
 pub(super) struct Loaded {
     pub(super) reads: Reads,
     pub(super) resident: Resident,
@@ -168,7 +168,7 @@ pub(super) struct Loaded {
 }
 
 impl Loaded {
-    /// Opens a database, and loads what checks read into memory.
+    /// Opens a database and loads the in-memory index.
     pub(super) fn open(path: &Path, options: &Options, progress: Progress<'_>) -> Result<Self, OpenError> {
         let damaged = cut_damaged_wals(path).map_err(|source| OpenError::Folder { path: path.to_owned(), source })?;
         if let Some(Flaw { path, at }) = damaged {
@@ -194,21 +194,22 @@ impl Loaded {
         Ok(Self { reads, resident, applied, membership, sum })
     }
 
-    /// The version as of the last entry.
+    /// Returns the view as of the last applied entry.
     pub(super) fn view(&self) -> View {
         View::published(self.resident.clone(), Revision(self.applied.map_or(0, |id| id.index)), &self.reads)
     }
 }
 
-/// Cuts each write-ahead log within its first damaged record, and returns damage elsewhere. The state is not synced, so
-/// damage behind the last flush is to be expected after a power loss, and what is cut off comes from the log again.
+/// Truncates each write-ahead log inside its first corrupt record, and returns any corruption found in other files. The
+/// state is not synced, so corruption after the last flush is expected after a power loss, and the truncated data is
+/// replayed from the Raft log.
 fn cut_damaged_wals(path: &Path) -> io::Result<Option<Flaw>> {
     for flaw in journal::flaws(path)? {
         if !flaw.is_in_wal() {
             return Ok(Some(flaw));
         }
-        tracing::warn!(file = %flaw.path.display(), at = flaw.at, "the end of a write-ahead log is damaged, and is cut off");
-        // A record that is cut short tells RocksDB that something is missing; one that is gone as a whole would not.
+        tracing::warn!(file = %flaw.path.display(), at = flaw.at, "truncating the corrupt end of a write-ahead log");
+        // A partial record shows RocksDB that data is missing. Removing the whole record would hide that.
         OpenOptions::new().write(true).open(&flaw.path)?.set_len(flaw.at + 1)?;
     }
     Ok(None)
@@ -221,18 +222,18 @@ fn rocks_options(options: &Options) -> RocksOptions {
     rocks.set_write_buffer_size(options.write_buffer_bytes);
     rocks.set_max_file_opening_threads(options.opening_threads.into());
     journal::set_aside(&mut rocks, options.journal_bytes);
-    // What is flushed is soon merged with what came before, so it is compressed then.
+    // Freshly flushed files are compacted soon, so they are compressed only then.
     let fresh = DBCompressionType::None;
     rocks.set_compression_per_level(&[fresh, DBCompressionType::Lz4]);
     rocks.set_bottommost_compression_type(DBCompressionType::Zstd);
-    // The level above takes more of a processor, and saves less than one byte in a hundred.
+    // The next higher level costs more CPU and saves less than 1%.
     rocks.set_bottommost_compression_options(ZSTD_WINDOW_DEFAULT, ZSTD_LEVEL, 0, 0, true);
-    // Each merge of fresh tables writes the whole level below anew, so it is worth waiting for some. Checks in a tenant that was
-    // spilled look into each of them meanwhile; all others read memory.
+    // Each level 0 compaction rewrites the whole next level, so it pays to accumulate several files. Meanwhile, checks
+    // on a spilled tenant must consult each of them. All other checks read from memory.
     rocks.set_level_zero_file_num_compaction_trigger(FRESH_TABLES);
     rocks.set_max_background_jobs(2);
     rocks.set_keep_log_file_num(4);
-    // Most reads of a command are of rows that do not exist yet: ids must be new.
+    // Most of a command's reads are for rows that do not exist yet, because IDs must be new.
     rocks.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO);
     rocks.set_memtable_whole_key_filtering(true);
     let mut table = BlockBasedOptions::default();

@@ -1,8 +1,8 @@
-//! The state as it was at an earlier revision: from rows that are still as they were then, and from what history keeps of
-//! the others.
+//! Historical reads. The state at an earlier revision is assembled from the rows that have not changed since, and from
+//! the history of the others.
 //!
-//! INVARIANT: whatever is read at a revision is read from one frozen view of the database, in which history was found to
-//! reach back that far; so compaction cannot take away half of an answer.
+//! INVARIANT: each read uses a single database snapshot, in which the history has been checked to reach back to the
+//! revision. Compaction therefore cannot remove part of a result.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -25,37 +25,38 @@ use super::spilled::Earlier;
 use super::still::Still;
 use crate::codec::DecodeError;
 
-/// How many rows a version has at most that is made again from the history.
+/// The maximum number of rows in a view that is rebuilt from history.
 const ROWS_MAX: usize = 1_000_000;
-/// How many rows are read between two looks at the time.
+/// How many rows are read between two deadline checks.
 const ROWS_BETWEEN_LOOKS: usize = 1_000;
 
 /// Why an earlier state cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum PastError {
-    /// It is too long ago.
+    /// The revision has been compacted.
     #[error("revision {asked} is no longer kept: history begins at revision {floor}; ask for that or a later one")]
     Compacted {
-        /// What was asked for.
+        /// The requested revision.
         asked: Revision,
-        /// The oldest that there is.
+        /// The oldest available revision.
         floor: Revision,
     },
-    /// There was too much of it.
+    /// The historical state is too large to rebuild.
     #[error(
-        "the tenant had more than {ROWS_MAX} roles and grants then, or has changed more than {ROWS_MAX} relationships since, \
-         and no check is made on so much: list what you want to know of that revision, or ask for a later one"
+        "the tenant had more than {ROWS_MAX} roles and grants at that revision, or has changed more than \
+         {ROWS_MAX} relationships since, which is too many for a check: list the data at that revision \
+         instead, or use a later revision"
     )]
     TooLarge,
-    /// The caller no longer waits.
-    #[error("the deadline came before the earlier state was made again")]
+    /// The caller's deadline has passed.
+    #[error("the deadline passed before the historical state was rebuilt")]
     Late,
     /// The store cannot be read.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-/// The state as it was at a revision. Cheap to clone, and every method blocks on the disk.
+/// A reader of the state at an earlier revision. Cheap to clone. Every method blocks on disk I/O.
 #[derive(Clone)]
 pub struct Past {
     pub(super) reads: Arc<Reads>,
@@ -63,8 +64,8 @@ pub struct Past {
 }
 
 impl Past {
-    /// When the state became so, by the leader's clock then. `None` if the tenant did not exist then, or is gone since: it
-    /// has taken its history with it.
+    /// Returns the leader's clock time of the last change up to this revision. Returns `None` if the tenant did not
+    /// exist then, or has since been deleted along with its history.
     pub fn stamp(&self, tenant: &TenantId) -> Result<Option<Timestamp>, PastError> {
         let frozen = self.freeze()?;
         if !frozen.has_tenant(tenant)? {
@@ -73,8 +74,8 @@ impl Past {
         Ok(Some(frozen.stamp(&TimeResets::read(&self.reads)?)?))
     }
 
-    /// What checks read of one tenant, made anew. Its relationships stay on disk if they are there now, or if they were very
-    /// many. Ends early once `is_late`.
+    /// Rebuilds the in-memory index of one tenant. Its relationships stay on disk if the tenant is currently spilled or
+    /// had too many. Stops early once `is_late` returns true.
     pub fn view(&self, tenant: &TenantId, is_spilled: bool, is_late: &dyn Fn() -> bool) -> Result<View, PastError> {
         let frozen = self.freeze()?;
         let counted = || Counted { frozen: &frozen, is_late, count: Cell::new(0) };
@@ -100,12 +101,12 @@ impl Past {
         self.get(tenant, &self.reads.keys.grant(tenant, grant))
     }
 
-    /// Roles of a tenant, in the order of their ids.
+    /// Lists a tenant's roles, ordered by ID.
     pub fn roles(&self, tenant: &TenantId, after: Option<&[u8]>, most: usize) -> Result<Page<Role>, PastError> {
         self.page(tenant, Family::Role, after, most, |key, value| decode(key, value).map(Some))
     }
 
-    /// Grants of a tenant that match, ended ones too unless `live_only`, in the order of their ids.
+    /// Lists a tenant's matching grants, ordered by ID. Includes ended grants unless `live_only` is set.
     pub fn grants(
         &self,
         tenant: &TenantId,
@@ -118,22 +119,22 @@ impl Past {
         self.page(tenant, Family::Grant, after, most, |key, value| Ok(Some(decode(key, value)?).filter(wanted)))
     }
 
-    /// A lock that there was.
+    /// Returns a lock as of this revision.
     pub fn lock(&self, tenant: &TenantId, lock: &LockId) -> Result<Option<Lock>, PastError> {
         self.freeze()?.get(tenant, &self.reads.keys.lock(tenant, lock))
     }
 
-    /// Locks of a tenant, in the order of their ids.
+    /// Lists a tenant's locks, ordered by ID.
     pub fn locks(&self, tenant: &TenantId, after: Option<&[u8]>, most: usize) -> Result<Page<Lock>, PastError> {
         self.page(tenant, Family::Lock, after, most, |key, value| decode(key, value).map(Some))
     }
 
-    /// How risky a subject is held to be.
+    /// Returns a subject's risk score.
     pub fn risk(&self, tenant: &TenantId, subject: &Object) -> Result<Option<Risk>, PastError> {
         self.get(tenant, &self.reads.keys.risk(tenant, subject))
     }
 
-    /// Risk scores of a tenant, in the order of their subjects.
+    /// Lists a tenant's risk scores, ordered by subject.
     pub fn risks(&self, tenant: &TenantId, after: Option<&[u8]>, most: usize) -> Result<Page<Risk>, PastError> {
         self.page(tenant, Family::Risk, after, most, |key, value| decode(key, value).map(Some))
     }
@@ -143,7 +144,7 @@ impl Past {
         self.get(tenant, &self.reads.keys.schema(tenant))
     }
 
-    /// Relationships of a tenant that match, with what they held under, in their order.
+    /// Lists a tenant's matching relationships with their qualifiers, in key order.
     pub fn relationships(
         &self,
         tenant: &TenantId,
@@ -173,7 +174,7 @@ impl Past {
         self.page_below(tenant, (family, &self.reads.keys.of(tenant, family)), after, most, decode)
     }
 
-    /// Like [`page`](Self::page), of those rows of a family whose keys begin like one of it.
+    /// Like [`page`](Self::page), but limited to the rows of a table that have a given key prefix.
     pub(super) fn page_below<T>(
         &self,
         tenant: &TenantId,
@@ -190,7 +191,7 @@ impl Past {
         Ok(page(rows, beginning.len(), most, decode)?)
     }
 
-    /// Freezes the database, and makes sure that it reaches back far enough.
+    /// Takes a database snapshot and checks that its history reaches back far enough.
     fn freeze(&self) -> Result<Frozen, PastError> {
         let (keys, asked) = (self.reads.keys, self.revision);
         let still = Arc::new(Still::now(Arc::clone(&self.reads.db), keys));
@@ -203,7 +204,7 @@ impl Past {
     }
 }
 
-/// A frozen view of the database, read as of a revision.
+/// A database snapshot, read as of a revision.
 struct Frozen {
     still: Arc<Still>,
     revision: Revision,
@@ -247,8 +248,8 @@ impl Frozen {
         Ok(None)
     }
 
-    /// The rows of a family of a tenant as they were, in order, under the keys that they have or had, from behind the one
-    /// that ends with `after`.
+    /// Returns the rows of a tenant's table as of the revision, in order and under their original keys, starting after
+    /// the key suffix `after`.
     fn rows(
         &self,
         tenant: &TenantId,
@@ -260,7 +261,7 @@ impl Frozen {
         let now = self.iterate(&prefix, after).filter_map(|row| counting(row, |key, value| self.stands(key, value)));
         let mut now = now.peekable();
         let mut before = self.gone(tenant, family, after).peekable();
-        // Of each row one version counted at most, so no key comes twice.
+        // At most one version of each row was current at the revision, so no key appears twice.
         let merged = std::iter::from_fn(move || match (now.peek(), before.peek()) {
             (Some(Ok((now_key, _))), Some(Ok((before_key, _)))) if now_key > before_key => before.next(),
             (Some(Ok(_)), Some(Err(_))) | (None, _) => before.next(),
@@ -271,7 +272,8 @@ impl Frozen {
         merged.filter(move |row| row.as_ref().map_or(true, |(key, _)| is_behind(key)))
     }
 
-    /// The rows of a family of a tenant as they were, of those that are not so any more, under the keys that they had.
+    /// Returns the rows of a tenant's table that existed at the revision and have since been changed or deleted, under
+    /// their original keys.
     fn gone(
         &self,
         tenant: &TenantId,
@@ -289,7 +291,7 @@ impl Frozen {
         })
     }
 
-    /// What has changed in a tenant since.
+    /// Collects the tenant's relationships that have been changed or deleted since the revision.
     fn since(&self, tenant: &TenantId, counted: &Counted<'_>) -> Result<Earlier, PastError> {
         let skip = self.keys().of(tenant, Family::Tuple).as_bytes().len();
         let mut earlier = Earlier::new(self.revision);
@@ -300,7 +302,7 @@ impl Frozen {
         Ok(earlier)
     }
 
-    /// The rows that begin so, from the one that ends with `after` on.
+    /// Returns the rows with a prefix, starting at the key suffix `after` inclusive.
     fn iterate<'a>(
         &'a self,
         prefix: &Key,
@@ -312,13 +314,13 @@ impl Frozen {
         self.still.iterate(IteratorMode::From(&first, Direction::Forward), options).map(|row| Ok(row?))
     }
 
-    /// Whether a row as it is now was so then.
+    /// Whether the current version of a row already existed at the revision.
     fn stands(&self, key: &[u8], value: &[u8]) -> Result<bool, StoreError> {
         let made = row::revision(value).map_err(|source| StoreError::Damaged { key: key.to_vec(), source })?;
         Ok(made <= self.revision)
     }
 
-    /// Whether a version of the history was the one that counted.
+    /// Whether a history row was the current version at the revision.
     fn lived(&self, key: &[u8]) -> Result<bool, StoreError> {
         let damaged = || StoreError::Damaged { key: key.to_vec(), source: DecodeError::Empty };
         let (created, deleted) = lifetime(key).ok_or_else(damaged)?;
@@ -326,7 +328,7 @@ impl Frozen {
     }
 }
 
-/// A row if it counts.
+/// Keeps a row if it satisfies `counts`, and passes errors through.
 fn counting(
     row: Result<RawRow, StoreError>,
     counts: impl Fn(&[u8], &[u8]) -> Result<bool, StoreError>,
@@ -335,7 +337,7 @@ fn counting(
     counted.transpose()
 }
 
-/// Rows of a tenant as they were, as long as somebody waits for them and there are not too many.
+/// A source of historical rows that enforces the deadline and the row limit.
 struct Counted<'a> {
     frozen: &'a Frozen,
     is_late: &'a dyn Fn() -> bool,
@@ -377,7 +379,7 @@ pub(super) fn decode<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<T,
     row::decode(value).map_err(|source| StoreError::Damaged { key: key.to_vec(), source })
 }
 
-/// What rows hold, in their order.
+/// Decodes the values of rows, in order.
 pub(super) fn decoded<T: DeserializeOwned>(
     rows: impl Iterator<Item = Result<RawRow, StoreError>>,
 ) -> Result<Vec<T>, StoreError> {

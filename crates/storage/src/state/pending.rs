@@ -1,10 +1,10 @@
-//! Rows that were decided and are not in RocksDB yet.
+//! Rows that have been applied but not yet written to RocksDB.
 //!
-//! All entries that are applied together become one batch: a row that each of them replaces, such as the state hash, is
-//! written once, and what one of them wrote is read by the next without touching RocksDB. Whoever decides reads through
-//! what is pending; readers see RocksDB alone, so a batch is written before its version is published.
+//! All entries that are applied together become one batch. A row that each of them replaces, such as the state hash, is
+//! written once, and each entry reads the writes of earlier ones without touching RocksDB. The apply path reads through
+//! the pending rows. Readers see only RocksDB, so a batch is written before its version is published.
 //!
-//! INVARIANT: what is written holds whole entries, and the position of the last one with them.
+//! INVARIANT: a written batch contains only complete entries, together with the position of the last one.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -15,29 +15,29 @@ use rocksdb::WriteBatch;
 use super::keys::Key;
 use super::reads::{RawRow, StoreError};
 
-/// What memory says of a row.
+/// The result of looking up a row in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Known<T> {
-    /// It is this.
+    /// The row has this value.
     Row(T),
-    /// There is none.
+    /// The row does not exist.
     Absent,
-    /// Nothing.
+    /// The row is not known in memory.
     Unknown,
 }
 
-/// What is pending.
+/// The pending writes.
 #[derive(Default)]
 pub(super) struct Pending {
-    /// `None` is a row that goes.
+    /// `None` marks a deletion.
     rows: BTreeMap<Key, Option<Vec<u8>>>,
-    /// The beginnings of keys whose stored rows go, before any of `rows` is written.
+    /// Key prefixes to delete from RocksDB before any of `rows` is written.
     dropped: Vec<Key>,
     bytes: usize,
 }
 
 impl Pending {
-    /// What a row will be.
+    /// Looks up the pending value of a row.
     pub(super) fn get(&self, key: &Key) -> Known<&[u8]> {
         match self.rows.get(key) {
             Some(Some(value)) => Known::Row(value),
@@ -56,13 +56,13 @@ impl Pending {
         }
     }
 
-    /// Removes all rows whose keys begin so.
+    /// Deletes all rows with a key prefix.
     pub(super) fn drop_all(&mut self, beginning: Key) {
         self.rows.retain(|key, _| !key.begins_with(&beginning));
         self.dropped.push(beginning);
     }
 
-    /// About how many bytes are pending.
+    /// Returns the approximate size of the pending writes, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -75,7 +75,7 @@ impl Pending {
         &self.dropped
     }
 
-    /// Everything that is pending, in one batch.
+    /// Returns all pending writes as one batch.
     pub(super) fn batch(&self) -> WriteBatch {
         let mut batch = WriteBatch::default();
         for beginning in &self.dropped {
@@ -95,7 +95,7 @@ impl Pending {
     }
 }
 
-/// The rows from `first` up to `end`, in order: what is pending laid over what is stored.
+/// Returns the rows from `first` up to `end` in order, with pending writes overlaid on the stored rows.
 pub(super) fn merged<'a, I>(
     pending: Option<&'a Pending>,
     stored: I,

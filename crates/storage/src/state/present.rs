@@ -1,7 +1,7 @@
-//! The newest rows, all of one moment.
+//! Consistent reads of the latest rows.
 //!
-//! INVARIANT: what is read and the revision that it is said to be of come from one frozen view of the database. Rows are there
-//! a moment before their version is published, so a revision from elsewhere would be too early for some of them.
+//! INVARIANT: the rows and their reported revision come from the same database snapshot. Rows are written shortly
+//! before their version is published, so a revision from any other source could be older than some of them.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -22,11 +22,11 @@ use super::reads::{RawRow, StoreError, whole_tuple};
 use super::still::Still;
 use crate::codec::DecodeError;
 
-/// How much of lists is looked at at a time for a page of them, however short that is: little of it may be wanted, and every list
-/// is begun anew each time.
+/// The minimum number of index entries scanned at a time, however small the page. Few entries may match, and each round
+/// has to seek in every index again.
 const LOOKED_AT_MIN: usize = 100;
 
-/// The newest rows, as of one moment. Every method blocks on the disk.
+/// A reader over a snapshot of the latest rows. Every method blocks on disk I/O.
 #[derive(Debug)]
 pub struct Present {
     still: Still,
@@ -34,7 +34,7 @@ pub struct Present {
 }
 
 impl Reader {
-    /// The rows of now, and the revision that they are of.
+    /// Takes a snapshot of the latest rows, together with their revision.
     pub fn present(&self) -> Result<Present, StoreError> {
         let reads = self.reads();
         let still = Still::now(Arc::clone(&reads.db), reads.keys);
@@ -65,17 +65,17 @@ impl Present {
         self.get(&self.keys().lock(tenant, lock))
     }
 
-    /// Locks of a tenant, in the order of their ids.
+    /// Lists a tenant's locks, ordered by ID.
     pub fn locks(&self, tenant: &TenantId, after: Option<&[u8]>, most: usize) -> Result<Page<Lock>, StoreError> {
         self.page(&self.keys().of(tenant, Family::Lock), after, most, |key, row| decode(key, row).map(Some))
     }
 
-    /// How risky a subject is held to be.
+    /// Returns a subject's risk score.
     pub fn risk(&self, tenant: &TenantId, subject: &Object) -> Result<Option<Risk>, StoreError> {
         self.get(&self.keys().risk(tenant, subject))
     }
 
-    /// Risk scores of a tenant, in the order of their subjects.
+    /// Lists a tenant's risk scores, ordered by subject.
     pub fn risks(&self, tenant: &TenantId, after: Option<&[u8]>, most: usize) -> Result<Page<Risk>, StoreError> {
         self.page(&self.keys().of(tenant, Family::Risk), after, most, |key, row| decode(key, row).map(Some))
     }
@@ -90,17 +90,17 @@ impl Present {
         self.get(&self.keys().tenant(tenant))
     }
 
-    /// Tenants, in the order of their ids.
+    /// Lists tenants, ordered by ID.
     pub fn tenants(&self, after: Option<&[u8]>, most: usize) -> Result<Page<Tenant>, StoreError> {
         self.page(&self.keys().global(Family::Tenant), after, most, |key, row| decode(key, row).map(Some))
     }
 
-    /// Roles of a tenant, in the order of their ids.
+    /// Lists a tenant's roles, ordered by ID.
     pub fn roles(&self, tenant: &TenantId, after: Option<&[u8]>, most: usize) -> Result<Page<Role>, StoreError> {
         self.page(&self.keys().of(tenant, Family::Role), after, most, |key, row| decode(key, row).map(Some))
     }
 
-    /// Grants of a tenant that match, ended ones too unless `live_only`, in the order of their ids.
+    /// Lists a tenant's matching grants, ordered by ID. Includes ended grants unless `live_only` is set.
     pub fn grants(
         &self,
         tenant: &TenantId,
@@ -114,7 +114,7 @@ impl Present {
         self.page(&prefix, after, most, |key, row| Ok(Some(decode(key, row)?).filter(wanted)))
     }
 
-    /// Relationships of a tenant that match, with what they hold under, in their order.
+    /// Lists a tenant's matching relationships with their qualifiers, in key order.
     pub fn relationships(
         &self,
         tenant: &TenantId,
@@ -130,7 +130,7 @@ impl Present {
         })
     }
 
-    /// A webhook, and how far it has come.
+    /// Returns a webhook and its delivery progress.
     pub fn webhook(
         &self,
         tenant: &TenantId,
@@ -140,13 +140,13 @@ impl Present {
         Ok(found.zip(self.get(&self.keys().webhook_progress(tenant, webhook))?))
     }
 
-    /// The webhooks of a tenant, in the order of their ids.
+    /// Returns a tenant's webhooks, ordered by ID.
     pub fn webhooks(&self, tenant: &TenantId) -> Result<Vec<Webhook>, StoreError> {
         let prefix = self.keys().of(tenant, Family::Webhook);
         Ok(self.page(&prefix, None, usize::MAX, |key, row| decode(key, row).map(Some))?.items)
     }
 
-    /// The events that a webhook has given up, in the order of the log.
+    /// Lists a webhook's dead-lettered events, in log order.
     pub fn dead_letters(
         &self,
         tenant: &TenantId,
@@ -176,7 +176,8 @@ impl Present {
         page(self.rows_after(prefix, after), prefix.as_bytes().len(), most, decode)
     }
 
-    /// A page of what some lists name, by the ids with which their keys end: each once, in the order of the ids.
+    /// Returns a page of the items in the union of several indexes, deduplicated and ordered by the ID that ends each
+    /// key.
     pub(super) fn page_of_lists<I: FromStr, T>(
         &self,
         lists: &[Key],
@@ -185,7 +186,7 @@ impl Present {
         find: impl Fn(&I) -> Result<Option<T>, StoreError>,
     ) -> Result<Page<T>, StoreError> {
         let (mut items, mut last, mut after) = (Vec::new(), None, after.map(<[u8]>::to_vec));
-        // One more than fits tells whether there is another page.
+        // One extra entry shows whether there is another page.
         let looked_at = most.max(LOOKED_AT_MIN) + 1;
         loop {
             let ends = self.first_ends(lists, after.as_deref(), looked_at)?;
@@ -208,7 +209,7 @@ impl Present {
         }
     }
 
-    /// What the first `most` keys behind `after` end with, of all lists together.
+    /// Returns the first `most` key suffixes after `after`, across all the indexes.
     fn first_ends(&self, lists: &[Key], after: Option<&[u8]>, most: usize) -> Result<BTreeSet<Vec<u8>>, StoreError> {
         let mut ends = BTreeSet::new();
         for list in lists {
@@ -226,7 +227,7 @@ impl Present {
         Ok(ends)
     }
 
-    /// The rows whose keys begin with `prefix`, from behind the one that ends with `after`.
+    /// Returns the rows with `prefix`, starting after the key suffix `after`.
     fn rows_after<'a>(
         &'a self,
         prefix: &Key,

@@ -26,33 +26,34 @@ use super::sum::Sum;
 use crate::codec::DecodeError;
 use crate::resident::Resident;
 
-/// One published version of what checks read. Immutable.
+/// An immutable published version of the data that checks read.
 #[derive(Debug)]
 pub struct View {
-    /// What checks read.
+    /// The in-memory index.
     pub resident: Resident,
     /// The last entry that it includes.
     pub revision: Revision,
-    /// What the database held then; only where tenants are read from it.
+    /// The matching database snapshot. Present only if a tenant is spilled.
     pub(super) still: Option<Arc<Still>>,
-    /// What has changed in them since, if the moment is a later one.
+    /// The relationships changed since `revision`, if the database snapshot is newer.
     pub(super) earlier: Option<Earlier>,
 }
 
 impl View {
-    /// One that is in memory as a whole, or of which nobody asks for more.
+    /// Creates a view without a database snapshot. It must be entirely in memory, or never be used to read a spilled
+    /// tenant.
     pub fn in_memory(resident: Resident, revision: Revision) -> Self {
         Self { resident, revision, still: None, earlier: None }
     }
 
-    /// The newest one, right after its rows were written.
+    /// Creates the latest view. Must be called right after its rows were written.
     pub(super) fn published(resident: Resident, revision: Revision, reads: &Reads) -> Self {
         let still = (resident.spilled() > 0).then(|| Arc::new(Still::now(Arc::clone(&reads.db), reads.keys)));
         Self { resident, revision, still, earlier: None }
     }
 
-    /// What it becomes by changes of one tenant, for questions about that tenant. `None` if its relationships are on disk, where only
-    /// what they were at a revision can be read.
+    /// Returns this view with one tenant's effects applied, for queries about that tenant. Returns `None` if the tenant
+    /// is spilled, because relationships on disk can be read only as of a stored revision.
     pub fn after<'a>(
         &self,
         tenant: &TenantId,
@@ -73,7 +74,7 @@ impl View {
         if !index.is_spilled() {
             return Some(Stored::Resident(index));
         }
-        let still = self.still.as_ref().expect("INVARIANT: readers are given views that tell what is on disk");
+        let still = self.still.as_ref().expect("INVARIANT: a view with a spilled tenant has a database snapshot");
         Some(Stored::Spilled(Spilled { tenant, index, still, earlier: self.earlier.as_ref() }))
     }
 }
@@ -81,22 +82,22 @@ impl View {
 /// One page of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page<T> {
-    /// The items, in their order.
+    /// The items, in order.
     pub items: Vec<T>,
-    /// Where the next page begins, if there is one. Opaque to callers of the interface.
+    /// The cursor for the next page, if there is one. Opaque to API clients.
     pub next: Option<Vec<u8>>,
 }
 
-/// The starts and ends that have come.
+/// The scheduled starts and expirations that are due.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Due {
-    /// Grants that may begin.
+    /// Grants that may start.
     pub starts: Vec<DueStart>,
-    /// Grants that have to end.
+    /// Grants that must end.
     pub ends: Vec<DueEnd>,
-    /// Relationships that have to end.
+    /// Relationships that must expire.
     pub relationships: Vec<DueRelationship>,
-    /// Requests for which it is too late.
+    /// Access requests that have expired.
     pub requests: Vec<DueRequest>,
     /// Access reviews that are due.
     pub access_reviews: Vec<CompleteReview>,
@@ -111,7 +112,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// The rows of the copy that counts now.
+    /// Returns the rows of the current database generation.
     pub(super) fn reads(&self) -> Guard<Arc<Reads>> {
         self.shared.reads.load()
     }
@@ -121,16 +122,16 @@ impl Reader {
         self.shared.view.load()
     }
 
-    /// The version at exactly a revision, for questions about one tenant, if it is published and one of the last 1,000 since
-    /// this process started. One that was not kept is made again: from the one before it that was, and the records of the
-    /// changes between the two. `None` also for a tenant that was on disk then.
+    /// Returns the view at an exact revision, for queries about one tenant, if the revision is published and among the
+    /// last 1,000 since this process started. A version that was not retained is rebuilt from the previous retained one
+    /// and the change records in between. Also returns `None` if the tenant was spilled at that revision.
     pub fn view_at(&self, tenant: &TenantId, revision: Revision) -> Result<Option<Arc<View>>, StoreError> {
         let newest = self.shared.view.load_full();
         if revision >= newest.revision {
             return Ok((revision == newest.revision).then_some(newest));
         }
         let (kept, reads) = {
-            // A copy and its versions are replaced together.
+            // The database and its versions are replaced together, under this lock.
             let versions = self.shared.versions.lock().expect("INVARIANT: nothing panics while holding the versions");
             let after = versions.partition_point(|version| version.revision <= revision);
             let kept = after.checked_sub(1).and_then(|nth| versions.get(nth)).map(Arc::clone);
@@ -179,12 +180,12 @@ impl Reader {
         self.reads().last_stamp()
     }
 
-    /// Whether a node id was used up.
+    /// Whether a node ID has been retired.
     pub fn is_retired(&self, node: NodeId) -> Read<bool> {
         self.reads().is_retired(node)
     }
 
-    /// How leases are granted, and to whom.
+    /// Returns the lease configuration: the parameters and the roster.
     pub fn leases(&self) -> Read<Configuration> {
         self.reads().leases()
     }
@@ -194,7 +195,7 @@ impl Reader {
         Ok(self.reads().get(&self.reads().keys.leader_preference())?.unwrap_or_default())
     }
 
-    /// Who signs certificates of nodes, and who may become one.
+    /// Returns the certificate authorities and join tokens for nodes.
     pub fn trust(&self) -> Read<Trust> {
         self.reads().trust()
     }
@@ -204,12 +205,12 @@ impl Reader {
         self.reads().history_floor()
     }
 
-    /// How far history may be compacted in one go, beyond `after`: up to a change that was made at `by` or before.
+    /// Returns how far past `after` history can be compacted in one step, up to a change made at or before `by`.
     pub fn ripe(&self, after: Revision, by: Timestamp) -> Result<Option<Ripe>, StoreError> {
         compaction::ripe(&self.reads(), after, by)
     }
 
-    /// The state as it was at a revision that is published.
+    /// Returns a reader for the state at a published revision.
     pub fn past(&self, revision: Revision) -> Past {
         Past { reads: self.shared.reads.load_full(), revision }
     }
@@ -219,12 +220,12 @@ impl Reader {
         self.reads().has_relationship(tenant, relationship)
     }
 
-    /// The outcome of an earlier call that is remembered under a key.
+    /// Returns the idempotency record for a key.
     pub fn remembered(&self, key: &MemoryKey) -> Read<Option<Remembered>> {
         self.reads().remembered(key)
     }
 
-    /// The nodes that were let in and whose ids are not used up.
+    /// Returns the nodes that have been admitted and not retired.
     pub fn members(&self) -> Read<BTreeSet<NodeId>> {
         let reads = self.reads();
         let prefix = reads.keys.global(Family::AdmittedNode);
@@ -246,8 +247,9 @@ impl Reader {
         self.reads().get(&self.reads().keys.change(revision))
     }
 
-    /// Up to `most` starts that lie at or before `start_by`, as many requests and access reviews for which it has been too late since then, as many ends of
-    /// locks, which give access as starts do, at or before `start_by`, and as many ends of grants and relationships at or before `end_by`.
+    /// Returns up to `most` due items of each kind. Grant starts, request expirations, access reviews and lock ends are
+    /// due at or before `start_by`; the end of a lock gives access, as a start does. Grant ends and relationship
+    /// expirations are due at or before `end_by`.
     pub fn due(&self, start_by: Timestamp, end_by: Timestamp, most: usize) -> Result<Due, StoreError> {
         let starts = self.due_grants(Family::StartDue, start_by, most)?;
         let starts = starts.into_iter().filter(|(_, grant)| grant.state == GrantState::Scheduled);
@@ -271,7 +273,7 @@ impl Reader {
     fn due_locks(&self, by: Timestamp, most: usize) -> Result<Vec<DueLock>, StoreError> {
         let reads = self.reads();
         reads.due(Family::LockDue, by, most, |tenant, id: LockId| {
-            // Another one may have its id by now.
+            // The ID may have been reused by another lock.
             let lock: Option<Lock> = reads.get(&reads.keys.lock(&tenant, &id))?;
             let lock = lock.filter(|lock| lock.end.is_some_and(|end| end <= by));
             Ok(lock.map(|lock| DueLock { tenant, id, version: lock.created }))
@@ -296,7 +298,8 @@ impl Reader {
     }
 }
 
-/// The first items of rows whose keys begin with `skip` bytes that say nothing.
+/// Collects the first page of items from `rows`. The cursor omits the first `skip` bytes of the key, which all rows
+/// share.
 pub(super) fn page<T>(
     rows: impl Iterator<Item = Result<RawRow, StoreError>>,
     skip: usize,

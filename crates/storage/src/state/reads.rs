@@ -1,6 +1,6 @@
-//! Reading the state as commands do: the latest rows.
+//! Reads of the latest rows, as commands see them.
 //!
-//! Whoever decides reads what is pending over what RocksDB holds; readers are given RocksDB alone.
+//! The apply path reads pending writes overlaid on RocksDB. Other readers see only RocksDB.
 
 use super::folder::Copy;
 use super::hot::Hot;
@@ -21,13 +21,13 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Why a row could not be read or written. The node has to stop: its copy is not to be trusted.
+/// An error from reading or writing a row. The node must stop, because its replica cannot be trusted.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// RocksDB says so.
+    /// RocksDB returned an error.
     #[error("the state store failed")]
     RocksDb(#[from] rocksdb::Error),
-    /// A row does not hold what it should.
+    /// A row cannot be decoded.
     #[error("the row `{}` of the state {}", key.escape_ascii(), remedy(source))]
     Damaged {
         /// The row's key.
@@ -38,7 +38,7 @@ pub enum StoreError {
     },
 }
 
-/// What to do about a row that cannot be read.
+/// Describes an undecodable row and the remedy.
 fn remedy(source: &DecodeError) -> &'static str {
     match source {
         DecodeError::Version { .. } => "was written by a newer version: upgrade this node's binary",
@@ -64,25 +64,25 @@ impl From<StoreError> for Unreadable {
 pub(super) struct Reads {
     pub(super) db: Arc<Copy>,
     pub(super) keys: Keys,
-    /// What only the owner of the store has.
+    /// Pending writes and caches. Only the owner of the store has them.
     pub(super) ahead: Option<Ahead>,
 }
 
-/// What its owner knows beyond what RocksDB says.
+/// The store owner's pending writes and caches, on top of RocksDB.
 #[derive(Default)]
 pub(super) struct Ahead {
     pub(super) pending: Pending,
-    /// What checks read, as of the last change, where it is kept up.
+    /// The in-memory index as of the last change, if it is maintained.
     pub(super) resident: Option<Resident>,
     pub(super) hot: Hot,
     pub(super) oldest: Oldest,
     pub(super) schemas: Schemas,
-    /// What tenants have gained and lost by the change at hand.
+    /// Each tenant's usage change from the current change.
     pub(super) turnovers: BTreeMap<TenantId, Turnover>,
 }
 
 impl Ahead {
-    /// What a relationship held under before the change at hand.
+    /// Looks up a relationship's qualifier as it was before the current change.
     fn qualifier_of(&self, tenant: &TenantId, relationship: &Relationship) -> Known<Qualifier> {
         let index = self.resident.as_ref().and_then(|resident| resident.tenant(tenant));
         match index.filter(|index| !index.is_spilled()) {
@@ -96,12 +96,12 @@ impl Ahead {
 pub(super) type RawRow = (Box<[u8]>, Box<[u8]>);
 
 impl Reads {
-    /// The rows that RocksDB has.
+    /// Creates a reader of the rows in RocksDB.
     pub(super) fn stored(db: Arc<Copy>, keys: Keys) -> Self {
         Self { db, keys, ahead: None }
     }
 
-    /// The same rows, for their owner.
+    /// Creates the owner's reader of the same rows, which also holds pending writes.
     pub(super) fn owned(&self, resident: Option<Resident>) -> Self {
         let ahead = Ahead { resident, ..Ahead::default() };
         Self { db: Arc::clone(&self.db), keys: self.keys, ahead: Some(ahead) }
@@ -136,7 +136,7 @@ impl Reads {
         self.rows_after(prefix, None)
     }
 
-    /// The rows whose keys begin with `prefix`, from behind the one that ends with `after`.
+    /// Returns the rows with `prefix`, starting after the key suffix `after`.
     pub(super) fn rows_after<'a>(
         &'a self,
         prefix: &Key,
@@ -155,7 +155,7 @@ impl Reads {
         merged(self.ahead.as_ref().map(|ahead| &ahead.pending), stored, &first, &end)
     }
 
-    /// The last text of each key that begins with `prefix`, parsed.
+    /// Parses the last string of each key with `prefix`.
     pub(super) fn last_texts<T: std::str::FromStr>(&self, prefix: &Key) -> impl Iterator<Item = Result<T, StoreError>> {
         let skip = prefix.as_bytes().len();
         self.rows(prefix).map(move |row| {
@@ -165,12 +165,12 @@ impl Reads {
         })
     }
 
-    /// The locks of a tenant, in the order of their ids.
+    /// Returns a tenant's locks, ordered by ID.
     pub(super) fn locks_of(&self, tenant: &TenantId) -> Result<Vec<Lock>, StoreError> {
         super::past::decoded(self.rows(&self.keys.of(tenant, Family::Lock)))
     }
 
-    /// The starts and ends of a tenant's grants that are still to come.
+    /// Returns the start and end times of a tenant's live grants.
     pub(super) fn dues_of(&self, tenant: &TenantId) -> Result<Vec<(Family, Timestamp, GrantId)>, StoreError> {
         let mut dues = Vec::new();
         for id in self.last_texts::<GrantId>(&self.keys.of(tenant, Family::GrantByRole)) {
@@ -261,7 +261,7 @@ impl Reads {
         Ok(tuples)
     }
 
-    /// What a relationship holds under, if it is stored.
+    /// Returns a relationship's qualifier, if the relationship is stored.
     pub(super) fn qualifier_of(
         &self,
         tenant: &TenantId,
@@ -276,7 +276,7 @@ impl Reads {
         self.raw(&key)?.map(|value| qualifier(key.as_bytes(), &value)).transpose()
     }
 
-    /// The row of a relationship, while a change is written: what the change has written already counts.
+    /// Reads a relationship's row while a change is being written, including that change's earlier writes.
     pub(super) fn tuple_row(
         &self,
         tenant: &TenantId,
@@ -292,10 +292,10 @@ impl Reads {
         Ok(self.raw(key)?.map(Cow::into_owned))
     }
 
-    /// The ends of a tenant's relationships that are still to come.
+    /// Returns the expiry-index keys of a tenant's relationships.
     pub(super) fn tuple_dues_of(&self, tenant: &TenantId) -> Result<Vec<Key>, StoreError> {
         if self.raw(&self.keys.schema(tenant))?.is_none() {
-            // Without a schema none has an end, and there is no need to walk over them.
+            // Without a schema no relationship can expire, so the scan is unnecessary.
             return Ok(Vec::new());
         }
         let prefix = self.keys.of(tenant, Family::Tuple);
@@ -316,13 +316,13 @@ impl Reads {
     }
 }
 
-/// The start and the end of a grant, whether or not it still waits for them.
+/// Returns the start and end times of a grant, whether or not they have passed.
 pub(super) fn dues_of(grant: &Grant) -> impl Iterator<Item = (Family, Timestamp, GrantId)> {
     let due = |family, at: Option<Timestamp>| at.map(|at| (family, at, grant.id.clone()));
     due(Family::StartDue, grant.window.start).into_iter().chain(due(Family::EndDue, grant.window.end))
 }
 
-/// A relationship from the texts of its key.
+/// Parses a relationship from the strings of its key.
 fn relationship(texts: &[&str], by_subject: bool) -> Option<Relationship> {
     match (by_subject, texts) {
         (false, [object_type, key, relation, subject]) => {
@@ -333,7 +333,7 @@ fn relationship(texts: &[&str], by_subject: bool) -> Option<Relationship> {
     }
 }
 
-/// What the row of a relationship says that it holds under. That of one that holds always says nothing.
+/// Decodes the qualifier from a relationship's row. The row of an unconditional relationship is empty.
 pub(super) fn qualifier(key: &[u8], value: &[u8]) -> Result<Qualifier, StoreError> {
     let damaged = |source| StoreError::Damaged { key: key.to_vec(), source };
     if row::is_empty(value).map_err(damaged)? {
@@ -342,7 +342,7 @@ pub(super) fn qualifier(key: &[u8], value: &[u8]) -> Result<Qualifier, StoreErro
     row::decode(value).map_err(damaged)
 }
 
-/// A tuple from a row by resource, whose texts begin after `skip` bytes of its key.
+/// Decodes a tuple from a row of the by-resource table. The key's strings begin after `skip` bytes.
 pub(super) fn whole_tuple(key: &[u8], skip: usize, value: &[u8]) -> Result<Tuple, StoreError> {
     let relationship = relationship(&texts(key, skip), false);
     let damaged = || StoreError::Damaged { key: key.to_vec(), source: DecodeError::Empty };

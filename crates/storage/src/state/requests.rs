@@ -1,10 +1,10 @@
-//! The lists by which requests for access are found, so that nobody has to go through all of them.
+//! Secondary indexes for access requests, which avoid scanning all of them.
 //!
-//! A request is in the lists of whoever made it and of whoever is to have the role. As long as it is open it is also in those of
-//! whoever is asked about it now, and in that of its entitlement. All of it follows from requests and entitlements. So it is no
-//! part of the state hash, and a copy that lacks it, because an older build wrote it, makes it when it opens.
+//! A request is indexed by its requester and its beneficiary. While it is open, it is also indexed by its current
+//! reviewers and its entitlement. The indexes are derived from requests and entitlements, so they are not part of the
+//! state hash. A replica that lacks them, because an older build wrote it, builds them when it opens.
 //!
-//! INVARIANT: the rows of a request are those of [`Keys::lists_of`], by its entitlement as it is now.
+//! INVARIANT: the index rows of a request are those of [`Keys::lists_of`] for the current version of its entitlement.
 
 use std::collections::BTreeSet;
 
@@ -22,31 +22,31 @@ use super::reads::{Reads, StoreError};
 use super::row;
 use crate::log::LogId;
 
-/// The row that says in which layout the lists are, and as of which entry. An older build leaves it behind when it writes, and no
-/// snapshot brings one, since its sender may be of such a build.
+/// The name of the row that records the layout of the indexes and the entry that they are current for. An older build
+/// does not update it when it writes. Snapshots do not include it, because the sender may be such a build.
 pub(super) const MARK: &str = "lists";
-/// The layout that this build keeps. Another number has every copy make its lists anew.
+/// The index layout of this build. Changing the number makes every replica rebuild its indexes.
 const LAYOUT: u32 = 1;
-/// How much is written at a time while they are made, in bytes.
+/// The write batch size while rebuilding the indexes, in bytes.
 const BATCH_BYTES: usize = 4 * 1_024 * 1_024;
 
-/// Some requests, as somebody looks for them.
+/// An index of access requests.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum List<'a> {
-    /// All that somebody made, or was to have the role by.
+    /// All requests with this subject as requester or beneficiary.
     Of(&'a Subject),
-    /// The open ones of these.
+    /// Open requests with this subject as requester or beneficiary.
     OpenOf(&'a Subject),
-    /// The open ones by an entitlement.
+    /// Open requests for an entitlement.
     OpenBy(&'a EntitlementId),
-    /// Those that wait for somebody, or for somebody of a group.
+    /// Requests that await this reviewer or a member of this group.
     WaitingFor(&'a Subject),
-    /// Those that wait for one of so many that they are not in the list of each.
+    /// Requests with too many possible reviewers to index under each.
     WaitingForMany,
 }
 
 impl Keys {
-    /// The beginning of the keys of a list; the id of a request follows.
+    /// Returns the key prefix of an index. A request ID follows it.
     pub(super) fn requests(self, tenant: &TenantId, list: List<'_>) -> Key {
         let key = self.of(tenant, Family::RequestList);
         match list {
@@ -58,7 +58,7 @@ impl Keys {
         }
     }
 
-    /// The rows by which a request is found, if its entitlement is this.
+    /// Returns the index keys of a request, given its entitlement.
     pub(super) fn lists_of(
         self,
         tenant: &TenantId,
@@ -71,7 +71,7 @@ impl Keys {
             lists.extend(persons.map(List::OpenOf));
             lists.push(List::OpenBy(&request.entitlement));
             let reviewers: BTreeSet<&Subject> = entitlement.into_iter().flat_map(|one| asked(request, one)).collect();
-            // A step may name thousands, and a request must not take a row for each.
+            // An approval step may name thousands of reviewers, and a request must not need a row for each.
             if reviewers.len() > limit::ENTITLEMENT_ENTRIES_MAX {
                 lists.push(List::WaitingForMany);
             } else {
@@ -83,8 +83,8 @@ impl Keys {
 }
 
 impl Present {
-    /// Requests of a tenant that match and of which `is_wanted` is true, in the order of their ids. If that is so only of open ones
-    /// that wait for somebody, `reviewers` are who that may be, and others need not be looked at.
+    /// Lists a tenant's requests that match `filter` and satisfy `is_wanted`, ordered by ID. If only open requests that
+    /// await certain reviewers can match, passing those as `reviewers` avoids scanning the others.
     pub fn access_requests(
         &self,
         tenant: &TenantId,
@@ -96,7 +96,7 @@ impl Present {
         let keys = self.keys();
         let wanted = |request: &AccessRequest| filter.matches(request) && is_wanted(request);
         let list = |list| keys.requests(tenant, list);
-        // The shortest lists that hold all of them; the rest of the filter is checked on each request.
+        // Use the narrowest indexes that contain all matches. The rest of the filter is checked on each request.
         let lists = match (filter, reviewers) {
             (RequestFilter { of: Some(person), open: true, .. }, _) => vec![list(List::OpenOf(person))],
             (RequestFilter { of: Some(person), open: false, .. }, _) => vec![list(List::Of(person))],
@@ -114,12 +114,12 @@ impl Present {
     }
 }
 
-/// What the row [`MARK`] holds once the lists are as of an entry.
+/// Returns the value of the [`MARK`] row when the indexes are current as of an entry.
 pub(super) fn mark(index: u64) -> (u32, u64) {
     (LAYOUT, index)
 }
 
-/// Makes the lists anew, unless they are as of the last entry.
+/// Rebuilds the indexes, unless they are current as of the last applied entry.
 pub(super) fn bring_up(reads: &Reads, applied: Option<LogId>) -> Result<(), StoreError> {
     let Some(LogId { index, .. }) = applied else { return Ok(()) };
     let (key, mark) = (reads.keys.global(Family::Meta).text(MARK), mark(index));
@@ -130,7 +130,7 @@ pub(super) fn bring_up(reads: &Reads, applied: Option<LogId>) -> Result<(), Stor
         let (key, row) = row?;
         list_all(reads, &decode::<Tenant>(&key, &row)?.id)?;
     }
-    // It comes last: whatever a crash leaves behind without it is made again.
+    // The marker is written last, so a rebuild interrupted by a crash is repeated.
     Ok(reads.db.put(key.as_bytes(), row::encode(Revision(index), &mark))?)
 }
 

@@ -1,4 +1,4 @@
-//! Rows: a value and the revision at which it became so.
+//! Row encoding: a value and the revision at which it was written.
 
 use portcullis_model::Revision;
 use serde::Serialize;
@@ -21,13 +21,13 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError
     codec::decode(bytes.get(REVISION_BYTES..).unwrap_or_default())
 }
 
-/// The revision at which a row became what it is.
+/// Returns the revision at which a row was written.
 pub(super) fn revision(bytes: &[u8]) -> Result<Revision, DecodeError> {
     let revision = bytes.first_chunk::<REVISION_BYTES>().ok_or(DecodeError::Empty)?;
     Ok(Revision(u64::from_be_bytes(*revision)))
 }
 
-/// Whether a row holds nothing but where it was written.
+/// Whether a row has a revision but an empty value.
 pub(super) fn is_empty(bytes: &[u8]) -> Result<bool, DecodeError> {
     let value = bytes.get(REVISION_BYTES..).ok_or(DecodeError::Empty)?;
     Ok(value.len() == codec::VERSION_BYTES)

@@ -1,4 +1,5 @@
-//! Schemas, compiled: every write of relationships asks for one, and compiling costs more than all the rest.
+//! A cache of compiled schemas. Every relationship write needs one, and compiling costs more than the rest of the
+//! write.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -7,10 +8,10 @@ use foldhash::fast::FixedState;
 use portcullis_model::{Revision, TenantId};
 use portcullis_schema::Schema;
 
-/// How many are kept; once there are more, all go, and what is asked for next comes again.
+/// The maximum number of cached schemas. When it is reached, the cache is cleared and refilled on demand.
 const KEPT_MAX: usize = 100;
 
-/// The last schema of each tenant, and where it was written. A row that was written elsewhere is another schema.
+/// Each tenant's latest schema and the revision that wrote it. A row with a different revision is a different schema.
 #[derive(Default)]
 pub(super) struct Schemas {
     by_tenant: Mutex<HashMap<TenantId, (Revision, Schema), FixedState>>,

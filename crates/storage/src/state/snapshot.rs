@@ -1,11 +1,11 @@
-//! Snapshots: the whole state as of one entry, frozen, and sent to another node in pieces.
+//! Snapshots: the complete state as of one entry, sent to another node in chunks.
 //!
-//! A snapshot is a checkpoint of the database: hard links, so making one costs a flush and no copy. It is sent as its
-//! rows, sorted by key and cut into pieces with a checksum each. A piece says behind which key it begins, so that
-//! whoever was interrupted goes on where the receiver stopped. The receiver writes them into a database of its own and
-//! believes them only when all rows together have the state hash that was announced.
+//! A snapshot is a RocksDB checkpoint. It uses hard links, so creating one costs a flush but no copy. It is sent as
+//! rows, sorted by key and split into chunks, each with a checksum. A chunk names the key after which it begins, so an
+//! interrupted transfer resumes where the receiver stopped. The receiver writes the rows to a separate database, and
+//! accepts it only if all rows together have the announced state hash.
 //!
-//! Rows that are about one copy alone ([`Family::Meta`]) are not sent; what they say is in the [`Header`].
+//! Replica-local rows ([`Family::Meta`]) are not sent. The [`Header`] carries their information.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,13 +22,13 @@ use super::sum::Sum;
 use crate::codec;
 use crate::log::LogId;
 
-/// Rows in one piece take about this many bytes; one row always fits.
+/// The approximate size of a chunk, in bytes. One row always fits.
 const PIECE_BYTES: usize = 1_024 * 1_024;
 
-/// What a snapshot is of.
+/// Snapshot metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
-    /// The term and the place of the last entry that it includes; `None` before the first.
+    /// The term and index of the last included entry, or `None` before the first entry.
     pub applied: Option<(u64, u64)>,
     /// The membership as of that entry, in the form that the store was given.
     pub membership: Option<Vec<u8>>,
@@ -47,10 +47,10 @@ impl Header {
     }
 }
 
-/// Some rows of a snapshot.
+/// A chunk of snapshot rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Piece {
-    /// The key behind which the rows begin; `None` is the beginning.
+    /// The key after which the rows begin, or `None` for the first chunk.
     pub after: Option<Vec<u8>>,
     /// The rows, as [`codec`] writes a list of pairs.
     pub rows: Vec<u8>,
@@ -69,7 +69,7 @@ impl Piece {
     }
 }
 
-/// A frozen copy. Cheap to clone; its folder goes with the last clone.
+/// A database checkpoint. Cheap to clone; its directory is deleted with the last clone.
 #[derive(Clone)]
 pub struct Snapshot {
     header: Header,
@@ -77,14 +77,14 @@ pub struct Snapshot {
 }
 
 struct Frozen {
-    // The order counts: the database is closed before its folder goes.
+    // Field order matters: the database must be closed before its directory is deleted.
     db: DB,
     keys: Keys,
     _folder: Removal,
 }
 
 impl Snapshot {
-    /// Takes over a checkpoint.
+    /// Opens a checkpoint and takes ownership of its directory.
     pub(super) fn open(header: Header, keys: Keys, path: &Path, options: &Options) -> Result<Self, StoreError> {
         let folder = Removal::new(path.to_owned(), true);
         let mut rocks = RocksOptions::default();
@@ -93,12 +93,12 @@ impl Snapshot {
         Ok(Self { header, frozen: Arc::new(Frozen { db, keys, _folder: folder }) })
     }
 
-    /// What it is of.
+    /// Returns the snapshot's header.
     pub fn header(&self) -> &Header {
         &self.header
     }
 
-    /// The rows behind a key. Blocks on the disk.
+    /// Returns the chunk that begins after a key. Blocks on disk I/O.
     pub fn piece(&self, after: Option<Vec<u8>>) -> Result<Piece, StoreError> {
         let Frozen { db, keys, .. } = &*self.frozen;
         let group = Key::group(keys.group);

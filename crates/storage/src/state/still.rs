@@ -1,4 +1,4 @@
-//! The database as it was at one moment.
+//! A point-in-time RocksDB snapshot.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::reads::StoreError;
 type Frozen<'a> = SnapshotWithThreadMode<'a, DB>;
 
 self_cell!(
-    /// A database, and a frozen view of it.
+    /// A database and a snapshot that borrows it.
     struct Held {
         owner: Arc<Copy>,
         #[covariant]
@@ -24,15 +24,15 @@ self_cell!(
     }
 );
 
-/// The database as it was at one moment, for as long as somebody holds it. What is written or compacted later changes
-/// nothing here; the space that it would free stays taken meanwhile.
+/// A point-in-time snapshot of the database. Later writes and compactions do not affect it, and the space that they
+/// would free stays in use until it is dropped.
 pub(crate) struct Still {
     held: Held,
     pub(super) keys: Keys,
 }
 
 impl Still {
-    /// This moment.
+    /// Takes a snapshot of the current contents.
     pub(super) fn now(copy: Arc<Copy>, keys: Keys) -> Self {
         Self { held: Held::new(copy, |copy| copy.snapshot()), keys }
     }
@@ -42,12 +42,12 @@ impl Still {
         Ok(self.held.borrow_dependent().get_pinned(key.as_bytes())?)
     }
 
-    /// Rows, one after the other.
+    /// Returns an iterator over the rows.
     pub(super) fn iterate(&self, from: IteratorMode<'_>, options: ReadOptions) -> DBIteratorWithThreadMode<'_, DB> {
         self.held.borrow_dependent().iterator_opt(from, options)
     }
 
-    /// All rows, to be sought in.
+    /// Returns a seekable raw iterator over all rows.
     pub(super) fn rows(&self) -> DBRawIteratorWithThreadMode<'_, DB> {
         self.held.borrow_dependent().raw_iterator()
     }

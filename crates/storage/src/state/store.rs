@@ -1,4 +1,4 @@
-//! Applying commands to the copy of this node.
+//! Applies commands to this node's replica.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -28,20 +28,21 @@ use crate::resident::{Resident, TenantIndex};
 
 /// How many state hashes are kept, so that nodes at different positions can be compared.
 const HASHES_KEPT: usize = 10_000;
-/// How many versions are kept for reads at an exact revision. Those between two are made again from the change records,
-/// so these must be there for as long.
+/// How many versions are retained for reads at an exact revision. Versions in between are rebuilt from the change
+/// records, which must therefore be available for as long.
 const VERSIONS_KEPT: usize = 64;
-/// How many changes lie between two versions that are kept. Keeping one costs a copy of whatever the next changes.
+/// The number of changes between two retained versions. Retaining a version costs a copy of everything that the next
+/// change modifies.
 const VERSIONS_APART: u64 = 16;
-/// How long it takes until it is looked again whether somebody still reads what was spilled.
+/// The interval for polling whether a spilled index still has readers.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
-/// How much may be pending within one batch of entries, in bytes.
+/// The size in bytes at which pending writes are flushed within one batch of entries.
 const PENDING_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 
-/// Why a node cannot go on applying; it has to stop.
+/// An error from applying an entry. The node must stop.
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
-    /// The machine cannot decide.
+    /// The state machine cannot apply the command.
     #[error(transparent)]
     Fault(#[from] Fault),
     /// The store cannot be read or written.
@@ -49,31 +50,32 @@ pub enum ApplyError {
     Store(#[from] StoreError),
 }
 
-/// Why a snapshot is not installed; the node has to stop, and starts again with the copy that it had.
+/// An error from installing a snapshot. The node must stop, and restarts with its previous state.
 #[derive(Debug, thiserror::Error)]
 pub enum InstallError {
     /// The folder cannot be changed.
-    #[error("the snapshot cannot become `{}`", path.display())]
+    #[error("the snapshot cannot be installed as `{}`", path.display())]
     Folder {
-        /// The folder that it was to become.
+        /// The destination directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// What was received cannot be opened.
+    /// The received snapshot cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
 }
 
-/// The copy of this node. It has one owner, the task that applies the log.
+/// This node's replica of the state. Its only owner is the task that applies the log.
 pub struct Store {
     pub(super) reads: Reads,
-    /// Whether what is pending holds whole entries only. It does not after a failure.
+    /// Whether the pending writes contain only complete entries. False after a failure.
     pub(super) whole: bool,
-    /// The change whose leaf is not written yet: none, unless that rule is broken on purpose.
+    /// The change with an audit leaf that has not been written yet. `None` unless the `LeafOutsideBatch` mutant is
+    /// enabled.
     pub(super) leafless: Option<Box<Change>>,
-    /// How many changes came since a version was kept.
+    /// The number of changes since the last retained version.
     pub(super) changes: u64,
     pub(super) applied: Option<LogId>,
     pub(super) membership: Option<Vec<u8>>,
@@ -86,12 +88,12 @@ pub struct Store {
     pub(super) snapshots: u64,
 }
 
-/// What the owner of the store shares with readers.
+/// State shared between the store's owner and readers.
 pub(super) struct Shared {
     pub(super) reads: ArcSwap<Reads>,
     pub(super) view: ArcSwap<View>,
     pub(super) hashes: std::sync::Mutex<VecDeque<(Revision, Sum)>>,
-    /// Versions after some of the last entries, published or not; readers are given published ones only.
+    /// Retained versions for some recent entries, published or not. Readers receive only published ones.
     pub(super) versions: std::sync::Mutex<VecDeque<Arc<View>>>,
 }
 
@@ -105,7 +107,8 @@ fn push_bounded<T>(queue: &std::sync::Mutex<VecDeque<T>>, item: T, most: usize) 
 }
 
 impl Shared {
-    /// Shows another copy to readers. What was kept of the old one is of other entries, and goes.
+    /// Switches readers to a new database, and discards the old one's hashes and versions, which belong to other
+    /// entries.
     fn start_anew(&self, reads: Reads, view: Arc<View>, sum: Sum) {
         let mut hashes = self.hashes.lock().expect("INVARIANT: nothing panics while holding the hashes");
         let mut versions = self.versions.lock().expect("INVARIANT: nothing panics while holding the versions");
@@ -132,11 +135,11 @@ impl Store {
         Reader { shared: Arc::clone(&self.shared) }
     }
 
-    /// Carries out the command at `id`. Nothing of it can be read before [`Store::publish`].
+    /// Applies the command at `id`. Its effects are not visible until [`Store::publish`].
     ///
     /// # Panics
     ///
-    /// When `id` does not follow the last applied entry: the caller has lost its place.
+    /// If `id` is not after the last applied entry, which is a bug in the caller.
     pub fn apply(&mut self, id: LogId, envelope: Envelope) -> Result<Applied, ApplyError> {
         let version = envelope.version;
         let applied = portcullis_machine::apply(&self.reads, Revision(id.index), envelope)?;
@@ -144,7 +147,7 @@ impl Store {
         let turnovers = self.reads.ahead.as_mut().map(|ahead| std::mem::take(&mut ahead.turnovers));
         let is_erasure = |effect: &Effect| matches!(effect, Effect::EraseSubject { .. });
         if applied.change.effects.iter().any(is_erasure) {
-            // No version may be made again from one that has the name and records that do not.
+            // Do not rebuild versions from a retained one that contains the erased name and change records that do not.
             self.shared.versions.lock().expect("INVARIANT: nothing panics while holding the versions").clear();
         }
         let resident = self.resident_mut();
@@ -166,7 +169,8 @@ impl Store {
         Ok(applied)
     }
 
-    /// Spills what there is no room for. Versions that still hold it go, so that the room is there.
+    /// Spills tenants that exceed the memory budget, and drops the retained versions that still hold them so that the
+    /// memory is freed.
     pub(super) fn spill(&mut self) {
         let budget = self.options.memory_budget_bytes;
         let spilled = load::keep_to(self.resident_mut(), budget);
@@ -178,17 +182,17 @@ impl Store {
         }
     }
 
-    /// Moves past an entry that changes nothing.
+    /// Applies an entry that has no command.
     pub fn apply_blank(&mut self, id: LogId) -> Result<(), ApplyError> {
         self.write(id, None, None)
     }
 
-    /// Moves past an entry that changes the membership; what its bytes mean is the caller's affair.
+    /// Applies a membership entry. The bytes are opaque to the store.
     pub fn apply_membership(&mut self, id: LogId, membership: Vec<u8>) -> Result<(), ApplyError> {
         self.write(id, Some(membership), None)
     }
 
-    /// Writes everything that was applied so far, and lets readers see it.
+    /// Writes everything applied so far and makes it visible to readers.
     pub fn publish(&mut self) -> Result<(), StoreError> {
         self.flush()?;
         let view = View::published(self.resident().clone(), self.revision(), &self.reads);
@@ -197,11 +201,11 @@ impl Store {
         Ok(())
     }
 
-    /// Writes what is pending, as one batch.
+    /// Writes the pending rows as one batch.
     ///
     /// # Panics
     ///
-    /// When an entry failed half way: its node must not go on.
+    /// If an entry failed partway, after which the node must not continue.
     fn flush(&mut self) -> Result<(), StoreError> {
         assert!(self.whole, "INVARIANT: nothing is written after a failure");
         let ahead = self.reads.ahead.as_mut().expect("INVARIANT: the store owns its rows");
@@ -213,8 +217,8 @@ impl Store {
         Ok(())
     }
 
-    /// Freezes the state as of the last applied entry. Everything up to there survives a power loss on return, so the
-    /// log may be purged up to it. Blocks for as long as a flush takes.
+    /// Creates a snapshot as of the last applied entry. On return, the state up to that entry is durable, so the log
+    /// may be purged up to it. Blocks for the duration of a flush.
     pub fn snapshot(&mut self) -> Result<Snapshot, StoreError> {
         self.options.points.pass(Point::SnapshotBuildBegun);
         self.flush()?;
@@ -232,8 +236,7 @@ impl Store {
         Snapshot::open(header, self.reads.keys, &path, &self.options)
     }
 
-    /// Merges all tables into those that they become in time, so that what they take can be told. Blocks for as long as
-    /// that takes.
+    /// Fully compacts the database, so that its steady-state size can be measured. Blocks until done.
     pub fn merge_tables(&mut self) -> Result<(), StoreError> {
         self.flush()?;
         self.reads.db.flush()?;
@@ -241,13 +244,13 @@ impl Store {
         Ok(())
     }
 
-    /// Where snapshots of other nodes are received.
+    /// Returns the receiver for snapshots from other nodes.
     pub fn inbox(&self) -> Inbox {
         Inbox { folder: self.folder.clone(), options: self.options.clone() }
     }
 
-    /// Replaces the whole copy by a snapshot. Readers see it from then on; the old copy goes with its last reader. After
-    /// a crash at any moment one of the two is there as a whole.
+    /// Replaces the whole replica with a snapshot. Readers see it from then on, and the old database is deleted when
+    /// its last reader finishes. A crash at any point leaves one of the two intact.
     pub fn install(&mut self, received: &Received) -> Result<(), InstallError> {
         let (generation, from) = (self.generation + 1, received.removal.path());
         let path = self.folder.generation(generation);
@@ -276,19 +279,19 @@ impl Store {
 
     fn resident(&self) -> &Resident {
         let ahead = self.reads.ahead.as_ref();
-        ahead.and_then(|ahead| ahead.resident.as_ref()).expect("INVARIANT: the store keeps up what checks read")
+        ahead.and_then(|ahead| ahead.resident.as_ref()).expect("INVARIANT: the store maintains the in-memory index")
     }
 
     pub(super) fn resident_mut(&mut self) -> &mut Resident {
         let ahead = self.reads.ahead.as_mut();
-        ahead.and_then(|ahead| ahead.resident.as_mut()).expect("INVARIANT: the store keeps up what checks read")
+        ahead.and_then(|ahead| ahead.resident.as_mut()).expect("INVARIANT: the store maintains the in-memory index")
     }
 
     fn revision(&self) -> Revision {
         Revision(self.applied.map_or(0, |id| id.index))
     }
 
-    /// Writes the rows of an entry: of its change, if it is one, with the version of its command.
+    /// Writes the rows of an entry, including its change and command version if it has a command.
     pub(super) fn write(
         &mut self,
         id: LogId,
@@ -330,8 +333,8 @@ impl Store {
     }
 }
 
-/// Frees what was spilled once nobody reads it any more. That may take seconds, for which neither applying nor a reader may
-/// be held up, so it is a thread's only work.
+/// Frees spilled indexes once they have no readers. Freeing may take seconds, which must not stall apply or a reader,
+/// so it runs on a dedicated thread.
 fn let_go(spilled: Vec<Arc<TenantIndex>>, versions: VecDeque<Arc<View>>) {
     let free = move || {
         drop(versions);
@@ -341,11 +344,11 @@ fn let_go(spilled: Vec<Arc<TenantIndex>>, versions: VecDeque<Arc<View>>) {
             }
         }
     };
-    // Without a thread it is freed by whoever comes last.
+    // If the thread cannot be spawned, the last reference frees the memory.
     let _ = std::thread::Builder::new().name("spilled".to_owned()).spawn(free);
 }
 
-/// Carries out an effect on what checks read.
+/// Applies an effect to the in-memory index.
 pub(super) fn update(resident: &mut Resident, effect: &Effect) {
     match effect {
         Effect::PutTenant(tenant) => resident.put_tenant(&tenant.id),
@@ -389,7 +392,7 @@ pub(super) fn update(resident: &mut Resident, effect: &Effect) {
     }
 }
 
-/// A schema that was stored.
+/// Compiles a stored schema.
 pub(super) fn compiled(schema: &StoredSchema) -> Schema {
-    portcullis_schema::compile(&schema.text).expect("INVARIANT: a schema is stored only if it is sound")
+    portcullis_schema::compile(&schema.text).expect("INVARIANT: only valid schemas are stored")
 }

@@ -1,8 +1,8 @@
-//! The state hash: a sum over rows, so that one change costs one addition and not a walk over everything.
+//! The state hash: a sum of row hashes, so that a change costs one addition rather than a full scan.
 //!
-//! Each row is hashed with SHA-256 and the digests are added up, lane by lane and modulo 2^64. Equal sets of rows have
-//! equal sums whatever the order in which they came. The sum finds copies that have come apart by accident; against
-//! somebody who forges rows on purpose stands the audit log, not this.
+//! Each row is hashed with SHA-256, and the digests are added lane by lane modulo 2^64. Equal sets of rows have equal
+//! sums regardless of order. The hash detects replicas that have diverged by accident. It does not protect against
+//! deliberately forged rows; the audit log does.
 
 use sha2::{Digest, Sha256};
 
@@ -29,7 +29,7 @@ impl Sum {
         Self(std::array::from_fn(|lane| self.0[lane].wrapping_add(other.0[lane])))
     }
 
-    /// Takes rows away.
+    /// Subtracts rows.
     #[must_use]
     pub fn minus(self, other: Self) -> Self {
         Self(std::array::from_fn(|lane| self.0[lane].wrapping_sub(other.0[lane])))
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn order_does_not_matter_and_removal_undoes() {
+    fn sum_is_commutative_and_invertible() {
         let (a, b) = (Sum::of_row(b"a", b"1"), Sum::of_row(b"b", b"2"));
         assert_eq!(a.plus(b), b.plus(a));
         assert_eq!(a.plus(b).minus(b), a);

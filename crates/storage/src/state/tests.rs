@@ -1,4 +1,4 @@
-//! The copy of a node against the state in memory, and against itself by other ways.
+//! Compares the state store with the in-memory reference state, and with the same state reached by other paths.
 
 mod batches;
 mod changes;
@@ -39,7 +39,7 @@ const NOW: Timestamp = Timestamp(1_800_000_000_000);
 const ERROR_MS: u64 = 250;
 const KEYS: Keys = Keys { group: GroupId::FIRST };
 
-/// A folder of a store, gone with the test, in memory where there is such a place.
+/// Creates a temporary store directory, in memory if possible.
 fn folder() -> TempDir {
     let memory = Path::new("/dev/shm");
     if memory.is_dir() { tempfile::tempdir_in(memory).unwrap() } else { tempfile::tempdir().unwrap() }
@@ -49,9 +49,9 @@ fn open(path: &Path) -> Store {
     open_within(path, u64::MAX)
 }
 
-/// Opens a store in so much memory; in none, every relationship is read from the disk.
+/// Opens a store with a memory budget. With a budget of 0, all relationships are read from disk.
 fn open_within(path: &Path, memory_budget_bytes: u64) -> Store {
-    // So little that tables are written during a test.
+    // Small enough that SST files are written during a test.
     let options = Options { write_buffer_bytes: 64 * 1_024, memory_budget_bytes, ..Options::new(GroupId::FIRST) };
     Store::open(path, &options, &mut |_| {}).unwrap()
 }
@@ -111,7 +111,7 @@ fn touch(text: &str) -> Update {
     Update::Touch(text.parse().unwrap())
 }
 
-/// A store that is given commands one after the other.
+/// A test fixture that applies commands to a store in sequence.
 struct Bench {
     folder: TempDir,
     store: Store,
@@ -123,7 +123,7 @@ impl Bench {
         Self::within(u64::MAX)
     }
 
-    /// An empty store in so much memory.
+    /// Creates an empty store with a memory budget.
     fn within(memory_budget_bytes: u64) -> Self {
         let folder = folder();
         let store = open_within(folder.path(), memory_budget_bytes);
@@ -144,7 +144,7 @@ impl Bench {
         applied
     }
 
-    /// Applies a command that must not be refused, and returns where.
+    /// Applies a command that must succeed, and returns its revision.
     fn done(&mut self, envelope: Envelope) -> Revision {
         let applied = self.apply(envelope);
         assert!(applied.result.is_ok(), "{:?}", applied.result);
@@ -154,7 +154,7 @@ impl Bench {
     fn reopen(&mut self) {
         let path = self.folder.path().to_owned();
         let budget = self.store.options.memory_budget_bytes;
-        // The database has one owner at a time.
+        // The database can be open only once at a time.
         replace(&mut self.store, || open_within(&path, budget));
     }
 }
@@ -166,7 +166,7 @@ fn replace(store: &mut Store, make: impl FnOnce() -> Store) {
     *store = make();
 }
 
-/// All rows of the database of a store but those about this copy alone, in order.
+/// Returns all rows of a store except the replica-local ones, in order.
 fn rows(store: &Store) -> Vec<(Vec<u8>, Vec<u8>)> {
     let meta = KEYS.global(Family::Meta);
     let group = Key::group(GroupId::FIRST);
@@ -182,7 +182,7 @@ fn in_time() -> bool {
     false
 }
 
-/// What a version answers: every subject, permission and object of the tests, in every tenant.
+/// Returns a view's decisions for every test subject, permission and object, in every tenant.
 fn answers(view: &View) -> Vec<(String, Bounds)> {
     let clock = Some(Clock { reading: NOW, error_ms: ERROR_MS });
     let mut answers = Vec::new();
@@ -209,7 +209,7 @@ fn answers(view: &View) -> Vec<(String, Bounds)> {
     answers
 }
 
-/// Checks in a tenant, wherever it is, with what is in doubt in it.
+/// Runs a check on a resident or spilled tenant, with an optional pending-write overlay.
 fn judge(
     stored: Stored<'_>,
     doubts: Option<&TenantDoubts>,
@@ -232,9 +232,10 @@ fn judge(
     }
 }
 
-/// What a newer build wrote is told apart from what is damaged: the one wants another binary, the other another copy.
+/// A row from a newer build is distinguished from a corrupt one: the first needs a new binary, the second a new
+/// replica.
 #[test]
-fn a_row_of_a_newer_format_is_refused_as_such() {
+fn newer_row_format_is_distinguished_from_corruption() {
     let mut bench = Bench::new();
     let (row, path) = (KEYS.tenant(&TenantId::default_tenant()), bench.folder.path().to_owned());
     let whole = bench.store.reads.raw(&row).unwrap().unwrap().into_owned();
@@ -242,7 +243,7 @@ fn a_row_of_a_newer_format_is_refused_as_such() {
         (2, "was written by a newer version: upgrade this node's binary"),
         (0, "is damaged: stop the node, wipe its data folder and let it join again under a new node id"),
     ] {
-        // The version stands behind the revision.
+        // The version byte follows the revision.
         let mut value = whole.clone();
         value[8] = byte;
         if byte == 0 {

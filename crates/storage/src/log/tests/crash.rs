@@ -1,13 +1,13 @@
-//! The writer stops at each of its steps, as if the machine had died there.
+//! Simulates a machine crash at each step of the writer.
 
 use super::*;
 
 const STEPS: [Point; 3] = [Point::LogBatchBeforeSync, Point::LogBatchSynced, Point::LogAckedWritten];
 
-/// Something that was under way when the machine died.
+/// Submits the operation that is in flight at the time of the crash.
 type Ask = fn(&Log, Done);
 
-/// What may be under way, and what is so if it reached the disk.
+/// Returns each in-flight operation with the expected contents if it reached the disk.
 fn asks() -> [(Ask, Kept); 6] {
     let before = before();
     let with = |change: fn(&mut Kept)| {
@@ -37,7 +37,7 @@ fn asks() -> [(Ask, Kept); 6] {
     ]
 }
 
-/// What was acknowledged before.
+/// The acknowledged contents before the operation.
 fn before() -> Kept {
     Kept { entries: entries(2, 2..10), purged: Some(LogId { term: 2, index: 1 }), vote: Some(vote(2, 3, true)) }
 }
@@ -51,7 +51,7 @@ fn make(path: &Path) {
 }
 
 #[test]
-fn a_crash_leaves_what_was_before_or_what_was_asked_for() {
+fn crash_leaves_the_old_or_the_new_contents() {
     for step in STEPS {
         for (ask, after) in asks() {
             let folder = folder();
@@ -66,7 +66,7 @@ fn a_crash_leaves_what_was_before_or_what_was_asked_for() {
     }
 }
 
-/// What is on disk is not known after a failure, so nothing that comes later may be promised.
+/// After a write failure the contents of the disk are unknown, so no later operation may be acknowledged.
 #[test]
 fn nothing_is_acknowledged_after_a_failure() {
     for step in STEPS {
@@ -79,14 +79,14 @@ fn nothing_is_acknowledged_after_a_failure() {
         assert!(appended.is_err() && voted.is_err() && again.is_err(), "{step:?}");
         drop(dying);
         let kept = Kept::of(&open(folder.path()).unwrap()).unwrap();
-        assert_eq!(kept.vote, before().vote, "the vote was asked for after the crash");
+        assert_eq!(kept.vote, before().vote, "the vote was submitted after the crash");
         assert!(kept.last().unwrap().index < 12, "the last entry was appended after the crash");
     }
 }
 
-/// Truncating and appending in one batch, as a follower does when another leader overrules it.
+/// Truncates and appends in one batch, as a follower does when a new leader overwrites conflicting entries.
 #[test]
-fn a_crash_between_two_histories_leaves_one_of_them() {
+fn crash_during_truncate_and_append_never_mixes_histories() {
     for step in STEPS {
         let folder = folder();
         make(folder.path());
@@ -99,7 +99,7 @@ fn a_crash_between_two_histories_leaves_one_of_them() {
         overruled.entries.truncate(4);
         let truncated = overruled.clone();
         overruled.entries.extend(entries(7, 6..8));
-        // The two operations are one batch or two, as the writer finds them.
+        // Depending on timing, the writer puts the two operations in one batch or two.
         if step == Point::LogBatchBeforeSync {
             assert_eq!(kept, before());
         } else {
@@ -108,9 +108,9 @@ fn a_crash_between_two_histories_leaves_one_of_them() {
     }
 }
 
-/// A node that dies while it starts for the first time starts the next time.
+/// A node that crashes during its first start can start the next time.
 #[test]
-fn a_first_start_may_be_cut_short_anywhere() {
+fn interrupted_first_start_is_recoverable() {
     let whole = folder();
     drop(open(whole.path()).unwrap());
     let parts: [&[&str]; 4] = [&[], &["IDENTITY"], &["IDENTITY", "ACKED"], &["IDENTITY", "entries"]];
@@ -123,12 +123,12 @@ fn a_first_start_may_be_cut_short_anywhere() {
                 fs::copy(&path, cut.path().join(within)).unwrap();
             }
         }
-        // The file has its length before it has its contents.
+        // The file is extended to its full length before it is written.
         if part.contains(&"ACKED") {
             fs::create_dir_all(cut.path().join("entries")).unwrap();
             fs::write(cut.path().join("ACKED"), vec![0; 8_192]).unwrap();
         }
-        // Without ACKED the database of an interrupted start holds nothing yet.
+        // Without `ACKED`, the database of an interrupted start is still empty.
         if part.contains(&"entries") {
             fs::remove_dir_all(cut.path().join("entries")).unwrap();
             fs::create_dir(cut.path().join("entries")).unwrap();

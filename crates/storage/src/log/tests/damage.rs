@@ -1,30 +1,30 @@
-//! One flipped bit anywhere.
+//! Single-bit corruption tests.
 //!
-//! For every file of the folder the bit is tried at many places, spread over the whole file; in small files everywhere.
-//! Whatever it does, opening and reading give all that was acknowledged, or an error.
+//! Flips one bit at a time in every file of the log directory: every bit of a small file, and a spread-out sample of a
+//! large one. Opening and reading must return either all acknowledged data or an error.
 
 use std::collections::BTreeMap;
 
 use super::*;
 use crate::dice::Dice;
 
-/// Files with at most so many bits are tried bit by bit.
+/// Files with at most this many bits are tested exhaustively.
 const EXHAUSTIVE_BITS: usize = 3_000;
-/// In larger files so many bits are tried.
+/// The number of bits sampled in larger files.
 const SAMPLES: usize = 110;
-/// In files that RocksDB writes and does not read.
+/// The number of bits sampled in files that RocksDB writes but does not read.
 const SAMPLES_UNREAD: usize = 8;
-/// The seed of the places in larger files.
+/// The seed for sampling bit positions.
 const SEED: u64 = 7;
 
-/// What came of damage.
+/// Counts of corruption outcomes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Outcomes {
-    /// Everything is there, and nothing says that anything is wrong.
+    /// All data is present and no error is reported.
     harmless: usize,
-    /// The log does not open.
+    /// The log fails to open.
     refused: usize,
-    /// It opens, and reading fails.
+    /// The log opens, but reading fails.
     unreadable: usize,
 }
 
@@ -34,7 +34,7 @@ struct Original {
     incarnation: u64,
 }
 
-/// A log with two tables and a log of RocksDB in use, a vote, and a purged beginning.
+/// Builds a log with two SST files, a live write-ahead log, a vote and a purged prefix.
 fn original() -> Original {
     let folder = folder();
     let log = open(folder.path()).unwrap();
@@ -42,7 +42,7 @@ fn original() -> Original {
     wait(|done| log.purge(LogId { term: 1, index: 5 }, done)).unwrap();
     wait(|done| log.save_vote(vote(1, 3, true), done)).unwrap();
     drop(log);
-    // A table in which another history replaces the end of the first, and is shorter than that.
+    // An SST file in which a shorter history replaces the end of the first.
     let log = open(folder.path()).unwrap();
     wait(|done| log.truncate_after(Some(49), done)).unwrap();
     append(&log, entries(2, 50..53)).unwrap();
@@ -56,14 +56,14 @@ fn original() -> Original {
     Original { folder, kept, incarnation }
 }
 
-/// Which bits of a file of so many bytes are tried.
+/// Selects the bits to flip in a file of the given size.
 fn places(bytes: usize, is_read: bool, dice: &mut Dice) -> Vec<usize> {
     let bits = bytes * 8;
     if is_read && bits <= EXHAUSTIVE_BITS {
         return (0..bits).collect();
     }
     let samples = if is_read { SAMPLES } else { SAMPLES_UNREAD };
-    // One from each of as many equal parts, and the first and last bytes, which often mean more.
+    // One bit from each of `samples` equal parts, plus bits in the first and last bytes, which are often significant.
     let part = |nth: usize| nth * bits / samples;
     let spread = (0..samples).map(|nth| part(nth) + dice.below(part(nth + 1) - part(nth)));
     spread.chain([0, 7, bits - 8, bits - 1]).collect()
@@ -88,9 +88,9 @@ fn try_bit(original: &Original, within: &Path, bit: usize) -> Outcomes {
         }
         Ok((Err(_), _)) => outcomes.unreadable += 1,
         Ok((Ok(kept), log)) => {
-            assert!(kept == original.kept, "bit {bit} of {} and nothing says so: {kept:?}", within.display());
+            assert!(kept == original.kept, "bit {bit} of {} changed the contents without an error: {kept:?}", within.display());
             let (before, now) = (original.incarnation, log.incarnation());
-            assert!(now > before, "bit {bit} of {}: incarnation {now} came before", within.display());
+            assert!(now > before, "bit {bit} of {}: incarnation {now} was reused", within.display());
             outcomes.harmless += 1;
         }
     }
@@ -100,7 +100,7 @@ fn try_bit(original: &Original, within: &Path, bit: usize) -> Outcomes {
 /// The kinds of files that RocksDB writes and does not read.
 const UNREAD: [&str; 2] = ["OPTIONS", "RocksDB's IDENTITY"];
 
-/// The kind of a file, by which outcomes are counted.
+/// Classifies a file, for grouping outcomes.
 fn kind(within: &Path) -> Option<&'static str> {
     let name = within.to_string_lossy();
     let kinds = [
@@ -111,7 +111,7 @@ fn kind(within: &Path) -> Option<&'static str> {
         ("entries/MANIFEST", "MANIFEST"),
         ("entries/OPTIONS", "OPTIONS"),
     ];
-    // What RocksDB tells people, and what it locks, holds no data.
+    // RocksDB's info logs and lock file hold no data.
     if name.contains("/LOG") || name.contains("/LOCK") {
         return None;
     }
@@ -141,31 +141,31 @@ fn a_flipped_bit_is_harmless_or_an_error() {
     println!("{all:#?}");
     let of = |kind: &str| all.get(kind).copied().unwrap_or_else(|| panic!("no {kind} was tried"));
     let tried = |kind: &str| of(kind).harmless + of(kind).refused + of(kind).unreadable;
-    // Files of which every byte counts.
+    // Every byte of these files is significant.
     for kind in ["IDENTITY", "CURRENT"] {
         assert!(of(kind).refused == tried(kind), "{kind}: {:?}", of(kind));
     }
-    // A slot that does not count leaves the other, and the entries are whole.
+    // A corrupt slot falls back to the other one, and the entries are intact.
     assert!(of("ACKED").harmless == tried("ACKED") && tried("ACKED") > 100);
-    // Files that nobody reads at start.
+    // These files are not read at startup.
     for kind in UNREAD {
         assert!(of(kind).harmless == tried(kind), "{kind}: {:?}", of(kind));
     }
-    // Every bit of these is under a checksum of RocksDB's.
+    // RocksDB checksums cover every bit of these files.
     for kind in ["WAL", "MANIFEST"] {
         assert!(of(kind).refused == tried(kind) && tried(kind) > 100, "{kind}: {:?}", of(kind));
     }
     assert!(of("SST").refused * 2 > tried("SST") && tried("SST") > 100, "{:?}", of("SST"));
 }
 
-/// Bits of both slots, and of the space between that means nothing.
+/// Selects bits in both slots and in the unused padding.
 fn slots(dice: &mut Dice) -> Vec<usize> {
     let slot_bits = 48 * 8;
     let within = |start: usize, dice: &mut Dice| start * 8 + dice.below(slot_bits);
     (0..120).map(|nth| within(nth % 2 * 4_096, dice)).chain([1_000 * 8, 8_000 * 8]).collect()
 }
 
-/// Whole files that are gone, as when somebody tidied up.
+/// Whole files are missing, for example because an operator deleted them.
 #[test]
 fn a_missing_file_is_an_error() {
     let original = original();
@@ -180,19 +180,19 @@ fn a_missing_file_is_an_error() {
         copy(original.folder.path(), damaged.path());
         fs::remove_file(damaged.path().join(within)).unwrap();
         if let Ok(log) = open(damaged.path()) {
-            panic!("{} is gone, and nothing says so: {:?}", within.display(), Kept::of(&log));
+            panic!("{} is missing, but the log opened: {:?}", within.display(), Kept::of(&log));
         }
         missing += 1;
     }
     assert!(missing >= 6, "{missing} files");
-    // And with all of RocksDB's files.
+    // The same with all of RocksDB's files missing.
     let damaged = folder();
     copy(original.folder.path(), damaged.path());
     fs::remove_dir_all(damaged.path().join("entries")).unwrap();
     assert!(open(damaged.path()).is_err());
 }
 
-/// Whole rows of a history that was overruled, as an old table would bring them back.
+/// Intact rows of an overwritten history reappear, as they would from a stale SST file.
 #[test]
 fn a_mixture_of_two_histories_is_an_error() {
     let folder = folder();
@@ -207,13 +207,13 @@ fn a_mixture_of_two_histories_is_an_error() {
     let db = rocksdb::DB::open_default(folder.path().join("entries")).unwrap();
     (5..8).zip(old).for_each(|(index, row)| db.put(key(index), row).unwrap());
     drop(db);
-    let error = open(folder.path()).err().expect("entries 5 to 7 are of another history, and nothing says so");
+    let error = open(folder.path()).err().expect("entries 5 to 7 belong to another history, but the log opened");
     assert!(error.to_string().contains("entry 8 does not follow the one before it"), "{error}");
 }
 
-/// A log that was never purged begins at its first entry, so a beginning that is gone is found.
+/// A log that was never purged starts at index 0, so a missing prefix is detected.
 #[test]
-fn a_lost_beginning_is_an_error() {
+fn a_missing_prefix_is_an_error() {
     let folder = folder();
     let log = open(folder.path()).unwrap();
     append(&log, entries(1, 0..10)).unwrap();
@@ -225,6 +225,6 @@ fn a_lost_beginning_is_an_error() {
         db.delete(&key).unwrap();
     }
     drop(db);
-    let error = open(folder.path()).err().expect("entries 0 to 2 are gone, and nothing says so");
+    let error = open(folder.path()).err().expect("entries 0 to 2 are missing, but the log opened");
     assert!(error.to_string().contains("entry 0 is missing"), "{error}");
 }

@@ -1,16 +1,16 @@
-//! Random operations, against a list.
+//! Model-based test that compares the log with a plain list under random operations.
 
 use super::*;
 use crate::dice::{self, Dice};
 
-/// Sequences of operations, each from a seed of its own.
+/// The number of operation sequences, each with its own seed.
 const SEEDS: u64 = 6;
-/// Lives of a node in each.
+/// The number of node restarts in each sequence.
 const LIVES: usize = 12;
-/// So little that most reads need both memory and disk.
+/// Small enough that most reads need both memory and disk.
 const TAIL_BYTES: usize = 300;
 
-/// What a log should be.
+/// The expected contents of the log.
 #[derive(Clone, Debug, Default)]
 struct Model {
     kept: Kept,
@@ -36,7 +36,7 @@ impl Model {
     }
 }
 
-/// One operation, drawn once and then done to both.
+/// A random operation that is applied to both the log and the model.
 #[derive(Clone, Debug)]
 enum Operation {
     Append(Vec<Entry>),
@@ -48,7 +48,7 @@ enum Operation {
 impl Operation {
     fn draw(dice: &mut Dice, model: &mut Model) -> Self {
         let (next, entries_kept) = (model.next(), model.kept.entries.len());
-        // A place from a little before the first entry to a little behind the last.
+        // An index from slightly before the first entry to slightly after the last.
         let count = u64::try_from(entries_kept).unwrap();
         let near = |dice: &mut Dice| (next + 2).saturating_sub(u64::try_from(dice.below(entries_kept + 5)).unwrap());
         match dice.below(12) {
@@ -62,14 +62,14 @@ impl Operation {
                 Self::Vote(vote(model.term, dice.below(3).try_into().unwrap(), dice.below(2) == 0))
             }
             6..9 => {
-                // What comes in place of truncated entries is of another term.
+                // Entries that replace truncated ones have a different term.
                 model.term += 1;
                 Self::TruncateAfter(if dice.below(12) == 0 { None } else { Some(near(dice)) })
             }
             9 if count < 30 => Self::Append(entries(model.term, next..next + 5)),
             9..11 => Self::purge_at(model, near(dice).min(next.saturating_sub(1))),
             _ if dice.below(6) == 0 => {
-                // As after a snapshot that reaches farther than the log.
+                // Simulates installing a snapshot that extends past the end of the log.
                 model.term += 1;
                 Self::Purge(LogId { term: model.term, index: next + 3 })
             }
@@ -79,7 +79,7 @@ impl Operation {
 
     fn purge_at(model: &Model, index: u64) -> Self {
         let found = model.kept.entries.iter().map(|entry| entry.id).find(|id| id.index == index);
-        // Before the beginning there is nothing left to purge; asking for it changes nothing.
+        // Purging before the start of the log has no effect.
         let older = model.kept.purged.map(|purged| LogId { index: purged.index.min(index), ..purged });
         let last = model.kept.last().map(|last| last.index);
         found.or(older).map_or(Self::TruncateAfter(last), Self::Purge)
@@ -118,7 +118,7 @@ fn options(points: Points) -> Options {
     Options { tail_bytes: TAIL_BYTES, queue_max: 8, points, ..Options::default() }
 }
 
-/// One life of a node: it ends cleanly, or in a crash during the last operation.
+/// Runs a node from start to stop. It either shuts down cleanly or crashes during the last operation.
 fn life(path: &Path, model: &mut Model, dice: &mut Dice, incarnation: &mut u64) {
     let log = Log::open(path, &options(Points::default()), OWNER).unwrap();
     assert!(log.incarnation() > *incarnation);
@@ -147,9 +147,9 @@ fn life(path: &Path, model: &mut Model, dice: &mut Dice, incarnation: &mut u64) 
     assert!(wait(|done| operation.ask(&dying, done)).is_err());
 }
 
-/// `LOG_SEED` makes other sequences.
+/// Set `LOG_SEED` to run other sequences.
 #[test]
-fn a_log_is_the_list_that_was_asked_for() {
+fn log_matches_the_model() {
     for seed in dice::seeds("LOG_SEED", SEEDS) {
         println!("replay with LOG_SEED={seed}");
         let (folder, mut dice) = (folder(), Dice(seed));

@@ -1,16 +1,17 @@
-//! The power goes while the end of RocksDB's log is being written: of the last batch there is all, some or nothing.
+//! Simulates a power loss during a write to RocksDB's write-ahead log, which leaves all, part or none of the last
+//! batch.
 
 use std::io::Write;
 
 use super::*;
 
-/// A log as it was after each of its batches, all in one file of RocksDB.
+/// The state of a log after each of its batches, all of which are in one write-ahead log file.
 struct History {
     folder: TempDir,
     moments: Vec<Moment>,
 }
 
-/// What was acknowledged, the length of RocksDB's log then, and what `ACKED` said.
+/// The acknowledged contents, the write-ahead log length and the `ACKED` bytes after one batch.
 struct Moment {
     kept: Kept,
     wal_bytes: u64,
@@ -25,7 +26,8 @@ impl History {
         append(&log, entries(1, 0..20)).unwrap();
         wait(|done| log.purge(LogId { term: 1, index: 3 }, done)).unwrap();
         drop(log);
-        // The first session is in a table now, and the batches of the second are in a log of their own.
+        // Reopening flushes the first session to an SST file, so the second session's batches get their own write-ahead
+        // log.
         let log = open(path).unwrap();
         let mut moments = Vec::new();
         let moment = |log: &Log| Moment {
@@ -48,7 +50,8 @@ impl History {
         Self { folder, moments }
     }
 
-    /// The folder after the power went: of RocksDB's log the first `wal_bytes`, and what was acknowledged at `moment`.
+    /// Returns the directory after a power loss: the write-ahead log truncated to `wal_bytes`, and `ACKED` as of
+    /// `moment`.
     fn torn(&self, moment: &Moment, wal_bytes: u64) -> TempDir {
         let torn = folder();
         copy(self.folder.path(), torn.path());
@@ -65,14 +68,14 @@ fn assert_says_what_to_do(error: &OpenError, path: &Path) {
     assert!(text.contains("wipe the node's data folder"), "no remedy in: {text}");
 }
 
-/// Every length of the log from one acknowledged batch to the next one: what was acknowledged is there.
+/// Truncating the write-ahead log anywhere within the next batch preserves all acknowledged data.
 #[test]
-fn a_torn_batch_costs_nothing_that_was_acknowledged() {
+fn torn_batch_loses_no_acknowledged_data() {
     let history = History::make();
     let mut cuts = 0;
     for pair in history.moments.windows(2) {
         let [acked, next] = pair else { unreachable!("INVARIANT: windows of two") };
-        // A batch that shortens the log lowers what is promised before it is written.
+        // A batch that truncates the log lowers `ACKED` before it is written.
         let promised = if next.kept.last() < acked.kept.last() { next } else { acked };
         // The first and last bytes of a batch, and some between.
         let inside = acked.wal_bytes..next.wal_bytes;
@@ -84,12 +87,12 @@ fn a_torn_batch_costs_nothing_that_was_acknowledged() {
             cuts += 1;
         }
         let whole = history.torn(promised, next.wal_bytes);
-        assert_eq!(Kept::of(&open(whole.path()).unwrap()).unwrap(), next.kept, "the batch is whole");
+        assert_eq!(Kept::of(&open(whole.path()).unwrap()).unwrap(), next.kept, "the batch is complete");
     }
     assert!(cuts > 40, "{cuts} cuts");
 }
 
-/// A log that lost the end of what was acknowledged does not open, however much is gone.
+/// A log that lost any amount of acknowledged data from its end fails to open.
 #[test]
 fn a_log_that_lost_acknowledged_batches_is_refused() {
     let history = History::make();
@@ -101,14 +104,14 @@ fn a_log_that_lost_acknowledged_batches_is_refused() {
         match open(torn.path()) {
             Err(error @ OpenError::Damaged { .. }) => assert_says_what_to_do(&error, torn.path()),
             Err(error) => panic!("{gone} bytes are gone: {error}"),
-            Ok(log) => panic!("{gone} bytes are gone, and nothing says so: {:?}", Kept::of(&log)),
+            Ok(log) => panic!("{gone} bytes are missing, but the log opened: {:?}", Kept::of(&log)),
         }
         refused += 1;
     }
     assert!(refused > 15, "{refused} refusals");
 }
 
-/// A lost vote is found like a lost entry.
+/// A lost vote is detected like a lost entry.
 #[test]
 fn a_log_that_lost_a_vote_is_refused() {
     let history = History::make();
@@ -116,14 +119,14 @@ fn a_log_that_lost_a_vote_is_refused() {
     for wal_bytes in before.wal_bytes..voted.wal_bytes {
         let torn = history.torn(voted, wal_bytes);
         let error = open(torn.path()).err().unwrap();
-        assert!(error.to_string().contains("a vote of term 2 was given"), "{error}");
+        assert!(error.to_string().contains("a vote of term 2 was acknowledged"), "{error}");
         assert_says_what_to_do(&error, torn.path());
     }
 }
 
-/// File systems may leave zeros or old blocks behind the last synced byte.
+/// File systems may leave zeros or stale blocks after the last synced byte.
 #[test]
-fn rubbish_behind_what_was_acknowledged_hides_nothing() {
+fn trailing_garbage_never_hides_acknowledged_data() {
     let history = History::make();
     let moment = &history.moments[3];
     let mut dice = crate::dice::Dice(1);
@@ -147,7 +150,7 @@ fn rubbish_behind_what_was_acknowledged_hides_nothing() {
             }
         }
     }
-    // A record that has its length and not its contents.
+    // A record with a valid length but the wrong contents.
     let torn = history.torn(moment, moment.wal_bytes);
     let mut wal = fs::OpenOptions::new().append(true).open(only_file(torn.path(), ".log")).unwrap();
     wal.write_all(&[9, 9, 9, 9, 2, 0, 1, 7, 7]).unwrap();

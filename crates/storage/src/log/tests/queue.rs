@@ -1,16 +1,16 @@
-//! Operations that wait for the writer: they share a batch, and are answered in order.
+//! Tests that queued operations share a batch and complete in order.
 
 use std::sync::{Arc, Mutex};
 
 use super::super::acked::{AckedFile, Found};
 use super::*;
 
-/// One entry that fills a batch, so that what is queued behind it is written later.
+/// Returns an entry that fills a batch, so that operations queued after it go into a later batch.
 fn batch_filler(term: u64, index: u64) -> Entry {
     Entry { id: LogId { term, index }, payload: vec![7; 16 * 1_024 * 1_024].into() }
 }
 
-/// Holds the writer in a callback. What is asked for until the sender is used is queued.
+/// Blocks the writer in a callback. Operations queue up until the returned sender is used.
 fn hold(log: &Log) -> mpsc::Sender<()> {
     let (release, released) = mpsc::channel::<()>();
     let (sender, started) = mpsc::channel();
@@ -27,12 +27,12 @@ fn hold(log: &Log) -> mpsc::Sender<()> {
 fn batches(path: &Path) -> u64 {
     match AckedFile::read(&path.join("ACKED")).unwrap() {
         Found::Acked(sequence, _) => sequence,
-        Found::Nothing | Found::Damaged => panic!("there is no number"),
+        Found::Nothing | Found::Damaged => panic!("there is no sequence number"),
     }
 }
 
 #[test]
-fn what_waits_is_one_batch_and_is_answered_in_order() {
+fn queued_operations_share_a_batch_and_complete_in_order() {
     let folder = folder();
     let log = open(folder.path()).unwrap();
     let release = hold(&log);
@@ -46,7 +46,7 @@ fn what_waits_is_one_batch_and_is_answered_in_order() {
         };
         log.append(entries(1, index..index + 1), Box::new(done));
     }
-    // They can be read before they are on disk.
+    // The entries are readable before they are on disk.
     assert_eq!(log.entries(0..u64::MAX).unwrap(), entries(1, 0..3_000));
     assert!(answered.lock().unwrap().is_empty());
     release.send(()).unwrap();
@@ -57,7 +57,7 @@ fn what_waits_is_one_batch_and_is_answered_in_order() {
 }
 
 #[test]
-fn whoever_finds_the_queue_full_waits_for_a_place() {
+fn submitting_to_a_full_queue_blocks() {
     let folder = folder();
     let options = Options { queue_max: 2, ..Options::default() };
     let log = Log::open(folder.path(), &options, OWNER).unwrap();
@@ -70,7 +70,7 @@ fn whoever_finds_the_queue_full_waits_for_a_place() {
     assert!(order.into_iter().eq(0..200));
 }
 
-/// A log that is dropped finishes what was asked for.
+/// Dropping the log completes the queued operations.
 #[test]
 fn dropping_the_log_finishes_the_queue() {
     let folder = folder();
@@ -88,7 +88,7 @@ fn ids(entries: Vec<Entry>) -> Vec<LogId> {
     entries.into_iter().map(|entry| entry.id).collect()
 }
 
-/// Reads `range` once a batch was written that others wait behind.
+/// Reads `range` after the first batch is written, while later operations are still queued.
 fn read_between_batches(log: &Log, first: Entry, queue: impl FnOnce(), range: std::ops::Range<u64>) -> Vec<LogId> {
     let release = hold(log);
     let (sender, read) = mpsc::channel();
@@ -99,9 +99,9 @@ fn read_between_batches(log: &Log, first: Entry, queue: impl FnOnce(), range: st
     read.recv().unwrap()
 }
 
-/// Entries leave memory only once they are on disk, also those that a truncation kept.
+/// Entries are evicted only once they are on disk, including those that a truncation kept.
 #[test]
-fn truncating_does_not_make_entries_count_as_written() {
+fn truncation_does_not_mark_entries_as_flushed() {
     let folder = folder();
     let log = Log::open(folder.path(), &Options { tail_bytes: 0, ..Options::default() }, OWNER).unwrap();
     let queue = || {
@@ -112,7 +112,7 @@ fn truncating_does_not_make_entries_count_as_written() {
     assert_eq!(read, ids(entries(1, 1..7)));
 }
 
-/// Entries that came in place of others are not on disk because those are.
+/// Flushing an entry does not mark the entry that replaced it as flushed.
 #[test]
 fn entries_that_replace_others_are_read_as_the_new_ones() {
     let folder = folder();
@@ -127,7 +127,7 @@ fn entries_that_replace_others_are_read_as_the_new_ones() {
 }
 
 #[test]
-fn the_last_entry_is_known_after_it_left_memory() {
+fn last_entry_is_known_after_eviction() {
     let folder = folder();
     let log = Log::open(folder.path(), &Options { tail_bytes: 0, ..Options::default() }, OWNER).unwrap();
     append(&log, entries(1, 0..5)).unwrap();
@@ -140,7 +140,7 @@ fn the_last_entry_is_known_after_it_left_memory() {
     assert_eq!(log.entries(2..9).unwrap(), [entries(1, 2..4), entries(3, 4..6)].concat());
 }
 
-/// An entry that memory has forgotten and the disk has lost is an error, not the beginning of the log.
+/// An entry that was evicted from memory and is missing on disk is an error, not the start of the log.
 #[test]
 fn entries_that_vanish_from_the_disk_are_an_error() {
     let folder = folder();
@@ -151,12 +151,12 @@ fn entries_that_vanish_from_the_disk_are_an_error() {
     assert!(log.entries(4..5).is_err());
     assert_eq!(log.entries(5..10).unwrap(), entries(1, 5..10));
     assert!(wait(|done| log.truncate_after(Some(4), done)).is_err());
-    assert_eq!(log.bounds().last, Some(LogId { term: 1, index: 9 }), "what failed changed nothing");
+    assert_eq!(log.bounds().last, Some(LogId { term: 1, index: 9 }), "the failed truncation changed nothing");
 }
 
-/// A log that is written in turns writes when somebody takes one, and everything that waited then.
+/// With `Writing::Turns`, taking a turn writes all operations queued at that time.
 #[test]
-fn a_turn_writes_what_has_queued_up() {
+fn turn_writes_all_queued_operations() {
     let folder = folder();
     let (given, turns) = mpsc::channel();
     let writing = Writing::Turns(Arc::new(move |turn| given.send(turn).unwrap()));

@@ -1,8 +1,8 @@
-//! Folders that are not this node's to open.
+//! Tests for log directories that a node must refuse to open.
 
 use super::*;
 
-/// Replaces the version in `IDENTITY`, and makes its checksum that of the new contents.
+/// Replaces the version in `IDENTITY` and recomputes the checksum.
 fn rewrite_identity(path: &Path, version: u8) {
     let mut bytes = fs::read(path.join("IDENTITY")).unwrap();
     bytes[8] = version;
@@ -17,7 +17,7 @@ fn refusal(path: &Path, owner: Owner) -> OpenError {
 }
 
 #[test]
-fn another_owner_is_refused_by_name() {
+fn wrong_owner_error_names_both_nodes() {
     let folder = folder();
     append(&open(folder.path()).unwrap(), entries(1, 0..3)).unwrap();
     for wanted in [Owner { node: 4, ..OWNER }, Owner { group: 2, ..OWNER }] {
@@ -56,12 +56,12 @@ fn a_newer_row_is_refused() {
 }
 
 #[test]
-fn a_damaged_row_is_refused_by_name() {
+fn row_under_the_wrong_key_is_reported_as_damaged() {
     let folder = folder();
     append(&open(folder.path()).unwrap(), entries(1, 0..3)).unwrap();
     let db = rocksdb::DB::open_default(folder.path().join("entries")).unwrap();
     let key = |index: u64| [&1_u32.to_be_bytes()[..], &[1], &index.to_be_bytes()].concat();
-    // A row that is whole, under the key of another.
+    // An intact row stored under another row's key.
     let value = db.get(key(0)).unwrap().unwrap();
     db.put(key(1), value).unwrap();
     drop(db);
@@ -70,7 +70,7 @@ fn a_damaged_row_is_refused_by_name() {
 }
 
 #[test]
-fn two_cannot_have_it_open() {
+fn log_cannot_be_opened_twice() {
     let folder = folder();
     let first = open(folder.path()).unwrap();
     let error = refusal(folder.path(), OWNER);
@@ -80,7 +80,7 @@ fn two_cannot_have_it_open() {
 }
 
 #[test]
-fn a_log_has_one_cluster_for_ever() {
+fn log_is_bound_to_one_cluster_permanently() {
     let folder = folder();
     let log = open(folder.path()).unwrap();
     assert_eq!(log.cluster(), None);
@@ -96,7 +96,7 @@ fn a_log_has_one_cluster_for_ever() {
 }
 
 #[test]
-fn every_opening_is_another_incarnation() {
+fn incarnation_increases_on_every_open() {
     let folder = folder();
     let mut last = 0;
     for _ in 0..5 {
@@ -106,9 +106,9 @@ fn every_opening_is_another_incarnation() {
     }
 }
 
-/// RocksDB forgets a last record that is cut short, and the incarnation may be all that is in it.
+/// RocksDB drops a truncated last record, which may be the one that holds the incarnation.
 #[test]
-fn an_incarnation_that_rocksdb_lost_does_not_come_again() {
+fn incarnation_lost_by_rocksdb_is_not_reused() {
     let folder = folder();
     append(&open(folder.path()).unwrap(), entries(1, 0..3)).unwrap();
     let last = open(folder.path()).unwrap().incarnation();
@@ -118,7 +118,7 @@ fn an_incarnation_that_rocksdb_lost_does_not_come_again() {
 }
 
 #[test]
-fn a_log_is_pristine_until_something_is_promised() {
+fn log_is_pristine_until_a_write_is_acknowledged() {
     type Promise = fn(&Log);
     let promises: [Promise; 3] = [
         |log| append(log, entries(1, 0..1)).unwrap(),
@@ -130,7 +130,7 @@ fn a_log_is_pristine_until_something_is_promised() {
         assert!(open(folder.path()).unwrap().is_pristine());
         let log = open(folder.path()).unwrap();
         promise(&log);
-        assert!(log.is_pristine(), "it was when it was opened");
+        assert!(log.is_pristine(), "the log was pristine when it was opened");
         drop(log);
         assert!(!open(folder.path()).unwrap().is_pristine());
     }

@@ -1,4 +1,4 @@
-//! A tenant with what is in doubt laid over it.
+//! A view of a tenant with the pending-write overlay applied.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use portcullis_model::{GrantId, Lock, Object, PermissionName, Qualifier, Relatio
 use super::TenantDoubts;
 use crate::resident::tenant::TenantIndex;
 
-/// A tenant whose rows have the numbers of an index, as far as that knows their names. Doubts can be laid over it.
+/// A tenant snapshot that uses an index's keys for the names that the index knows, so an overlay can be applied to it.
 pub trait Numbered: Snapshot + Sized {
     /// The index.
     fn index(&self) -> &TenantIndex;
 
-    /// This tenant with what is in doubt laid over it, which was made for its index.
+    /// Applies a pending-write overlay, which must have been built for this tenant's index.
     fn doubted_by<'a>(&'a self, doubts: &'a TenantDoubts) -> Doubted<'a, Self> {
         Doubted { rows: self, doubts }
     }
@@ -29,7 +29,7 @@ impl Numbered for TenantIndex {
     }
 }
 
-/// A tenant, and what is in doubt in it.
+/// A tenant combined with its pending-write overlay.
 #[derive(Clone, Copy, Debug)]
 pub struct Doubted<'a, S> {
     rows: &'a S,
@@ -41,7 +41,7 @@ impl<S: Numbered> Doubted<'_, S> {
         self.rows.index()
     }
 
-    /// How certain a relationship of the index is.
+    /// Returns the certainty of a relationship in the index.
     fn certainty(&self, subject: NodeKey, userset: NodeKey) -> Bounds {
         let removed = &self.doubts.removed;
         let in_doubt = self.doubts.whole
@@ -53,7 +53,7 @@ impl<S: Numbered> Doubted<'_, S> {
         if in_doubt { Bounds::MAYBE } else { Bounds::YES }
     }
 
-    /// Whether a relationship holds always already, so that adding it adds nothing.
+    /// Whether the relationship already holds unconditionally, so that adding it changes nothing.
     fn is_known(&self, userset: NodeKey, subject: NodeKey) -> bool {
         self.rows.between(userset, subject).any(|edge| edge.qualifier.is_none())
     }
@@ -76,18 +76,18 @@ impl<S: Numbered> Doubted<'_, S> {
         GrantRow { certainty: if in_doubt { Bounds::MAYBE } else { row.certainty }, ..row }
     }
 
-    /// What may be added to the far ends, between `first` and `last`, of a node.
+    /// Returns the edges that may be added from `node` to the nodes between `first` and `last`.
     fn added(
         edges: &BTreeSet<(NodeKey, NodeKey)>,
         node: NodeKey,
         [first, last]: [NodeKey; 2],
     ) -> impl Iterator<Item = Edge> {
         let others = edges.range((node, first)..=(node, last));
-        // What it will hold under makes it less certain at most.
+        // The qualifier is omitted, because it could only make the edge less certain.
         others.map(|(_, other)| Edge { node: *other, certainty: Bounds::MAYBE, qualifier: None })
     }
 
-    /// Whether what a role holds may change: it, or one that it inherits, is in doubt.
+    /// Whether a role's permissions may change, because a pending write affects it or a role that it inherits.
     fn is_role_in_doubt(&self, role: RoleKey) -> bool {
         let doubts = self.doubts;
         if doubts.whole {
@@ -117,7 +117,7 @@ impl<S: Numbered> Doubted<'_, S> {
         if self.is_role_in_doubt(role) {
             return Bounds::MAYBE;
         }
-        // A role that does not exist and is not about to be made holds nothing.
+        // A role that does not exist and is not about to be created has no permissions.
         if role.0 >= self.index().roles_end() { Bounds::NO } else { known() }
     }
 }

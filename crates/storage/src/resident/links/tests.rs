@@ -1,4 +1,4 @@
-//! Lists in blocks and apart, against plain maps, and against their own past.
+//! Compares inline and out-of-line lists with plain maps, and checks that old versions stay unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,12 +8,12 @@ use crate::dice::{self, Dice};
 const SEEDS: u64 = 8;
 const TURNS: usize = 6_000;
 const KEEP_EVERY: usize = 1_500;
-/// Objects: more than two blocks hold.
+/// The number of objects, which is more than two blocks hold.
 const OBJECTS_MAX: usize = 40;
-/// Relations: some of them are too great for a word.
+/// Relation keys, some of them too large to pack.
 const RELATIONS_OF_NODES: [u32; 5] = [0, 1, RELATIONS - 1, RELATIONS, u32::MAX];
 
-/// What is listed, as plainly as can be.
+/// The reference model.
 #[derive(Clone, Default)]
 struct Plain {
     types: Vec<TypeKey>,
@@ -35,7 +35,7 @@ fn turn(links: &mut Links, plain: &mut Plain, dice: &mut Dice) {
         plain.types.push(object_type);
     }
     let side = [Side::Up, Side::Down][dice.below(2)];
-    // Half of all rows are at the same two objects, so that some lists are long.
+    // Half of all rows belong to the same two objects, so that some lists are long.
     let objects = if dice.below(2) == 0 { 2 } else { plain.types.len() };
     let (node, other) = (dice.node(objects), dice.node(OBJECTS_MAX));
     let key = (side == Side::Up, node);
@@ -82,9 +82,9 @@ fn compare(links: &Links, plain: &Plain) {
     }
 }
 
-/// `LINKS_SEED` makes other sequences.
+/// Set `LINKS_SEED` to run other sequences.
 #[test]
-fn lists_are_those_of_plain_maps_and_versions_never_change() {
+fn lists_match_plain_maps_and_old_versions_are_immutable() {
     let mut forms = (0, 0);
     for seed in dice::seeds("LINKS_SEED", SEEDS) {
         println!("replay with LINKS_SEED={seed}");
@@ -101,7 +101,7 @@ fn lists_are_those_of_plain_maps_and_versions_never_change() {
             let long = plain.rows.values().filter(|rows| rows.len() > INLINE_MAX).count();
             forms = (forms.0 + plain.rows.len() - long, forms.1 + long);
         }
-        // What is emptied takes no more than the objects.
+        // After all rows are removed, only the object headers use memory.
         for ((up, node), rows) in std::mem::take(&mut plain.rows) {
             let side = if up { Side::Up } else { Side::Down };
             for (other, qualified) in rows {
@@ -117,7 +117,7 @@ fn lists_are_those_of_plain_maps_and_versions_never_change() {
 
 /// Many lists of one object, each of them short.
 #[test]
-fn a_block_has_an_end() {
+fn block_size_is_bounded() {
     let mut links = Links::default();
     let object = links.add(TypeKey(3));
     let mut all = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! The rows of entitlements, requests and the terms of grants.
+//! Row writes for entitlements, access requests and grant constraints.
 
 use std::collections::BTreeSet;
 
@@ -61,7 +61,8 @@ impl Batch<'_> {
         Ok(())
     }
 
-    /// Takes a grant that has ended out of its groups, and notes when somebody last had what it was asked for by.
+    /// Removes an ended grant from its group indexes, and records when its holder last held the entitlement that it was
+    /// requested under.
     pub(super) fn leave_groups(&mut self, tenant: &TenantId, grant: &Grant) -> Result<(), StoreError> {
         let Some(terms) = self.reads.get::<Terms>(&self.keys.terms(tenant, &grant.id))? else { return Ok(()) };
         self.index_groups(tenant, &terms, false);
@@ -80,7 +81,7 @@ impl Batch<'_> {
         }
     }
 
-    /// Writes or removes an entitlement. Open requests wait for whoever is asked about them from now on.
+    /// Writes or deletes an entitlement, and re-indexes its open requests under their new reviewers.
     fn change_entitlement(
         &mut self,
         tenant: &TenantId,
@@ -110,7 +111,7 @@ impl Batch<'_> {
 
     fn put_access_review(&mut self, tenant: &TenantId, review: &AccessReview) -> Result<(), StoreError> {
         let (keys, is_new) = (self.keys, review.created == review.modified);
-        // It begins open, and ends once.
+        // A review is created open and ends exactly once.
         if is_new || !review.is_open() {
             self.index(keys.open_access_reviews(tenant).text(review.id.as_str()), is_new);
             self.index(keys.access_review_due(review.due, tenant, &review.id), is_new);
@@ -141,7 +142,7 @@ impl Batch<'_> {
         self.put(Some(tenant), Family::AccessRequest, key, request)
     }
 
-    /// Takes something out of lists that it was in, and puts it into those that it is in now.
+    /// Deletes the index keys that are only in `old` and writes those that are only in `new`.
     pub(super) fn move_between(&mut self, old: &BTreeSet<Key>, new: &BTreeSet<Key>) {
         for key in old.difference(new) {
             self.index(key.clone(), false);

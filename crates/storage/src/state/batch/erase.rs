@@ -1,4 +1,4 @@
-//! Writing what is left when somebody is erased.
+//! Row writes for erasing a subject.
 
 use std::borrow::Cow;
 
@@ -15,7 +15,8 @@ use crate::state::past::decode;
 use crate::state::reads::StoreError;
 
 impl Batch<'_> {
-    /// Notes whom a change erases, if it does: its own record and leaf must not have the name either.
+    /// Records the subject that a change erases, if any, because the change's own record and audit leaf must not
+    /// contain the name either.
     pub(super) fn note_erasure(&mut self, change: &Change) -> Result<(), StoreError> {
         for effect in &change.effects {
             if let Effect::EraseSubject { subject, .. } = effect {
@@ -26,7 +27,7 @@ impl Batch<'_> {
         Ok(())
     }
 
-    /// The record of a change that erases somebody, without the name and without the keys that have it.
+    /// Returns the record of an erasing change with the subject's name, and the row keys that contain it, removed.
     pub(super) fn nameless(&self, change: &Change) -> Option<Change> {
         let mut nameless = self.erasure.as_ref()?.of(change)?;
         if let Command::EraseSubject(EraseSubject { rows, .. }) = &mut nameless.command {
@@ -40,7 +41,7 @@ impl Batch<'_> {
         Some(nameless)
     }
 
-    /// Puts something else in place of a name wherever rows still have it.
+    /// Replaces the subject's name with its pseudonym in those of `rows` that still contain it.
     pub(super) fn erase(&mut self, subject: &Object, rows: &[Vec<u8>], last: bool) -> Result<(), StoreError> {
         let erasure = self.erasure.clone().expect("INVARIANT: whom a change erases was noted");
         let group = Key::group(self.keys.group);
@@ -74,7 +75,7 @@ impl Batch<'_> {
         self.swap(tenant.as_ref(), family, key.clone(), Some(old), None)
     }
 
-    /// Writes a row in place of another one that was the same but for a name. Nothing joins the history by it.
+    /// Replaces a row with one that differs only in a name. The old version is not kept in the history.
     fn rename(&mut self, (key, old): (&Key, &[u8]), (renamed, new): (Key, Vec<u8>)) -> Result<(), StoreError> {
         let (tenant, family) = self.owner(key)?;
         if let Some(tenant) = &tenant {
@@ -87,7 +88,7 @@ impl Batch<'_> {
         self.swap(tenant.as_ref(), family, renamed, None, Some(new))
     }
 
-    /// Brings up what follows from a row that is renamed.
+    /// Updates the usage, indexes and caches that are derived from a renamed row.
     fn follow(
         &mut self,
         tenant: &TenantId,
@@ -128,7 +129,7 @@ impl Batch<'_> {
         Ok(MemoryKey { tenant: tenant.clone(), caller, key: name })
     }
 
-    /// Whose row it is, and what it is about.
+    /// Returns the tenant and table of a row.
     fn owner(&self, key: &Key) -> Result<(Option<TenantId>, Family), StoreError> {
         let family = Family::of(key.as_bytes()).ok_or_else(|| StoreError::damaged(key, DecodeError::Empty))?;
         if key.begins_with(&self.keys.global(family)) {

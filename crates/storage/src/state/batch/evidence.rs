@@ -1,4 +1,4 @@
-//! The leaf that each change leaves in the change log, and what the tree gains by it.
+//! Builds the audit log leaf for each change and appends it to the Merkle tree.
 
 use portcullis_audit::{Leaf, Opening, tree};
 use portcullis_machine::elevation::Put;
@@ -12,11 +12,11 @@ use crate::codec::DecodeError;
 use crate::state::keys::Family;
 use crate::state::reads::StoreError;
 
-/// How many of the things that a change touches its leaf names. The record holds all of them.
+/// The maximum number of effects that a leaf lists. The change record holds all of them.
 const NAMED_MAX: usize = 8;
 
 impl Batch<'_> {
-    /// Adds the leaf of a change whose record was just written.
+    /// Appends the leaf for a change after its record has been written.
     pub(in crate::state) fn evidence(&mut self, change: &Change, version: u32) -> Result<(), StoreError> {
         let keys = self.keys;
         let index = self.reads.get::<u64>(&keys.tree_size())?.unwrap_or_default();
@@ -65,7 +65,7 @@ impl Batch<'_> {
         })
     }
 
-    /// Keeps a reason beside its leaf, and returns what stands for it there.
+    /// Stores a reason outside the leaf, and returns the commitment that replaces it in the leaf.
     fn commit_to_reason(&mut self, index: u64, change: &Change, reason: String) -> Result<String, StoreError> {
         let salt = names::salt(change.salt, &format!("{index} {reason}"));
         let opening = Opening::new(&salt, reason, 0);
@@ -74,7 +74,7 @@ impl Batch<'_> {
     }
 }
 
-/// Whether a leaf tells of an effect. What the machine notes for itself is nobody's affair.
+/// Whether an effect is listed in the leaf. The state machine's internal bookkeeping is not.
 fn is_told(effect: &Effect) -> bool {
     !matches!(
         effect,
@@ -82,7 +82,7 @@ fn is_told(effect: &Effect) -> bool {
     )
 }
 
-/// What an effect has touched, and how. These words are hashed: they never change.
+/// Describes an effect for the leaf. This text is hashed and must never change.
 fn touched(effect: &Effect, names: &mut Names<'_, '_>) -> Result<String, StoreError> {
     Ok(match effect {
         Effect::Cluster(id) => format!("cluster {id}"),

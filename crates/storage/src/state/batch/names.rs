@@ -1,7 +1,7 @@
-//! Whom the change log names: everybody by something that stands for it, and can be erased.
+//! Pseudonyms for subjects in the audit log, which allow a subject to be erased.
 //!
-//! A salt is drawn when somebody is first named, and kept with the name until it is erased. So a leaf costs a few point reads, and an
-//! erasure two rows, however many leaves there are.
+//! A salt is generated when a subject first appears, and is stored with the name until the subject is erased. A leaf
+//! therefore costs a few point reads, and an erasure deletes two rows regardless of the number of leaves.
 
 use portcullis_audit::{Salt, commit};
 use portcullis_machine::Change;
@@ -12,15 +12,15 @@ use super::Batch;
 use crate::state::keys::Family;
 use crate::state::reads::StoreError;
 
-/// The type of people, whoever calls.
+/// The object type that is always treated as a person, regardless of the caller's type.
 const PERSON: &str = "user";
 
-/// How a leaf names others.
+/// Chooses the names that a leaf uses for subjects and objects.
 pub(super) struct Names<'a, 'b> {
     batch: &'a mut Batch<'b>,
-    /// From which salts are drawn; `None` where names are told, as they were before.
+    /// The seed for new salts. `None` at cluster versions without pseudonyms, where leaves contain plain names.
     salt: Option<Salt>,
-    /// Types of which things are named like people: those of whoever calls.
+    /// The actor's types. Objects of these types are pseudonymized like people.
     personal: Vec<TypeName>,
 }
 
@@ -31,12 +31,12 @@ impl<'a, 'b> Names<'a, 'b> {
         Self { batch, salt: (!are_told).then_some(change.salt), personal }
     }
 
-    /// Whoever called. A node that did something by itself is nobody.
+    /// Returns the name for a caller. A node that acts on its own behalf is not pseudonymized.
     pub(super) fn actor(&mut self, actor: &Actor, subject: &Subject) -> Result<Subject, StoreError> {
         if actor.verified == Verified::Internal { Ok(subject.clone()) } else { self.subject(subject) }
     }
 
-    /// Somebody who may do something.
+    /// Returns the name for a subject.
     pub(super) fn subject(&mut self, subject: &Subject) -> Result<Subject, StoreError> {
         Ok(match subject {
             Subject::Object(object) => Subject::Object(self.somebody(object)?),
@@ -47,11 +47,13 @@ impl<'a, 'b> Names<'a, 'b> {
         })
     }
 
-    /// Something that somebody may do something with. It may be a person as well: it is named like one if it is of such a type.
+    /// Returns the name for a resource. A resource may also be a person, so it is pseudonymized if it has a personal
+    /// type.
     pub(super) fn thing(&mut self, thing: &Object, beside: &Subject) -> Result<Object, StoreError> {
         let of = &thing.object_type;
         let is_personal = of.as_str() == PERSON || of == type_of(beside) || self.personal.contains(of);
-        // What looks as if it stood for somebody must do so.
+        // A key that looks like a pseudonym is pseudonymized too, so that every apparent pseudonym in a leaf is a real
+        // one.
         if is_personal || thing.key.is_stand_in() { self.somebody(thing) } else { Ok(thing.clone()) }
     }
 
@@ -61,7 +63,7 @@ impl<'a, 'b> Names<'a, 'b> {
         Ok(Relationship { resource, relation: relation.clone(), subject })
     }
 
-    /// A relationship and its condition. What it says for that may be about somebody.
+    /// Returns the name for a tuple. The caveat context is dropped, because it may contain personal data.
     pub(super) fn tuple(&mut self, tuple: &Tuple) -> Result<Tuple, StoreError> {
         let mut named = Tuple { relationship: self.relationship(&tuple.relationship)?, ..tuple.clone() };
         if let (Some(_), Some(caveat)) = (self.salt, &mut named.qualifier.caveat) {
@@ -86,7 +88,7 @@ fn type_of(subject: &Subject) -> &TypeName {
 }
 
 impl Batch<'_> {
-    /// What stands for somebody. Whoever has nothing yet is given it.
+    /// Returns the pseudonym of an object, creating one if needed.
     pub(super) fn stand_in(&mut self, object: &Object, drawn: Salt) -> Result<Object, StoreError> {
         if let Some(erasure) = self.erasure.as_ref().filter(|erasure| erasure.subject() == object) {
             return Ok(erasure.stand_in().clone());
@@ -103,7 +105,7 @@ impl Batch<'_> {
     }
 }
 
-/// A salt of its own for each value, from the random bytes that the leader has drawn for a command.
+/// Derives a distinct salt for each value from the random bytes that the leader generated for the command.
 pub(super) fn salt(drawn: Salt, value: &str) -> Salt {
     let digest = Sha256::new().chain_update(drawn).chain_update(value).finalize();
     *digest.first_chunk().expect("INVARIANT: SHA-256 has 32 bytes")

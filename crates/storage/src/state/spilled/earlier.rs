@@ -1,16 +1,17 @@
-//! What has changed in a tenant since an earlier version, so that it can be read from the rows of a later moment.
+//! The relationships changed in a tenant since an earlier revision, so that the revision can be read from a later
+//! database snapshot.
 
 use std::collections::BTreeMap;
 
 use portcullis_model::Revision;
 
-/// The relationships that were there at a revision, and are not any more, or not as they were.
+/// The relationships that existed at a revision and have since been changed or deleted.
 #[derive(Debug)]
 pub(crate) struct Earlier {
     pub(super) revision: Revision,
-    /// Their rows by resource, under the ends of their keys.
+    /// Their old values, by the key suffix of the by-resource table.
     gone: BTreeMap<Box<[u8]>, Box<[u8]>>,
-    /// The same under the ends of their keys by subject.
+    /// The same values, by the key suffix of the by-subject table.
     by_subject: BTreeMap<Box<[u8]>, Box<[u8]>>,
 }
 
@@ -19,7 +20,7 @@ impl Earlier {
         Self { revision, gone: BTreeMap::new(), by_subject: BTreeMap::new() }
     }
 
-    /// Adds the row of a relationship under the end of its key by resource.
+    /// Adds a relationship's row under its by-resource key suffix.
     pub(in crate::state) fn add(&mut self, place: &[u8], value: &[u8]) {
         if let Some(by_subject) = by_subject(place) {
             self.by_subject.insert(by_subject.into(), value.into());
@@ -31,7 +32,7 @@ impl Earlier {
         self.gone.get(place).map(|value| &**value)
     }
 
-    /// Those whose keys by resource, or by subject, end with something that begins with `prefix`.
+    /// Returns the rows with a by-resource or by-subject key suffix that starts with `prefix`.
     pub(super) fn beginning(
         &self,
         by_subject: bool,
@@ -43,7 +44,7 @@ impl Earlier {
     }
 }
 
-/// The end of the key by subject of a relationship, from that by resource.
+/// Converts a relationship's by-resource key suffix to its by-subject key suffix.
 fn by_subject(place: &[u8]) -> Option<Vec<u8>> {
     let parts: Vec<&[u8]> = place.split(|byte| *byte == 0).collect();
     let [object_type, id, relation, subject, []] = parts[..] else { return None };

@@ -1,9 +1,9 @@
-//! What the schema says of the rows that there can be, so that those which cannot be there are not looked for.
+//! Uses the schema to determine which rows can exist, so that lookups of impossible rows are skipped.
 
 use portcullis_model::TypeName;
 use portcullis_schema::{AllowedSubject, Schema, SubjectKind};
 
-/// Which subjects a relation of a type may have; `None` where no schema says it.
+/// Returns the allowed subjects of a type's relation, or `None` if no schema defines it.
 pub(super) fn allowed<'a>(
     schema: Option<&'a Schema>,
     object_type: &str,
@@ -13,12 +13,12 @@ pub(super) fn allowed<'a>(
     Some(&schema?.definition(&object_type)?.relation(relation)?.subjects)
 }
 
-/// Whether relationships of some of these subjects hold under a condition, or end by themselves. Without a schema none does.
+/// Whether a relationship with any of these subjects can have a caveat or an expiration. Without a schema, none can.
 pub(super) fn may_be_qualified(allowed: Option<&[AllowedSubject]>) -> bool {
     allowed.is_some_and(|allowed| allowed.iter().any(|subject| subject.caveat.is_some() || subject.expiration))
 }
 
-/// Whether a subject, by its name, is one of these.
+/// Whether a subject name matches any of the allowed subjects.
 pub(super) fn may_be(allowed: &[AllowedSubject], subject: &str) -> bool {
     allowed.iter().any(|allowed| is_one(allowed, subject))
 }
@@ -33,7 +33,7 @@ fn is_one(allowed: &AllowedSubject, subject: &str) -> bool {
     of_kind && object_type == allowed.object_type.as_str()
 }
 
-/// The types of those of these subjects that are usersets, each once.
+/// Returns the distinct types of the allowed subjects that are usersets.
 pub(super) fn userset_types(allowed: &[AllowedSubject]) -> Vec<&TypeName> {
     let usersets = allowed.iter().filter(|subject| matches!(subject.kind, SubjectKind::Userset(_)));
     let mut types: Vec<&TypeName> = usersets.map(|subject| &subject.object_type).collect();
@@ -42,7 +42,7 @@ pub(super) fn userset_types(allowed: &[AllowedSubject]) -> Vec<&TypeName> {
     types
 }
 
-/// Whether any relation of this name may have a subject, by its name.
+/// Whether any relation with this name allows the named subject.
 pub(super) fn may_be_in_any(schema: &Schema, relation: &str, subject: &str) -> bool {
     let relations = schema.definitions().filter_map(|definition| definition.relation(relation));
     relations.into_iter().any(|relation| may_be(&relation.subjects, subject))

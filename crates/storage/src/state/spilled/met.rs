@@ -1,4 +1,4 @@
-//! The names that an evaluation meets.
+//! Interns the names that one evaluation encounters.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use portcullis_eval::{NodeKey, ObjectKey, RelationKey, Snapshot, TypeKey};
 
 use crate::resident::{Names, TenantDoubts, TenantIndex};
 
-/// Names, and the numbers that they have for one evaluation.
+/// Maps names to keys for the duration of one evaluation.
 pub(super) struct Met<'a> {
     index: &'a TenantIndex,
     doubts: Option<&'a TenantDoubts>,
@@ -16,7 +16,7 @@ pub(super) struct Met<'a> {
     types_of: RefCell<Vec<TypeKey>>,
     types: RefCell<Names>,
     relations: RefCell<Names>,
-    /// The first number of each kind that is neither the index's nor a doubt's.
+    /// The first key of each kind that neither the index nor the pending-write overlay uses.
     first: First,
 }
 
@@ -63,7 +63,7 @@ impl<'a> Met<'a> {
         Some(ObjectKey(self.first.object + place))
     }
 
-    /// The key of `type:id`, `type:*` or `type:id#relation`; `None` if it is of no such form.
+    /// Returns the key of `type:id`, `type:*` or `type:id#relation`, or `None` for any other form.
     pub(super) fn subject(&self, name: &str) -> Option<NodeKey> {
         match name.split_once('#') {
             None => self.object(name).map(NodeKey::object),
@@ -130,5 +130,5 @@ impl<'a> Met<'a> {
 }
 
 fn met(names: &RefCell<Names>, place: u32) -> Arc<str> {
-    Arc::clone(names.borrow().name(place).expect("INVARIANT: only what was met has a number"))
+    Arc::clone(names.borrow().name(place).expect("INVARIANT: only interned names have keys"))
 }

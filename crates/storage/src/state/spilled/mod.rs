@@ -1,10 +1,10 @@
-//! Tenants whose relationships are read from the disk, because there is no room for them in memory.
+//! Spilled tenants, which have their relationships read from disk because they do not fit in memory.
 //!
-//! Their roles, grants and schema stay in memory. A relationship is read from the rows, as they were when the version
-//! was published, so what a check sees does not depend on where a tenant is.
+//! Roles, grants and the schema stay in memory. Relationships are read from a database snapshot taken when the version
+//! was published, so a check sees the same data whether or not the tenant is spilled.
 //!
-//! Names have numbers for the length of one evaluation: those that the index in memory has, then those of what is in
-//! doubt, then those that the evaluation meets.
+//! Names are assigned keys for the duration of one evaluation: first those in the in-memory index, then those in the
+//! pending-write overlay, then those that the evaluation encounters.
 
 mod earlier;
 mod kinds;
@@ -20,7 +20,7 @@ pub use reading::Reading;
 use super::still::Still;
 use crate::resident::{TenantDoubts, TenantIndex};
 
-/// A tenant of a version, wherever its relationships are.
+/// A tenant at one version, with its relationships either in memory or on disk.
 #[derive(Clone, Copy, Debug)]
 pub enum Stored<'a> {
     /// In memory.
@@ -29,19 +29,19 @@ pub enum Stored<'a> {
     Spilled(Spilled<'a>),
 }
 
-/// A tenant whose relationships are on disk.
+/// A tenant with its relationships on disk.
 #[derive(Clone, Copy, Debug)]
 pub struct Spilled<'a> {
     pub(super) tenant: &'a TenantId,
     pub(super) index: &'a TenantIndex,
     pub(super) still: &'a Still,
-    /// What has changed since the version, if the moment is a later one.
+    /// The relationships changed since the version, if the database snapshot is newer.
     pub(super) earlier: Option<&'a Earlier>,
 }
 
 impl<'a> Spilled<'a> {
-    /// For one evaluation, or for some on one thread, which then share what they have met. Doubts that are laid over it
-    /// must be these.
+    /// Creates a reader for one evaluation, or for several on one thread, which then share interned names. Any overlay
+    /// applied to the reader must be `doubts`.
     pub fn read(self, doubts: Option<&'a TenantDoubts>) -> Reading<'a> {
         Reading::new(self, doubts)
     }

@@ -1,7 +1,7 @@
-//! Reading a tenant from the disk for one evaluation.
+//! Reads a spilled tenant from disk for one evaluation.
 //!
-//! Reading cannot fail as far as an evaluation is concerned: the first failure is kept for whoever began it, who must
-//! drop the answer then.
+//! Reads are infallible from the evaluator's point of view. The first error is saved for the caller, which must then
+//! discard the result.
 
 use std::cell::{OnceCell, RefCell};
 use std::sync::Arc;
@@ -26,21 +26,21 @@ use crate::state::row;
 
 /// A relation of a type.
 type Relation = (TypeKey, RelationKey);
-/// Which subjects it may have, if a schema says that.
+/// The allowed subjects of a relation, if a schema defines them.
 type Allowed<'a> = Option<&'a [AllowedSubject]>;
 
-/// A tenant whose relationships are read from the disk, for one evaluation, or for some on one thread.
+/// Reads a tenant's relationships from disk, for one evaluation or for several on one thread.
 ///
-/// Whoever has evaluated asks [`Reading::failure`] before using the answer.
+/// The caller must check [`Reading::failure`] before using the result of an evaluation.
 pub struct Reading<'a> {
     of: Spilled<'a>,
-    /// The beginnings of the keys of relationships, by resource and by subject.
+    /// The key prefixes of the by-resource and by-subject relationship tables.
     by_resource: Key,
     by_subject: Key,
     met: Met<'a>,
     qualifiers: FrozenVec<Box<Qualifier>>,
     iterators: Iterators<'a>,
-    /// What the schema says of relations that were asked about.
+    /// Cached schema lookups, by relation.
     allowed: RefCell<Vec<(Relation, Allowed<'a>)>>,
     failure: OnceCell<StoreError>,
 }
@@ -60,7 +60,7 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Why the rows could not be read, if so: then no answer from here is worth anything.
+    /// Returns the first read error, if any. If there is one, all results from this reader are invalid.
     pub fn failure(self) -> Option<StoreError> {
         self.failure.into_inner()
     }
@@ -83,7 +83,7 @@ impl<'a> Reading<'a> {
         allowed
     }
 
-    /// The beginning of the key of the relationships of a userset.
+    /// Returns the key prefix of a userset's relationships.
     fn place_of(&self, userset: NodeKey) -> Key {
         let object = self.met.object_name(userset.object);
         let (object_type, id) = object.split_once(':').unwrap_or_default();
@@ -91,7 +91,7 @@ impl<'a> Reading<'a> {
         key.text(&self.met.relation_name(userset.relation))
     }
 
-    /// What is read of each row that is in a range, or was at the version and is not any more.
+    /// Maps `read` over the rows in a range, including those that existed at the version and have since changed.
     fn scan<'s>(
         &'s self,
         range: Range,
@@ -120,12 +120,12 @@ impl<'a> Reading<'a> {
     }
 
     fn fail<T>(&self, error: StoreError) -> Option<T> {
-        // The first one counts.
+        // Only the first error is kept.
         let _ = self.failure.set(error);
         None
     }
 
-    /// An edge to what a row by resource names; `None` if it was written after the version.
+    /// Converts a by-resource row to an edge. Returns `None` if the row was written after the version.
     fn downward(&self, rest: &[u8], row: Row<'_>) -> Result<Option<Edge>, StoreError> {
         let Some(value) = self.standing(rest, row)? else { return Ok(None) };
         let subject = text(rest).and_then(|subject| self.met.subject(subject));
@@ -133,7 +133,7 @@ impl<'a> Reading<'a> {
         Ok(Some(Edge { node, certainty: Bounds::YES, qualifier: self.qualifier_in(rest, value)? }))
     }
 
-    /// An edge to what a row by subject names; `None` if it was written after the version.
+    /// Converts a by-subject row to an edge. Returns `None` if the row was written after the version.
     fn upward(
         &self,
         subject: NodeKey,
@@ -149,7 +149,7 @@ impl<'a> Reading<'a> {
             Row::Now(_) if self.of.earlier.is_none() && !kinds::may_be_qualified(self.allowed(node)) => {
                 Ok(Some(edge(None)))
             }
-            // Only the row by resource says what it holds under, and since when.
+            // Only the by-resource row holds the qualifier and the revision.
             Row::Now(_) => {
                 let key = self.place_of(node).text(&self.met.name(subject));
                 let now = self.of.still.get(&key)?;
@@ -174,7 +174,7 @@ impl<'a> Reading<'a> {
         Ok(Some(Edge { node: subject, certainty: Bounds::YES, qualifier }))
     }
 
-    /// The value of a row if it was so at the version.
+    /// Returns a row's value if it was current at the version.
     fn standing<'r>(&self, key: &[u8], row: Row<'r>) -> Result<Option<&'r [u8]>, StoreError> {
         match (row, self.of.earlier) {
             (Row::Gone(value), _) | (Row::Now(value), None) => Ok(Some(value)),
@@ -199,9 +199,9 @@ impl<'a> Reading<'a> {
 /// The value of a row.
 #[derive(Clone, Copy)]
 enum Row<'r> {
-    /// As it is at the moment that is read.
+    /// The value in the database snapshot.
     Now(&'r [u8]),
-    /// As it was at the version, and is not any more.
+    /// The value at the version, which has since been replaced or deleted.
     Gone(&'r [u8]),
 }
 
@@ -276,7 +276,7 @@ impl Snapshot for Reading<'_> {
 
     fn qualifier(&self, qualifier: QualifierKey) -> &Qualifier {
         let place = qualifier.0.get() as usize - 1;
-        self.qualifiers.get(place).expect("INVARIANT: rows have numbers of qualifiers that were read")
+        self.qualifiers.get(place).expect("INVARIANT: a row's qualifier key refers to a qualifier that was read")
     }
 
     fn has_grants(&self) -> bool {

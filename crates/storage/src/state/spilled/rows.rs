@@ -1,4 +1,4 @@
-//! Rows of a frozen database whose keys begin alike.
+//! Prefix scans over a database snapshot.
 
 use std::cell::RefCell;
 
@@ -10,7 +10,7 @@ use crate::state::still::Still;
 
 type Iterator<'a> = DBRawIteratorWithThreadMode<'a, DB>;
 
-/// A frozen database, and iterators over it that nobody uses now: making one costs as much as what it is used for.
+/// A database snapshot and a pool of idle iterators. Creating an iterator costs as much as a typical scan.
 pub(super) struct Iterators<'a> {
     still: &'a Still,
     idle: RefCell<Vec<Iterator<'a>>>,
@@ -27,40 +27,40 @@ impl<'a> Iterators<'a> {
     }
 }
 
-/// The rows whose keys begin alike.
+/// The rows with a common key prefix.
 pub(super) struct Range {
     pub(super) prefix: Key,
-    /// How many bytes of their keys nobody needs to be told.
+    /// The number of leading key bytes to omit from results.
     pub(super) skip: usize,
-    /// Whether they are rows by subject.
+    /// Whether the rows are in the by-subject table.
     pub(super) by_subject: bool,
 }
 
 impl Range {
-    /// Rows by resource, to be told by what follows `prefix`.
+    /// A range of the by-resource table that yields the key suffixes after `prefix`.
     pub(super) fn by_resource(prefix: Key) -> Self {
         Self { skip: prefix.as_bytes().len(), prefix, by_subject: false }
     }
 
-    /// Rows by subject, to be told by what follows `prefix`.
+    /// A range of the by-subject table that yields the key suffixes after `prefix`.
     pub(super) fn by_subject(prefix: Key) -> Self {
         Self { by_subject: true, ..Self::by_resource(prefix) }
     }
 
-    /// Those of them that go on with `beginning`.
+    /// Narrows the range to the keys that continue with `beginning`.
     pub(super) fn narrowed(&self, beginning: &str) -> Self {
         Self { prefix: self.prefix.clone().beginning(beginning), ..*self }
     }
 }
 
-/// The end of a row's key, and its value.
+/// A row's key suffix and value.
 type EndAndValue<'r> = (&'r [u8], &'r [u8]);
 
-/// The rows of a range, one after the other.
+/// A cursor over the rows of a range.
 pub(super) struct Cursor<'s, 'a> {
     iterators: &'s Iterators<'a>,
     range: Range,
-    /// `None` before the first row and behind the last.
+    /// `None` before the first row and after the last.
     rows: Option<Iterator<'a>>,
     begun: bool,
 }
@@ -85,7 +85,7 @@ impl Cursor<'_, '_> {
         Ok(row.map(|(key, value)| (&key[self.range.skip..], value)))
     }
 
-    /// Lets the next one use the iterator, unless it failed.
+    /// Returns the iterator to the pool, unless it failed.
     fn end(&mut self) -> Result<(), StoreError> {
         let Some(rows) = self.rows.take() else { return Ok(()) };
         rows.status()?;
@@ -96,7 +96,7 @@ impl Cursor<'_, '_> {
 
 impl Drop for Cursor<'_, '_> {
     fn drop(&mut self) {
-        // Whoever reads no further need not know.
+        // An error does not matter to a caller that has stopped reading.
         let _ = self.end();
     }
 }

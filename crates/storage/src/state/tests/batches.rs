@@ -1,4 +1,4 @@
-//! Entries that are applied together, however they are cut into batches.
+//! Tests that the state does not depend on how entries are split into batches.
 
 use std::collections::BTreeMap;
 
@@ -14,21 +14,21 @@ const SEEDS: u64 = 3;
 const COMMANDS: u64 = 400;
 const ALL: usize = 1_000;
 
-/// What has to be so after an entry.
+/// The expected state after an entry.
 struct Moment {
     envelope: Envelope,
     sum: Sum,
     answers: Vec<(String, Bounds)>,
 }
 
-/// `BATCH_SEED` makes other sequences.
+/// Set `BATCH_SEED` to run other sequences.
 #[test]
-fn batches_leave_no_trace() {
+fn batch_boundaries_do_not_affect_the_state() {
     for seed in dice::seeds("BATCH_SEED", SEEDS) {
         println!("replay with BATCH_SEED={seed}");
         let mut dice = Dice(seed ^ 0xbad);
         let mut commands = Commands::new(seed);
-        // One is written after each entry. The other is cut at random, and crashes now and then with a batch half done.
+        // One store is written after each entry. The other is batched at random and occasionally crashes in mid-batch.
         let (mut memory, mut single, mut cut) = (Memory::default(), Bench::empty(), Bench::empty());
         let mut moments = BTreeMap::new();
         for index in 1..=COMMANDS {
@@ -42,7 +42,7 @@ fn batches_leave_no_trace() {
             assert_eq!(cut.store.sum, sum, "hash at {index}");
             moments.insert(index, Moment { envelope, sum, answers });
             if dice.below(9) == 0 {
-                // Whoever decides sees what is pending, by every way there is to look.
+                // The apply path sees pending rows through every kind of read.
                 compare(&cut.store.reads, &memory);
             }
             if dice.below(8) == 0 {
@@ -62,19 +62,19 @@ fn batches_leave_no_trace() {
             let version =
                 single.store.reader().view_at(&TenantId::default_tenant(), Revision(*revision)).unwrap().unwrap();
             assert_eq!(version.revision, Revision(*revision));
-            assert!(answers(&version) == moment.answers, "the version at {revision} is not what was shown then");
+            assert!(answers(&version) == moment.answers, "the version at {revision} differs from the one published then");
         }
     }
 }
 
-/// What is written is the state after the last published entry, as a whole.
+/// Asserts that the stored rows are exactly the state after the last published entry.
 fn check(store: &Store, moments: &BTreeMap<u64, Moment>) {
     let Some(applied) = store.applied() else { return assert_eq!(sum_of_all(store), Sum::default()) };
     let moment = &moments[&applied.index];
     assert_eq!(sum_of_all(store), moment.sum, "sum over the rows at {}", applied.index);
     assert!(answers(&store.reader().view()) == moment.answers, "answers at {}", applied.index);
     assert_eq!(store.reader().view().revision, Revision(applied.index));
-    // Each version since it was opened is exactly what was shown, kept or made again.
+    // Every version since the store was opened, retained or rebuilt, matches the one that was published.
     for revision in applied.index.saturating_sub(40)..applied.index {
         if let Some(version) = store.reader().view_at(&TenantId::default_tenant(), Revision(revision)).unwrap() {
             let expected = moments.get(&revision).map(|moment| moment.answers.clone());
@@ -83,7 +83,7 @@ fn check(store: &Store, moments: &BTreeMap<u64, Moment>) {
     }
 }
 
-/// Readers do not see what is pending.
+/// Asserts that readers do not see pending rows.
 fn check_pending(store: &Store, index: u64) {
     let reader = store.reader();
     assert!(reader.view().revision < Revision(index));
@@ -91,7 +91,7 @@ fn check_pending(store: &Store, index: u64) {
     assert_eq!(reader.change(Revision(index)).unwrap(), None);
 }
 
-/// Dies with a batch half done, and comes back at the last one that was published.
+/// Crashes in mid-batch and restarts at the last published entry.
 fn crash(bench: &mut Bench, moments: &BTreeMap<u64, Moment>) {
     let published = bench.store.reader().view().revision.0;
     bench.reopen();
@@ -103,9 +103,9 @@ fn crash(bench: &mut Bench, moments: &BTreeMap<u64, Moment>) {
     }
 }
 
-/// A batch that grows too large is written before it ends, in whole entries.
+/// An oversized batch is flushed early, at an entry boundary.
 #[test]
-fn much_is_written_early() {
+fn oversized_batch_is_flushed_early() {
     let mut bench = Bench::new();
     let here = TenantId::default_tenant();
     let written = |bench: &Bench| bench.store.reader().change(Revision(2)).unwrap().is_some();
@@ -119,8 +119,8 @@ fn much_is_written_early() {
     }
     let last = bench.next - 1;
     assert_eq!(bench.store.reader().view().revision, Revision(1), "it is not published");
-    assert_eq!(bench.store.reader().present().unwrap().revision(), Revision(last), "rows know of when they are");
-    // What comes now is pending again, and lost.
+    assert_eq!(bench.store.reader().present().unwrap().revision(), Revision(last), "the stored rows record their own revision");
+    // The next entry is pending again, and is lost on reopening.
     bench.store.apply(at(last + 1), write(&here, vec![touch("group:g#member@user:a")])).unwrap();
     bench.reopen();
     assert_eq!(bench.store.applied(), Some(at(last)));
@@ -128,10 +128,10 @@ fn much_is_written_early() {
     assert_eq!(bench.store.reads.last_stamp().unwrap(), NOW);
 }
 
-/// A failure half way through an entry must not reach the disk with the next one.
+/// A partially applied entry must not reach the disk with the next batch.
 #[test]
 #[should_panic(expected = "nothing is written after a failure")]
-fn half_an_entry_is_never_written() {
+fn partial_entry_is_never_written() {
     let mut bench = Bench::new();
     bench.store.whole = false;
     drop(bench.store.publish());

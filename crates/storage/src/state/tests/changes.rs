@@ -7,10 +7,10 @@ use super::commands::Commands;
 use super::*;
 use crate::state::{Inbox, Most, Reader, Records, Snapshot};
 
-/// As much as there is.
+/// No limit.
 const ALL: Most = Most { records: usize::MAX, bytes: usize::MAX };
 
-/// Applies random commands, with entries between them that are none, and returns their records.
+/// Applies random commands interleaved with blank entries, and returns their change records.
 pub(super) fn fill(bench: &mut Bench, commands: &mut Commands, count: usize) -> Vec<Change> {
     let mut made = Vec::new();
     while made.len() < count {
@@ -28,7 +28,7 @@ fn changes(records: Records) -> Vec<Change> {
     records.records.into_iter().map(|record| record.change).collect()
 }
 
-/// Reads everything behind `after`, a piece at a time.
+/// Reads all changes after `after`, in bounded batches.
 fn in_pieces(reader: &Reader, mut after: Revision, upto: Revision, most: Most) -> Vec<Change> {
     let mut all = Vec::new();
     while after < upto {
@@ -73,9 +73,9 @@ fn records_are_read_in_order_once_and_without_a_gap() {
     }
 }
 
-/// History that goes takes no record with it.
+/// History compaction does not delete change records.
 #[test]
-fn records_outlive_the_history() {
+fn records_survive_history_compaction() {
     let mut bench = Bench::new();
     let mut commands = Commands { deletes_tenants: false, ..Commands::new(1) };
     let made = fill(&mut bench, &mut commands, 100);
@@ -89,9 +89,9 @@ fn records_outlive_the_history() {
     assert_eq!(changes(bench.store.reader().changes(Revision(1), last, ALL).unwrap()), made);
 }
 
-/// Whoever reads on after another copy took the place of his own is given the same.
+/// A reader that continues after a snapshot has replaced the replica gets the same records.
 #[test]
-fn a_snapshot_brings_every_record() {
+fn snapshot_includes_every_change_record() {
     let (mut source, mut target) = (Bench::new(), Bench::new());
     let mut commands = Commands::new(2);
     let early = fill(&mut source, &mut commands, 50);

@@ -1,6 +1,6 @@
-//! Random commands of every kind, over few names, so that they meet one another.
+//! Generates random commands of every kind, over few names so that they interact.
 //!
-//! Names are the beginnings of other names wherever a key could confuse them.
+//! Some names are prefixes of others, to expose ambiguous key encodings.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -27,10 +27,10 @@ pub(super) const ROLES: [&str; 4] = ["r", "r1", "r10", "r-"];
 pub(super) const GRANTS: [&str; 12] = ["g", "g1", "g10", "g2", "g3", "g4", "g5", "g6", "g7", "g8", "g9", "g-"];
 pub(super) const LOCKS: [&str; 4] = ["l", "l1", "l10", "l-"];
 pub(super) const SUBJECTS: [&str; 5] = ["user:a", "user:ab", "user:*", "group:g#member", "group:g1#member"];
-/// Of whom it is said how risky they are.
+/// The subjects that get risk scores.
 pub(super) const SCORED: [&str; 2] = ["user:a", "user:ab"];
 pub(super) const SCOPES: [&str; 4] = ["document:a", "document:ab", "folder:f", "folder:f1"];
-/// All of what is written without a schema may be written with any of these, and more.
+/// Each of these schemas allows all relationships that are written without a schema, and more.
 pub(super) const SCHEMAS: [&str; 2] = [
     "use expiration caveat c(k int) { k == 1 } caveat safe(subject_risk int) { subject_risk < 50 } definition user {}
      definition group { relation member: user | user with c | user with safe | user with expiration | user:* | group#member }
@@ -60,17 +60,17 @@ impl Commands {
         Self { dice: Dice(seed), deletes_tenants: true, now: NOW, drawn: [0; KINDS] }
     }
 
-    /// The next command. `due` is what the leader found to have come.
+    /// Generates the next command. `due` holds the items that the leader found to be due.
     pub(super) fn next(&mut self, due: &Due) -> Envelope {
         self.now = self.now.plus_ms(u64::try_from(self.dice.below(3_000)).unwrap());
         if self.dice.below(60) == 0 {
-            // A day on, everything that was remembered is outdated.
+            // Advance by a day, so that all idempotency records expire.
             self.now = self.now.plus_ms(limit::IDEMPOTENCY_RETENTION_MS.unsigned_abs());
         }
         let kind = self.kind();
         self.drawn[kind] += 1;
         let command = self.command(kind, due);
-        // Most of what is about the cluster is asked for where it belongs.
+        // Most cluster-level commands go to the `system` tenant, where they belong.
         let of_system = matches!(kind, 0..=5 | 12 | 13 | 15..=17 | 22..=27 | 30) && self.dice.below(6) > 0;
         let tenant = if of_system { "system" } else { self.dice.one_of(&TENANTS) };
         let mut envelope = envelope(&tenant.parse().unwrap(), command);
@@ -91,7 +91,7 @@ impl Commands {
         envelope
     }
 
-    /// Most commands are about what checks read.
+    /// Picks a command kind, favoring those that affect checks.
     fn kind(&mut self) -> usize {
         match self.dice.below(10) {
             0..3 => self.dice.below(KINDS),
@@ -143,7 +143,7 @@ impl Commands {
             15 => Command::ConfigureLeases(self.leases(node)),
             16 => Command::SettleLeases(SettleLeases { changed_at: self.dice.one_of(&[0, 20, 40]) }),
             17 => {
-                // So far that most of the history stays.
+                // Keep the floor low enough that most of the history remains.
                 let half = usize::try_from(self.drawn.iter().sum::<u32>() / 2).unwrap();
                 let floor = Revision(u64::try_from(self.dice.below(half + 2)).unwrap());
                 Command::CompactHistory(CompactHistory { floor })
@@ -152,7 +152,8 @@ impl Commands {
             19 => Command::ExpireRelationships(ExpireRelationships { due: due.relationships.clone() }),
             20 => Command::DeleteRelationships(DeleteRelationships { filter: self.filter() }),
             21 => {
-                // Which are the first of those of a subject depends on where it is looked for.
+                // Partial deletes avoid subject filters, because which matches come first depends on the index that is
+                // scanned.
                 let (most, partly) = (self.dice.below(4) as u64, self.dice.below(2) == 0);
                 let filters = ["*", "group", "group:e…", "document:plan#viewer@user:…#…", "*@user:…", "*@user:alice#…"];
                 let filters = if partly { &filters[..4] } else { &filters[..] };
@@ -329,7 +330,7 @@ pub(super) fn relationships() -> Vec<Relationship> {
     all
 }
 
-/// Every way to select relationships, and ways to select none.
+/// Every form of relationship filter, including some that match nothing.
 pub(super) fn relationship_filters() -> Vec<RelationshipFilter> {
     let texts = [
         "*",
@@ -358,7 +359,7 @@ pub(super) fn relationship_filters() -> Vec<RelationshipFilter> {
     texts.map(|text| text.parse().unwrap()).into()
 }
 
-/// Every way to select grants.
+/// Every form of grant filter.
 pub(super) fn grant_filters() -> Vec<GrantFilter> {
     let mut all = vec![GrantFilter::default()];
     let subjects = SUBJECTS.map(|subject| Some(subject.parse().unwrap()));
@@ -371,7 +372,7 @@ pub(super) fn grant_filters() -> Vec<GrantFilter> {
     all
 }
 
-/// Every name under which an outcome may be remembered for a tenant.
+/// Every idempotency record key that the commands can use in a tenant.
 pub(super) fn memory_keys(tenant: &TenantId) -> Vec<MemoryKey> {
     let of = |caller: &str, key: &str| MemoryKey {
         tenant: tenant.clone(),

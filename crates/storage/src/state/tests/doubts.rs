@@ -1,4 +1,4 @@
-//! What is in doubt: whichever of the commands behind a version are shown, the answers lie between the bounds.
+//! Tests the pending-write overlay: whichever pending commands become visible, decisions lie between the bounds.
 
 use portcullis_machine::Footprint;
 
@@ -8,24 +8,24 @@ use crate::dice;
 use crate::resident::Doubts;
 use crate::state::Due;
 
-/// Sequences of commands, each from a seed of its own.
+/// The number of command sequences, each with its own seed.
 const SEEDS: u64 = 6;
 const ROUNDS: usize = 120;
-/// Commands that are pending at a time, at most.
+/// The maximum number of commands pending at a time.
 const PENDING_MAX: usize = 8;
-/// Commands that are certain before each round, at most.
+/// The maximum number of commands made visible before each round.
 const CERTAIN_MAX: usize = 3;
 
-/// What the bounds were, and what became of the answers.
+/// Counts of the bounds and of how the actual decisions turned out.
 #[derive(Debug, Default)]
 struct Counts {
-    /// Final although something was pending in the tenant.
+    /// Decided although the tenant had pending writes.
     decided: u32,
-    /// Undecided, and the answer did change.
+    /// Undecided, and the decision did change.
     changed: u32,
-    /// Undecided, and the answer never differed from the lower bound.
+    /// Undecided, and the decision always equaled the lower bound.
     stayed_low: u32,
-    /// Undecided, and the answer never differed from the upper bound.
+    /// Undecided, and the decision always equaled the upper bound.
     stayed_high: u32,
 }
 
@@ -46,11 +46,11 @@ fn due(bench: &Bench, now: Timestamp) -> Due {
 }
 
 #[test]
-fn every_version_that_may_be_shown_lies_between_the_bounds() {
+fn decisions_of_every_pending_version_lie_between_the_bounds() {
     let mut counts = Counts::default();
     for seed in dice::seeds("PORTCULLIS_DOUBTS_SEED", SEEDS) {
         println!("seed {seed}");
-        // Every other one without memory for relationships.
+        // Every other seed has no memory budget, so relationships are spilled.
         let budget = if seed.is_multiple_of(2) { u64::MAX } else { 0 };
         let (mut bench, mut commands) = (Bench::within(budget), Commands::new(seed));
         bench.done(initialise());
@@ -74,31 +74,31 @@ fn every_version_that_may_be_shown_lies_between_the_bounds() {
     let undecided = counts.changed + counts.stayed_low + counts.stayed_high;
     assert!(
         counts.decided > undecided && undecided > 1_000,
-        "the bounds say too little, or are never needed: {counts:?}"
+        "the bounds are too often undecided, or are rarely needed: {counts:?}"
     );
     for hit in [counts.changed, counts.stayed_low, counts.stayed_high] {
         assert!(hit * 20 > undecided, "the bounds are wider than they need be, or changes hardly matter: {counts:?}");
     }
 }
 
-/// Compares all answers of a version with those of the versions after it.
+/// Checks the bounds at a base version against the decisions of all later versions.
 fn compare(footprints: &[Footprint], base: &View, shown: &[std::sync::Arc<View>], counts: &mut Counts) {
     for name in TENANTS {
         let tenant = tenant(name);
         let doubts = Doubts::new(&base.resident, &tenant, footprints.iter().map(Some));
         let (Some(index), Some(stored)) = (base.resident.tenant(&tenant), base.tenant(&tenant)) else {
             let appears = shown.iter().any(|view| view.resident.tenant(&tenant).is_some());
-            assert!(!appears || doubts.in_tenant().is_some(), "{name} appears out of nothing");
+            assert!(!appears || doubts.in_tenant().is_some(), "{name} was created without an overlay entry");
             continue;
         };
         let Some(in_doubt) = doubts.in_tenant() else {
             let stays = |view: &std::sync::Arc<View>| {
                 view.resident.tenant(&tenant).is_some_and(|later| std::sync::Arc::ptr_eq(later, index))
             };
-            assert!(shown.iter().all(stays), "{name} changes, and nothing in it is in doubt");
+            assert!(shown.iter().all(stays), "{name} changed, but its overlay is empty");
             continue;
         };
-        // Then no answer is given from here, whatever the bounds.
+        // No decision is made from such an overlay, whatever the bounds.
         if in_doubt.is_unknown() {
             continue;
         }
@@ -108,7 +108,7 @@ fn compare(footprints: &[Footprint], base: &View, shown: &[std::sync::Arc<View>]
                     let asked = (subject.parse().unwrap(), permission.parse().unwrap(), resource.parse().unwrap());
                     let asked = (&asked.0, &asked.1, &asked.2);
                     let bounds = query_bounds(stored, Some(in_doubt), asked);
-                    // A tenant that is gone allows nothing.
+                    // A deleted tenant allows nothing.
                     let answer = |view: &std::sync::Arc<View>| match view.tenant(&tenant) {
                         Some(stored) => query_bounds(stored, None, asked),
                         None => Bounds::NO,

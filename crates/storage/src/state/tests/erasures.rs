@@ -1,4 +1,4 @@
-//! Somebody is erased: nothing has the name any more, and nobody else notices.
+//! Tests that erasure removes a subject's name from all rows without affecting other subjects.
 
 use portcullis_audit::{Leaf, tree};
 use portcullis_machine::command::{
@@ -11,7 +11,7 @@ use super::commands::Commands;
 use super::*;
 use crate::state::InUse;
 
-/// Nobody else has it, nor a part of it.
+/// A name that does not overlap with any other.
 const NAME: &str = "zebulon-quixote";
 
 fn newest(tenant: &TenantId, command: Command) -> Envelope {
@@ -19,7 +19,7 @@ fn newest(tenant: &TenantId, command: Command) -> Envelope {
     Envelope { version: VERSION_SUPPORTED, reason, ..envelope(tenant, command) }
 }
 
-/// Goes through all rows until none is found, as a node does. Returns what is in use.
+/// Scans and erases until no row matches, as a node does. Returns the live references that were found.
 fn erase(bench: &mut Bench, subject: &Object) -> Vec<InUse> {
     let mut in_use = Vec::new();
     loop {
@@ -46,7 +46,7 @@ fn erase(bench: &mut Bench, subject: &Object) -> Vec<InUse> {
 }
 
 #[test]
-fn what_is_alive_stays_as_it_is() {
+fn erasure_does_not_change_live_data() {
     for seed in crate::dice::seeds("STATE_SEED", 3) {
         println!("replay with STATE_SEED={seed}");
         let mut bench = Bench::new();
@@ -68,7 +68,7 @@ fn what_is_alive_stays_as_it_is() {
 }
 
 #[test]
-fn no_row_has_the_name_of_who_was_erased() {
+fn no_row_contains_the_erased_name() {
     let (mut bench, default) = (Bench::new(), TenantId::default_tenant());
     let subject: Object = format!("user:{NAME}").parse().unwrap();
     let whom = Subject::Object(subject.clone());
@@ -105,13 +105,13 @@ fn no_row_has_the_name_of_who_was_erased() {
     for (key, value) in rows(&bench.store) {
         let row = [key.clone(), value].concat();
         let has = |text: &str| row.windows(text.len()).any(|part| part == text.as_bytes());
-        // Why somebody was erased is kept.
+        // The reason for the erasure is kept, so only the full name is checked.
         assert!(!has(NAME), "{}", key.escape_ascii());
     }
     assert_eq!(named(&bench), super::super::NamedIn::default());
     assert_eq!(bench.store.sum, sum_of_all(&bench.store));
 
-    // The log is the one that it was, and says whom others are.
+    // The existing audit leaves are unchanged, and other subjects' pseudonyms can still be opened.
     let present = bench.store.reader().present().unwrap();
     let after = present.leaves(0, usize::MAX).unwrap();
     assert_eq!(after[..leaves.len()], leaves[..]);
@@ -124,7 +124,7 @@ fn no_row_has_the_name_of_who_was_erased() {
     let opening = present.opening(0, &caller).unwrap().unwrap();
     assert_eq!((opening.is_true(), &*opening.value), (true, "user:admin"));
 
-    // What others had then is as it was, and so is who made it, but for the name.
+    // Other subjects' history is unchanged, except that the erased author's name is a pseudonym.
     let past = bench.store.reader().past(Revision(before));
     let kept = past.grant(&default, &grant_id("others")).unwrap().unwrap();
     assert!(kept.granted_by.caller.to_string().starts_with("user:~"), "{kept:?}");

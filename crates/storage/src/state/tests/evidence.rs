@@ -1,4 +1,4 @@
-//! The change log against the changes that it is of.
+//! Compares the audit log with the changes that it records.
 
 use portcullis_audit::{Leaf, tree};
 use portcullis_machine::{Change, since};
@@ -8,7 +8,7 @@ use super::commands::Commands;
 use super::*;
 
 #[test]
-fn every_change_leaves_a_leaf_of_its_record_and_the_tree_is_of_all_of_them() {
+fn every_change_has_a_matching_leaf_in_the_merkle_tree() {
     for seed in crate::dice::seeds("STATE_SEED", 3) {
         println!("replay with STATE_SEED={seed}");
         let mut bench = Bench::new();

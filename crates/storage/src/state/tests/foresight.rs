@@ -1,4 +1,4 @@
-//! What is foreseen is what comes.
+//! Tests that speculative apply matches the real apply.
 
 use super::commands::*;
 use super::*;
@@ -10,9 +10,9 @@ const COMMANDS: u64 = 400;
 const AHEAD_MAX: usize = 9;
 const ALL: usize = 1_000;
 
-/// `FORESIGHT_SEED` makes other sequences.
+/// Set `FORESIGHT_SEED` to run other sequences.
 #[test]
-fn what_is_foreseen_comes_true_while_the_copy_catches_up() {
+fn speculative_outcomes_match_while_the_replica_catches_up() {
     let (mut refused, mut kept) = (0, 0);
     for seed in dice::seeds("FORESIGHT_SEED", SEEDS) {
         println!("replay with FORESIGHT_SEED={seed}");
@@ -42,7 +42,7 @@ fn what_is_foreseen_comes_true_while_the_copy_catches_up() {
                 waiting.push_back((next, envelope, foreseen));
                 next += 1;
             }
-            // The copy takes in some of them, all but the last at most now and then all of them.
+            // The replica applies a random number of the waiting entries, sometimes all of them.
             for _ in 0..dice.below(waiting.len() + 1) {
                 let (index, envelope, foreseen) = waiting.pop_front().unwrap();
                 let applied = store.apply(at(index), envelope).unwrap();
@@ -56,11 +56,11 @@ fn what_is_foreseen_comes_true_while_the_copy_catches_up() {
         }
     }
     assert!(refused > 100, "only {refused} were refused");
-    assert!(kept > 100, "foresight went on over a copy that moved only {kept} times");
+    assert!(kept > 100, "speculation continued over an advancing replica only {kept} times");
 }
 
 #[test]
-fn what_the_copy_has_taken_in_is_not_foreseen() {
+fn already_applied_entry_has_no_speculative_outcome() {
     let folder = folder();
     let mut store = open(folder.path());
     store.apply(at(1), initialise()).unwrap();
@@ -69,7 +69,7 @@ fn what_the_copy_has_taken_in_is_not_foreseen() {
     let create = || envelope(&TenantId::system(), Command::CreateTenant(CreateTenant { id: tenant("t") }));
     store.apply(at(2), create()).unwrap();
     store.publish().unwrap();
-    // Over the copy as it is now it would be refused, which is not what came of it.
+    // Against the replica's current state the command would be refused, which is not its real outcome.
     assert_eq!(foresight.decide(2, create()).unwrap(), None);
     assert!(!foresight.is_ahead().unwrap());
 }

@@ -1,4 +1,4 @@
-//! Earlier versions of rows: from the revision that made them up to the one that replaced them.
+//! Tests row history: each version is readable from the revision that created it until the one that replaced it.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +11,13 @@ use crate::state::{Due, Page, Past, PastError, Reader, Ripe, row};
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The rows of which history is kept, as they are now.
+/// Returns the current rows of the tables that keep history.
 fn kept(store: &Store) -> Rows {
     let all = rows(store).into_iter();
     all.filter(|(key, _)| Family::of(key).is_some_and(Family::keeps_history)).collect()
 }
 
-/// A row of the history: the key that it was of, and when it was so.
+/// Parses a history key into the original key and the revisions that created and replaced the version.
 fn parse(key: &[u8]) -> (Vec<u8>, u64, u64) {
     let family = key[4..].iter().position(|byte| *byte == 0).unwrap() + 5;
     assert_eq!(key[family], Family::History as u8);
@@ -36,7 +36,7 @@ fn history(store: &Store) -> Vec<(Vec<u8>, u64, u64, Vec<u8>)> {
     parsed.collect()
 }
 
-/// What was to be read at a revision while it was the newest.
+/// The results of reads at a revision while it was the latest.
 struct Then {
     rows: Rows,
     stamp: Timestamp,
@@ -44,7 +44,7 @@ struct Then {
     lists: Vec<Lists>,
 }
 
-/// What is in a tenant, by its lists.
+/// A tenant's contents, as returned by list requests.
 #[derive(Debug, PartialEq)]
 struct Lists {
     roles: Vec<Role>,
@@ -101,7 +101,7 @@ fn past_lists(past: &Past, name: &str) -> Lists {
     found
 }
 
-/// Every past state that is kept is what the present and the history say of it, and what is older is gone.
+/// Every retained revision can be reconstructed from the current rows and the history, and older ones are rejected.
 #[test]
 fn past_states_can_be_read_from_the_history() {
     for seed in crate::dice::seeds("STATE_SEED", 3) {
@@ -143,7 +143,7 @@ fn past_states_can_be_read_from_the_history() {
                     assert!(rows.insert(of.clone(), value.clone()).is_none(), "two versions at {revision}");
                 }
             }
-            assert!(rows == then.rows, "the rows at {revision} are not those of then");
+            assert!(rows == then.rows, "the rows at {revision} differ from the original ones");
             compare_past(&bench.store.reader().past(Revision(revision)), &then);
         }
     }
@@ -166,9 +166,9 @@ fn compare_past(past: &Past, then: &Then) {
     }
 }
 
-/// A tenant that goes takes its history with it, and one that comes again under its name has none from before.
+/// Deleting a tenant deletes its history, and a new tenant with the same name does not inherit any.
 #[test]
-fn a_tenant_that_is_gone_has_no_past() {
+fn deleted_tenant_has_no_history() {
     let mut bench = Bench::new();
     let (member, t) = ("group:g#member@user:a", tenant("t"));
     let before = bench.done(create_tenant("t"));
@@ -185,9 +185,9 @@ fn a_tenant_that_is_gone_has_no_past() {
     assert_eq!(all(reader.past(written)), 0);
 }
 
-/// Whoever no longer waits is not answered.
+/// Rebuilding a historical view stops when the deadline has passed.
 #[test]
-fn an_earlier_state_is_not_made_for_nobody() {
+fn historical_view_respects_the_deadline() {
     let mut bench = Bench::new();
     let here = TenantId::default_tenant();
     let members = |to: usize| (0..to).map(|nth| touch(&format!("group:g#member@user:u{nth}"))).collect();
@@ -197,9 +197,9 @@ fn an_earlier_state_is_not_made_for_nobody() {
     assert!(matches!(past.view(&here, false, &|| true), Err(PastError::Late)));
 }
 
-/// What may go is found in bounded steps, each from where the one before ended.
+/// Compactable changes are found in bounded steps, each resuming where the previous one ended.
 #[test]
-fn history_ripens_change_by_change() {
+fn compactable_history_is_found_in_bounded_steps() {
     let mut bench = Bench::new();
     let here = TenantId::default_tenant();
     let mut at = |text: &str, ms: i64| {
@@ -223,7 +223,7 @@ fn history_ripens_change_by_change() {
     assert_eq!(rest, Ripe { upto: Revision(second.0 + 1_500), replaces: true, more: false });
 }
 
-/// What was never seen by anybody is no version.
+/// A row version that was never visible is not kept in the history.
 #[test]
 fn a_write_that_undoes_itself_leaves_no_version() {
     let mut bench = Bench::new();

@@ -1,4 +1,4 @@
-//! Lists by pages, what has come, and what is kept of the past.
+//! Tests for pagination, due items, and retained versions and state hashes.
 
 use portcullis_machine::command::{CreateGrant, CreateRole, End, RevokeGrants};
 use portcullis_model::{GrantFilter, Tuple, TupleFilter};
@@ -6,14 +6,15 @@ use portcullis_model::{GrantFilter, Tuple, TupleFilter};
 use super::*;
 use crate::state::{Page, StoreError};
 
-/// Reads all pages of so many items; each is full but the last, and no empty one is announced.
+/// Reads all pages of size `most`, asserting that every page but the last is full and that no cursor leads to an empty
+/// page.
 pub(super) fn all_pages<T>(most: usize, page: impl Fn(Option<&[u8]>, usize) -> Result<Page<T>, StoreError>) -> Vec<T> {
     let (mut items, mut after) = (Vec::new(), None::<Vec<u8>>);
     loop {
         let page = page(after.as_deref(), most).unwrap();
         let is_last = page.next.is_none();
         assert!(if is_last { page.items.len() <= most } else { page.items.len() == most });
-        assert!(!page.items.is_empty() || (items.is_empty() && is_last), "an empty page was announced");
+        assert!(!page.items.is_empty() || (items.is_empty() && is_last), "a cursor led to an empty page");
         items.extend(page.items);
         if is_last {
             return items;
@@ -43,7 +44,7 @@ fn create_grant(id: &str, subject: &str, start_ms: Option<u64>, end_ms: Option<u
 fn pages_hold_each_item_once_in_order() {
     let mut bench = Bench::new();
     let here = TenantId::default_tenant();
-    // Ids of which some begin others, given in no order.
+    // Unsorted IDs, some of which are prefixes of others.
     let mut ids: Vec<String> = ["b", "a-", "a", "ab", "a.b", "a/b", "a_", "A", "0", "z"].map(str::to_owned).into();
     ids.extend((0..13).map(|n| format!("n{n}")));
     bench.done(create_role("viewer"));
@@ -98,9 +99,9 @@ fn pages_hold_each_item_once_in_order() {
     }
 }
 
-/// A page that begins behind an item that has gone since goes on behind it.
+/// A cursor stays valid after the item that it points to is deleted.
 #[test]
-fn pages_survive_what_happens_between_them() {
+fn cursors_survive_writes_between_pages() {
     let mut bench = Bench::new();
     let here = TenantId::default_tenant();
     let member = |n: usize| format!("group:g#member@user:u{n}");
@@ -117,7 +118,7 @@ fn pages_survive_what_happens_between_them() {
 }
 
 #[test]
-fn starts_and_ends_come_in_the_order_of_time() {
+fn due_starts_and_ends_are_ordered_by_time() {
     let mut bench = Bench::new();
     bench.done(create_role("viewer"));
     for (id, start, end) in [
@@ -143,7 +144,7 @@ fn starts_and_ends_come_in_the_order_of_time() {
     assert_eq!(due(999, 255, 10), of("", ""));
     assert_eq!(due(1_000, 256, 10), of("z", "d"));
     assert_eq!(due(10_000, 10_000, 2), of("z m", "d b"));
-    // Times before 1970 come before those after it.
+    // Times before 1970 sort before later ones.
     let early = reader.due(Timestamp(-5), Timestamp(i64::MIN), 10).unwrap();
     assert!(early.starts.is_empty() && early.ends.is_empty());
 }
@@ -168,7 +169,7 @@ fn member(n: u64) -> Update {
 }
 
 #[test]
-fn versions_are_kept_for_a_while_and_published_ones_are_read() {
+fn recent_versions_are_retained_and_readable_once_published() {
     let mut bench = Bench::new();
     let here = TenantId::default_tenant();
     let count = |view: &View| view.resident.tenant(&TenantId::default_tenant()).map(|index| index.relationships());
@@ -185,7 +186,7 @@ fn versions_are_kept_for_a_while_and_published_ones_are_read() {
     }
     let view_at = |revision| reader.view_at(&TenantId::default_tenant(), Revision(revision)).unwrap();
     assert!(view_at(last - 1_040).is_none() && view_at(1).is_none());
-    // Entries that change nothing have the version of the one before.
+    // An entry that changes nothing has the same contents as the previous version.
     bench.store.apply_blank(at(last + 1)).unwrap();
     bench.store.apply(at(last + 2), write(&here, vec![member(5_000)])).unwrap();
     assert!(view_at(last + 1).is_none(), "it is not published");
@@ -198,7 +199,7 @@ fn versions_are_kept_for_a_while_and_published_ones_are_read() {
 }
 
 #[test]
-fn state_hashes_are_kept_for_a_while() {
+fn recent_state_hashes_are_retained() {
     let mut bench = Bench::new();
     let first = bench.store.sum;
     for index in 2..=10_101 {

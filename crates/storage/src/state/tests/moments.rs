@@ -1,4 +1,4 @@
-//! Times among the changes.
+//! Tests for mapping a point in time to a revision.
 
 use portcullis_machine::command::CompactHistory;
 
@@ -7,7 +7,7 @@ use super::commands::Commands;
 use super::*;
 use crate::state::Moment;
 
-/// What a search through all of them finds.
+/// Computes the expected result by linear search.
 fn expected(made: &[(Revision, Timestamp)], time: Timestamp, upto: Revision) -> Moment {
     let made = || made.iter().filter(|(revision, _)| *revision <= upto);
     let last = made().rfind(|(_, at)| *at <= time).map_or(Revision(0), |(revision, _)| *revision);
@@ -15,7 +15,7 @@ fn expected(made: &[(Revision, Timestamp)], time: Timestamp, upto: Revision) -> 
 }
 
 #[test]
-fn a_time_lies_behind_every_change_that_was_made_by_then() {
+fn time_maps_to_the_last_change_made_by_then() {
     for seed in crate::dice::seeds("STATE_SEED", 3) {
         println!("replay with STATE_SEED={seed}");
         let mut bench = Bench::new();

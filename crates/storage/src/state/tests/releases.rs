@@ -16,10 +16,10 @@ use super::{folder, rows, sum_of_all};
 use crate::{codec, log, state};
 use recorder::{STATE_ENTRIES_MAX, open_log, open_state, record, replay};
 
-/// Kinds that no recording has. This one takes 100,001 grants; a test of the machine covers it in memory.
+/// Variants that no recording covers. This one needs 100,001 grants; a state machine test covers it in memory.
 const NOT_RECORDED: [&str; 1] = ["Elevation/Refusal::TooManyGrants"];
 
-/// A variant by the name of its enum and its position, which unlike its name never changes.
+/// Identifies a variant by its enum's name and its position, which unlike the variant's name never changes.
 type Kind = (&'static str, u8);
 
 #[test]

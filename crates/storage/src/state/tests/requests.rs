@@ -1,4 +1,4 @@
-//! The lists by which requests and entitlements are found, against a look at all of them.
+//! Compares the access request and entitlement indexes with a full scan.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::state::reads::Reads;
 use crate::state::requests::{List, MARK, mark};
 use crate::state::row;
 
-/// Every request has exactly the rows that it should have.
+/// Asserts that every request has exactly the expected index rows.
 pub(super) fn assert_listed(reads: &Reads) {
     let keys = reads.keys;
     for row in reads.rows(&keys.global(Family::Tenant)) {
@@ -40,14 +40,14 @@ fn put(bench: &mut Bench, put: Put) {
     compare(&bench.store);
 }
 
-/// An entitlement that was last changed at a revision, and who has to agree.
+/// Builds an entitlement with a modification revision and one approval step.
 fn entitlement(id: &str, modified: u64, step: &str) -> Put {
     let policy = Policy { steps: vec![step.parse().unwrap()], ..samples::entitlement().policy };
     let id = id.parse().unwrap();
     Put::Entitlement(Box::new(Entitlement { id, policy, created: Revision(1), modified: Revision(modified) }))
 }
 
-/// A request of `user:b`, made when its entitlement was last changed at revision 1.
+/// Builds a request by `user:b`, made against revision 1 of its entitlement.
 fn request(id: &str, entitlement: &str, beneficiary: &str, state: RequestState) -> Put {
     Put::Request(Box::new(AccessRequest {
         id: id.parse().unwrap(),
@@ -59,7 +59,8 @@ fn request(id: &str, entitlement: &str, beneficiary: &str, state: RequestState) 
     }))
 }
 
-/// Entitlements of which one names more reviewers than requests have lists, and requests in all states that matter.
+/// Builds a store with requests in all relevant states, and with one entitlement that has too many reviewers to index
+/// individually.
 fn filled() -> Bench {
     let mut bench = Bench::new();
     let crowd: Vec<String> = (0..limit::ENTITLEMENT_ENTRIES_MAX).map(|nth| format!("user:u{nth}")).collect();
@@ -80,7 +81,7 @@ fn filled() -> Bench {
     bench
 }
 
-/// Each list is what a look at all requests finds, however it is cut into pages.
+/// Asserts that each indexed query matches a full scan, at several page sizes.
 fn compare(store: &Store) {
     let (here, present) = (TenantId::default_tenant(), store.reader().present().unwrap());
     let (everything, open) = (RequestFilter::default(), RequestFilter { open: true, ..RequestFilter::default() });
@@ -112,14 +113,14 @@ fn compare(store: &Store) {
 }
 
 #[test]
-fn requests_are_found_by_whomever_they_concern_now() {
+fn request_indexes_follow_the_current_reviewers() {
     let mut bench = filled();
     let waiting = |bench: &Bench, reviewer: &str| {
         let list = KEYS.requests(&TenantId::default_tenant(), List::WaitingFor(&reviewer.parse().unwrap()));
         bench.store.reads.rows(&list).count()
     };
     assert_eq!(["user:b", "group:g#member", "user:u7"].map(|who| waiting(&bench, who)), [2, 3, 0]);
-    // What is pending has to be asked for again, but somebody else judges the emergency.
+    // Pending requests must be resubmitted, but the emergency use passes to the new reviewer.
     put(&mut bench, entitlement("one", 2, "1 of user:c"));
     put(&mut bench, entitlement("two", 2, "1 of user:c"));
     assert_eq!(["user:b", "group:g#member", "user:c"].map(|who| waiting(&bench, who)), [0, 0, 1]);
@@ -128,9 +129,9 @@ fn requests_are_found_by_whomever_they_concern_now() {
     put(&mut bench, request("a", "one", "user:a", RequestState::Withdrawn { at: NOW }));
 }
 
-/// Lists are looked at so much at a time; a page goes on until it is full.
+/// Indexes are scanned in rounds, which continue until the page is full.
 #[test]
-fn a_page_is_full_however_little_is_wanted() {
+fn page_is_filled_even_when_few_items_match() {
     let mut bench = filled();
     let here = TenantId::default_tenant();
     let many = (0..450).map(|nth| request(&format!("m{nth:03}"), "one", "user:m", RequestState::Pending));
@@ -148,7 +149,7 @@ fn a_page_is_full_however_little_is_wanted() {
 }
 
 #[test]
-fn entitlements_are_found_by_all_that_somebody_is_in() {
+fn entitlements_are_found_through_all_memberships() {
     let (mut bench, here) = (Bench::new(), TenantId::default_tenant());
     let subjects = |text: &str| -> BTreeSet<Subject> { text.split(' ').map(|one| one.parse().unwrap()).collect() };
     for (id, who) in [
@@ -170,9 +171,9 @@ fn entitlements_are_found_by_all_that_somebody_is_in() {
     }
 }
 
-/// An older build keeps no lists, and leaves those that it finds as they were.
+/// An older build does not maintain the indexes, and leaves existing ones stale.
 #[test]
-fn lists_that_were_left_behind_are_made_anew() {
+fn stale_request_indexes_are_rebuilt() {
     let mut bench = filled();
     let expected = rows(&bench.store);
     let key = KEYS.global(Family::Meta).text(MARK);

@@ -1,4 +1,4 @@
-//! The scripts of the evaluator and of the machine, played over a store.
+//! Runs the evaluator's and the state machine's test scripts against a store.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use super::*;
 use crate::state::reads::Reads;
 use crate::state::store::{ApplyError, update};
 
-/// A store that facts are written to. Scripts tell of grants that no command makes, such as of a role that does not
-/// exist, so facts become effects.
+/// A store that script facts are written to. Scripts contain grants that no command could create, such as of a
+/// nonexistent role, so facts are written directly as effects.
 struct World {
     bench: Bench,
     known: usize,
@@ -25,7 +25,7 @@ impl World {
         Self::within(u64::MAX)
     }
 
-    /// One in so much memory.
+    /// Creates a fixture with a memory budget.
     fn within(memory_budget_bytes: u64) -> Self {
         let mut bench = Bench::within(memory_budget_bytes);
         let id = TenantId::default_tenant();
@@ -33,7 +33,7 @@ impl World {
         Self { bench, known: 0 }
     }
 
-    /// Writes what is new, and returns what is loaded from the rows.
+    /// Writes the new facts, and returns the view that is reloaded from the rows.
     fn load(&mut self, facts: &[Fact]) -> Arc<View> {
         let tenant = TenantId::default_tenant();
         let effects = facts[self.known..].iter().cloned().map(|fact| match fact {
@@ -52,7 +52,7 @@ impl World {
         let written = answers(&self.bench.store.reader().view());
         self.bench.reopen();
         let view = self.bench.store.reader().view().clone();
-        assert_eq!(answers(&view), written, "rows and memory came apart");
+        assert_eq!(answers(&view), written, "the rows and the in-memory index diverged");
         view
     }
 }
@@ -89,7 +89,7 @@ impl Machine for Bench {
 }
 
 #[test]
-fn scripts_of_the_evaluator_play_as_they_do_over_plain_maps() {
+fn evaluator_scripts_give_the_same_results_over_a_store() {
     let here = TenantId::default_tenant();
     for (name, script) in scripts("eval") {
         let world = RefCell::new(World::new());
@@ -101,19 +101,19 @@ fn scripts_of_the_evaluator_play_as_they_do_over_plain_maps() {
     }
 }
 
-/// The same without memory for relationships.
+/// The same with all relationships spilled to disk.
 #[test]
-fn scripts_of_the_evaluator_play_alike_from_the_disk() {
+fn evaluator_scripts_give_the_same_results_when_spilled() {
     let here: &TenantId = Box::leak(Box::new(TenantId::default_tenant()));
     for (name, script) in scripts("eval") {
         let reading = |facts: &[Fact]| {
             let mut world = World::within(0);
             let loaded = world.load(facts);
             let mut resident = loaded.resident.clone();
-            // Where there is nothing to be spilled it is not, by itself.
+            // A tenant without relationships is not spilled automatically.
             resident.spill(here);
             let view = View::published(resident, loaded.revision, &world.bench.store.reads);
-            // What a script is played over is nobody's: it stays until the test ends.
+            // Nothing owns the view that the script borrows, so it is leaked for the rest of the test.
             let view: &View = Box::leak(Box::new(view));
             let Some(Stored::Spilled(spilled)) = view.tenant(here) else { panic!("it was spilled") };
             spilled.read(None)
@@ -128,14 +128,14 @@ fn same<E: std::fmt::Display>(name: &str, script: &str, played: Result<String, E
 }
 
 #[test]
-fn scripts_of_the_machine_play_as_they_do_in_memory() {
+fn machine_scripts_give_the_same_results_over_a_store() {
     for (name, script) in scripts("machine") {
         let played = machine_script::play(&script, Bench::empty).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert!(played == script, "{name} plays differently:\n{played}");
     }
 }
 
-/// The scripts of another crate, by their paths.
+/// Returns another crate's test scripts with their paths.
 fn scripts(of: &str) -> Vec<(String, String)> {
     let folder = format!("{}/../{of}/testscripts", env!("CARGO_MANIFEST_DIR"));
     let mut paths: Vec<_> = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();

@@ -1,4 +1,4 @@
-//! The same commands given to the store and to the state in memory.
+//! Differential test that applies the same commands to the store and to the in-memory reference state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,13 +13,13 @@ use crate::dice::{self, Dice};
 use crate::resident::Usage;
 use crate::state::Due;
 
-/// Sequences of commands, each from a seed of its own.
+/// The number of command sequences, each with its own seed.
 const SEEDS: u64 = 4;
 const COMMANDS: u64 = 640;
 const COMPARE_EVERY: u64 = 20;
 const ALL: usize = 1_000;
 
-#[expect(clippy::needless_pass_by_value, reason = "what was read is compared where it is read")]
+#[expect(clippy::needless_pass_by_value, reason = "callers pass the results of reads directly")]
 fn same<T: PartialEq + std::fmt::Debug>(what: &str, ours: T, theirs: T) {
     assert!(ours == theirs, "{what}:\n{ours:?}\n{theirs:?}");
 }
@@ -88,7 +88,7 @@ fn compare_tenant(ours: &impl State, theirs: &impl State, tenant: &TenantId) {
     }
 }
 
-/// A version made of the state in memory, by the plainest way.
+/// Builds a reference snapshot directly from the in-memory state.
 fn plain(state: &Memory, tenant: &TenantId) -> Plain {
     let mut plain = Plain::default();
     for role in ROLES.map(role) {
@@ -116,7 +116,7 @@ fn plain(state: &Memory, tenant: &TenantId) -> Plain {
     plain
 }
 
-/// What checks read follows from the state in memory.
+/// Asserts that the in-memory index agrees with the reference state.
 fn compare_view(view: &View, state: &Memory) {
     let clock = Some(Clock { reading: NOW, error_ms: ERROR_MS });
     for name in TENANTS {
@@ -134,7 +134,7 @@ fn compare_view(view: &View, state: &Memory) {
     }
 }
 
-/// What the leader would find by looking at every grant and every lock.
+/// Computes the due items by scanning every grant and lock.
 fn due(
     state: &Memory,
     start_by: Timestamp,
@@ -168,7 +168,7 @@ fn compare_due(found: &Due, state: &Memory, start_by: Timestamp, end_by: Timesta
     assert_eq!((starts, ends, unlocks), due(state, start_by, end_by));
 }
 
-/// What the store must be at a revision, however it came there.
+/// The expected state of the store at a revision, however it got there.
 struct Moment {
     envelope: Option<Envelope>,
     sum: Sum,
@@ -176,7 +176,7 @@ struct Moment {
     membership: Option<Vec<u8>>,
 }
 
-/// What a tenant has stored, by a look at all of it.
+/// Computes a tenant's usage by a full scan.
 fn counted(store: &Store, tenant: &TenantId) -> Usage {
     let grants = store.reads.live_grants(tenant, &GrantFilter::default(), ALL).unwrap();
     let tuples = store.reads.tuples_where(tenant, &TupleFilter::default(), ALL, &|_| true).unwrap();
@@ -200,14 +200,14 @@ fn check_moment(store: &Store, moments: &BTreeMap<u64, Moment>) {
     for tenant in TENANTS.map(tenant) {
         let view = reader.view();
         let Some(index) = view.resident.tenant(&tenant) else { continue };
-        assert_eq!(index.usage(), counted(store, &tenant), "what {tenant} has stored");
+        assert_eq!(index.usage(), counted(store, &tenant), "usage of {tenant}");
         let quotas = view.resident.quotas(&tenant).cloned().unwrap_or_default();
-        assert_eq!(quotas, store.reads.quotas(&tenant).unwrap(), "what {tenant} may take");
+        assert_eq!(quotas, store.reads.quotas(&tenant).unwrap(), "quotas of {tenant}");
     }
     assert_eq!(store.membership(), moment.membership.as_deref());
 }
 
-/// Brings a store forward from wherever it is.
+/// Applies the entries that a store is missing.
 fn catch_up(store: &mut Store, moments: &BTreeMap<u64, Moment>) {
     let next = store.applied().map_or(1, |applied| applied.index + 1);
     for (index, moment) in moments.range(next..) {
@@ -221,7 +221,7 @@ fn catch_up(store: &mut Store, moments: &BTreeMap<u64, Moment>) {
     store.publish().unwrap();
 }
 
-/// Cuts the end of the write-ahead log, as a power loss does to what is not synced.
+/// Truncates the write-ahead log, as a power loss does to unsynced data.
 fn lose_power(path: &Path, dice: &mut Dice) {
     for item in fs::read_dir(path.join("gen-1")).unwrap() {
         let path = item.unwrap().path();
@@ -229,16 +229,16 @@ fn lose_power(path: &Path, dice: &mut Dice) {
             let bytes = fs::metadata(&path).unwrap().len();
             let kept = u64::try_from(dice.below(usize::try_from(bytes).unwrap() + 1)).unwrap();
             let mut contents = fs::read(&path).unwrap()[..usize::try_from(kept).unwrap()].to_vec();
-            // What stood on the disk before.
+            // Stale bytes left on the disk.
             contents.extend((0..dice.below(40)).map(|_| u8::try_from(dice.below(256)).unwrap()));
             fs::write(&path, contents).unwrap();
         }
     }
 }
 
-/// `STATE_SEED` makes other sequences.
+/// Set `STATE_SEED` to run other sequences.
 #[test]
-fn the_store_is_the_state_in_memory() {
+fn store_matches_the_in_memory_state() {
     let mut drawn = [0; KINDS];
     for seed in dice::seeds("STATE_SEED", SEEDS) {
         println!("replay with STATE_SEED={seed}");
@@ -252,8 +252,8 @@ fn sequence(seed: u64) -> [u32; KINDS] {
     let mut commands = Commands::new(seed);
     let mut dice = Dice(seed ^ 0xffff);
     let (mut memory, mut bench) = (Memory::default(), Bench::empty());
-    // Another store gets the same commands, and is reopened and loses power now and then. It reads from the disk what the
-    // first has in memory.
+    // A second store gets the same commands, and is occasionally reopened or loses power. It reads from disk the
+    // relationships that the first keeps in memory.
     let mut other = Bench::within(0);
     let (mut moments, mut refused) = (BTreeMap::new(), 0);
     for index in 1..=COMMANDS {

@@ -9,7 +9,7 @@ use crate::state::{Header, Inbox, Piece, ReceiveError, Received, Snapshot};
 /// The node that sends.
 const SENDER: u64 = 1;
 
-/// A store whose snapshot takes several pieces.
+/// A store large enough that its snapshot needs several chunks.
 fn large() -> Bench {
     let mut bench = Bench::new();
     let here = TenantId::default_tenant();
@@ -26,7 +26,7 @@ fn large() -> Bench {
     bench
 }
 
-/// A store with another past.
+/// A store with a different history.
 fn other() -> Bench {
     let mut bench = Bench::new();
     bench.done(create_tenant("t10"));
@@ -56,7 +56,7 @@ fn receive(inbox: &Inbox, snapshot: &Snapshot) -> Received {
     incoming.finish().unwrap()
 }
 
-/// Everything that can be seen of two stores is the same.
+/// Asserts that two stores are observably identical.
 fn assert_same(ours: &Store, theirs: &Store) {
     assert_eq!((ours.applied(), ours.membership(), ours.sum), (theirs.applied(), theirs.membership(), theirs.sum));
     assert!(rows(ours) == rows(theirs), "the rows differ");
@@ -85,11 +85,11 @@ fn folders(bench: &Bench) -> Vec<String> {
 }
 
 #[test]
-fn an_installed_snapshot_is_the_copy_that_was_frozen() {
+fn installed_snapshot_matches_the_source_at_snapshot_time() {
     let (mut source, mut target) = (large(), other());
     let snapshot = source.store.snapshot().unwrap();
     let frozen = large();
-    // What comes later is not part of it.
+    // Later writes are not part of the snapshot.
     source.done(create_tenant("t"));
     assert!(pieces(&snapshot).len() > 3, "{} pieces", pieces(&snapshot).len());
     let received = receive(&target.store.inbox(), &snapshot);
@@ -98,9 +98,9 @@ fn an_installed_snapshot_is_the_copy_that_was_frozen() {
     let old_view = reader.view().clone();
     target.store.install(&received).unwrap();
     drop(received);
-    // A handle that was there before sees the new copy; a version that somebody holds stays what it was.
+    // An existing reader handle sees the new database, while a view that is already held stays unchanged.
     assert_eq!(reader.view().revision, Revision(frozen.next - 1));
-    assert_eq!(reader.state_hash(old_view.revision), None, "that was of another past");
+    assert_eq!(reader.state_hash(old_view.revision), None, "that hash belongs to the replaced history");
     assert!(old_view.resident.tenant(&tenant("t10")).is_some());
     assert!(reader.view().resident.tenant(&tenant("t10")).is_none());
     assert_same(&target.store, &frozen.store);
@@ -108,7 +108,7 @@ fn an_installed_snapshot_is_the_copy_that_was_frozen() {
     drop(reader);
     target.reopen();
     assert_same(&target.store, &frozen.store);
-    // Both go on alike.
+    // Both stores continue identically.
     target.next = frozen.next;
     target.done(create_tenant("t"));
     target.reopen();
@@ -118,7 +118,7 @@ fn an_installed_snapshot_is_the_copy_that_was_frozen() {
 }
 
 #[test]
-fn the_old_copy_stays_for_those_who_read_it() {
+fn old_database_stays_until_its_last_reader_finishes() {
     let (mut source, mut target) = (large(), other());
     let received = receive(&target.store.inbox(), &source.store.snapshot().unwrap());
     let mut own = target.store.snapshot().unwrap();
@@ -128,14 +128,14 @@ fn the_old_copy_stays_for_those_who_read_it() {
     assert!(reads.rows(&Key::tenant(GroupId::FIRST, &tenant("t10"))).next().is_some());
     drop(reads);
     assert!(!folders(&target).contains(&"gen-1".to_owned()));
-    // Neither does a snapshot that is being sent go with its copy.
+    // A snapshot that is being sent also outlives its database.
     assert!(own.piece(None).unwrap().last);
     own = target.store.snapshot().unwrap();
     assert_eq!(own.header().applied(), source.store.applied());
 }
 
 #[test]
-fn receiving_goes_on_where_it_was_interrupted() {
+fn interrupted_transfer_resumes() {
     let (mut source, mut target) = (large(), other());
     let snapshot = source.store.snapshot().unwrap();
     let pieces = pieces(&snapshot);
@@ -144,7 +144,7 @@ fn receiving_goes_on_where_it_was_interrupted() {
         let mut incoming = inbox.receive(SENDER, snapshot.header()).unwrap();
         assert_eq!(incoming.after(), piece.after.as_deref());
         incoming.take(piece).unwrap();
-        // The node stops, and its copy is opened again.
+        // The node stops and its store is reopened.
         drop(incoming);
         target.reopen();
     }
@@ -155,7 +155,7 @@ fn receiving_goes_on_where_it_was_interrupted() {
 }
 
 #[test]
-fn another_snapshot_begins_anew() {
+fn different_snapshot_restarts_the_transfer() {
     let (mut source, target) = (large(), other());
     let snapshot = source.store.snapshot().unwrap();
     let first = snapshot.piece(None).unwrap();
@@ -174,7 +174,7 @@ fn another_snapshot_begins_anew() {
 }
 
 #[test]
-fn pieces_that_do_not_fit_are_refused_and_change_nothing() {
+fn invalid_chunks_are_rejected_and_change_nothing() {
     let (mut source, mut target) = (large(), other());
     let snapshot = source.store.snapshot().unwrap();
     let pieces = pieces(&snapshot);
@@ -191,7 +191,7 @@ fn pieces_that_do_not_fit_are_refused_and_change_nothing() {
         for other in pieces.iter().enumerate().filter(|(other, _)| *other != n).map(|(_, piece)| piece) {
             assert!(matches!(incoming.take(other), Err(ReceiveError::OutOfOrder)));
         }
-        // Rows that go back within a piece.
+        // Rows out of order within a chunk.
         let mut rows: Vec<(Vec<u8>, Vec<u8>)> = codec::decode(&piece.rows).unwrap();
         if rows.len() > 1 {
             let last = rows.len() - 1;
@@ -200,7 +200,7 @@ fn pieces_that_do_not_fit_are_refused_and_change_nothing() {
             let turned = Piece { checksum: crc32c::crc32c(&rows), rows, ..piece.clone() };
             assert!(matches!(incoming.take(&turned), Err(ReceiveError::OutOfOrder)));
         }
-        assert_eq!(incoming.after(), after.as_deref(), "a refused piece moved the place");
+        assert_eq!(incoming.after(), after.as_deref(), "a rejected chunk moved the cursor");
         incoming.take(piece).unwrap();
     }
     target.store.install(&incoming.finish().unwrap()).unwrap();
@@ -208,7 +208,7 @@ fn pieces_that_do_not_fit_are_refused_and_change_nothing() {
 }
 
 #[test]
-fn a_snapshot_that_is_not_what_was_announced_is_dropped() {
+fn snapshot_with_the_wrong_state_hash_is_discarded() {
     let (mut source, mut target) = (large(), other());
     let snapshot = source.store.snapshot().unwrap();
     let inbox = target.store.inbox();
@@ -221,7 +221,7 @@ fn a_snapshot_that_is_not_what_was_announced_is_dropped() {
     assert!(matches!(incoming.finish(), Err(ReceiveError::WrongSum)));
     assert_eq!(folders(&target), ["GENERATION", "gen-1"]);
     assert!(inbox.receive(SENDER, &wrong).unwrap().after().is_none());
-    // Neither is one that ends too early.
+    // An incomplete snapshot is discarded too.
     let mut incoming = inbox.receive(SENDER, snapshot.header()).unwrap();
     incoming.take(&snapshot.piece(None).unwrap()).unwrap();
     assert!(matches!(incoming.finish(), Err(ReceiveError::WrongSum)));
@@ -230,7 +230,7 @@ fn a_snapshot_that_is_not_what_was_announced_is_dropped() {
 }
 
 #[test]
-fn a_received_snapshot_that_is_not_installed_goes() {
+fn received_snapshot_is_deleted_unless_installed() {
     let (mut source, target) = (large(), other());
     let received = receive(&target.store.inbox(), &source.store.snapshot().unwrap());
     assert_eq!(folders(&target), ["GENERATION", "gen-1", "incoming"]);
@@ -238,9 +238,9 @@ fn a_received_snapshot_that_is_not_installed_goes() {
     assert_eq!(folders(&target), ["GENERATION", "gen-1"]);
 }
 
-/// The database has become a generation, and the file does not name it yet.
+/// The database has been renamed to a generation, but `GENERATION` does not name it yet.
 #[test]
-fn a_crash_before_the_new_copy_counts_leaves_the_old_one() {
+fn crash_before_the_generation_switch_keeps_the_old_database() {
     let (mut source, mut target) = (large(), other());
     let received = receive(&target.store.inbox(), &source.store.snapshot().unwrap());
     let root: PathBuf = target.folder.path().to_owned();
@@ -251,21 +251,21 @@ fn a_crash_before_the_new_copy_counts_leaves_the_old_one() {
     });
     assert_same(&target.store, &other().store);
     assert_eq!(folders(&target), ["GENERATION", "gen-1"]);
-    // And it is installed at the next attempt.
+    // The next attempt installs the snapshot.
     let received = receive(&target.store.inbox(), &source.store.snapshot().unwrap());
     target.store.install(&received).unwrap();
     assert_same(&target.store, &source.store);
 }
 
-/// The file names the new copy, and the old one is still there.
+/// `GENERATION` names the new database, and the old one still exists.
 #[test]
-fn a_crash_before_the_old_copy_goes_leaves_the_new_one() {
+fn crash_after_the_generation_switch_keeps_the_new_database() {
     let (mut source, mut target) = (large(), other());
     let received = receive(&target.store.inbox(), &source.store.snapshot().unwrap());
     let root: PathBuf = target.folder.path().to_owned();
     let old = target.store.reads.owned(None);
     target.store.install(&received).unwrap();
-    // A copy of the folder as the crash leaves it.
+    // Copy the directory as a crash would leave it.
     let crashed = folder();
     copy(&root, crashed.path());
     drop(old);
@@ -287,9 +287,9 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// What a snapshot includes is on disk when it is made, so that the log may be purged up to it.
+/// A snapshot's contents are durable once it is created, so the log may be purged up to it.
 #[test]
-fn what_a_snapshot_includes_survives_a_power_loss() {
+fn snapshotted_state_survives_a_power_loss() {
     let mut bench = large();
     let snapshot = bench.store.snapshot().unwrap();
     let (sum, applied) = (bench.store.sum, snapshot.header().applied());

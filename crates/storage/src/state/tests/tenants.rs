@@ -1,4 +1,4 @@
-//! Tenants that go, and come again.
+//! Tests for deleting and recreating tenants.
 
 use std::num::NonZeroU64;
 
@@ -12,7 +12,7 @@ use super::*;
 use crate::state::Due;
 use crate::state::batch::Batch;
 
-/// Gives a tenant something in every family.
+/// Gives a tenant rows in every table.
 fn furnish(bench: &mut Bench, name: &str) {
     let tenant = tenant(name);
     let role = CreateRole {
@@ -75,7 +75,7 @@ fn dues(store: &Store, name: &str) -> usize {
 #[test]
 fn a_deleted_tenant_leaves_its_change_records_only() {
     let mut bench = Bench::new();
-    // Names that begin alike.
+    // Names that are prefixes of each other.
     for name in ["t", "t1", "t10"] {
         bench.done(create_tenant(name));
         furnish(&mut bench, name);
@@ -103,7 +103,7 @@ fn a_deleted_tenant_leaves_its_change_records_only() {
 }
 
 #[test]
-fn a_tenant_that_comes_again_is_empty() {
+fn recreated_tenant_is_empty() {
     let mut bench = Bench::new();
     for round in 0..3 {
         bench.done(create_tenant("t1"));
@@ -115,7 +115,7 @@ fn a_tenant_that_comes_again_is_empty() {
         furnish(&mut bench, "t1");
         assert_eq!(bench.store.reads.remembered_count(&tenant).unwrap(), 2);
         assert_eq!(sum_of_all(&bench.store), bench.store.sum);
-        // Deleted from within, while it forgets and remembers.
+        // The tenant deletes itself, in a command that also expires and writes idempotency records.
         let mut delete = envelope(&tenant, Command::DeleteTenant(DeleteTenant { id: tenant.clone() }));
         delete.idempotency = Some(Idempotency { key: "delete".parse().unwrap(), digest: [1; 32] });
         delete.stamp.reading_ms += portcullis_model::limit::IDEMPOTENCY_RETENTION_MS * (round + 1);
@@ -127,9 +127,9 @@ fn a_tenant_that_comes_again_is_empty() {
     }
 }
 
-/// No command does it today, but effects are carried out in order, whatever they are.
+/// No command does this, but effects must be applied in order whatever they are.
 #[test]
-fn a_tenant_may_go_and_come_within_one_change() {
+fn tenant_can_be_deleted_and_recreated_in_one_change() {
     let mut bench = Bench::new();
     bench.done(create_tenant("t1"));
     furnish(&mut bench, "t1");
@@ -162,7 +162,7 @@ fn a_tenant_may_go_and_come_within_one_change() {
     let mut batch = Batch::new(&mut bench.store.reads, revision, bench.store.sum);
     batch.change(&change).unwrap();
     let sum = batch.finish();
-    // What it dropped is gone before and after it is written.
+    // Readers see the dropped rows until the batch is written, and not afterward.
     assert_eq!(dues(&bench.store, "t1"), 5);
     bench.store.publish().unwrap();
     assert_eq!(sum_of_all(&bench.store), sum);

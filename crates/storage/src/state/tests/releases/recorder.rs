@@ -21,8 +21,8 @@ pub(crate) const STATE_ENTRIES_MAX: usize = 120;
 
 /// Writes `log`, `state` and `trace.txt` to a folder.
 ///
-/// Two things that scripts cannot say are added here: `write-schema @FILE` takes its text from a file in `inputs`, and a lease
-/// renewal or lag of `1ms` stands for zero.
+/// Two extensions to the script syntax are handled here: `write-schema @FILE` takes its text from a file in `inputs`,
+/// and a lease renewal or lag of `1ms` means zero.
 pub(crate) fn record(script: &str, inputs: &Path, folder: &Path) {
     let mut envelopes = Vec::new();
     play(script, || Collector { memory: Memory::default(), inputs, envelopes: &mut envelopes }).unwrap();
@@ -53,8 +53,8 @@ pub(crate) fn open_state(path: &Path) -> state::Store {
     state::Store::open(path, &state::Options::new(GroupId::FIRST), &mut |_| {}).unwrap()
 }
 
-/// Applies entries. Returns a line for each, with the start of the state hash and the answer, and a last line with the whole hash
-/// and the audit root.
+/// Applies entries. Returns one line per entry with a prefix of the state hash and the result, and a last line with the
+/// full hash and the audit root.
 pub(crate) fn replay(store: &mut state::Store, entries: &[log::Entry]) -> String {
     let reader = store.reader();
     let hash = |index| tree::hex(&reader.state_hash(Revision(index)).unwrap().to_bytes());
@@ -73,7 +73,7 @@ pub(crate) fn replay(store: &mut state::Store, entries: &[log::Entry]) -> String
     trace
 }
 
-/// A machine that keeps the envelopes that it applies.
+/// A state machine that records the envelopes that it applies.
 struct Collector<'a> {
     memory: Memory,
     inputs: &'a Path,
