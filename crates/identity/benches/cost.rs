@@ -1,6 +1,6 @@
-//! What it costs to find out who a caller is. Prints the median of many rounds, and the quickest.
+//! Benchmarks caller authentication. Prints the median and the minimum of many rounds.
 //!
-//! `cargo bench -p portcullis-identity`, or with `--profile dev` while developing.
+//! Run `cargo bench -p portcullis-identity`, adding `--profile dev` during development.
 
 #[path = "../tests/identity/keys.rs"]
 mod keys;
@@ -17,13 +17,13 @@ use portcullis_identity::jwt::Verifier;
 use crate::keys::{ED25519, P256, P384, RSA, Signer};
 use crate::world::{Draft, NOW, give, verifier_of};
 
-/// Rounds of which the median is taken.
+/// The number of rounds.
 const ROUNDS: usize = 51;
-/// How long a round takes about.
+/// The approximate duration of a round.
 const ROUND: Duration = Duration::from_millis(20);
 
 fn main() {
-    // `cargo test --benches` only wants to know whether it runs.
+    // `cargo test --benches` only checks that the benchmark runs.
     let rounds = if std::env::args().any(|argument| argument == "--bench") { ROUNDS } else { 1 };
     let key = ApiKey::generate([7; RANDOM_BYTES]);
     let (text, digest) = (key.reveal(), key.digest());
@@ -47,7 +47,7 @@ fn main() {
     }
 }
 
-/// As large as those of usual issuers.
+/// Returns a token of a size typical for real issuers.
 fn token(algorithm: &str, id: &str, signer: &Signer) -> String {
     let groups: Vec<String> = (0..10).map(|nth| format!("\"team-{nth}\"")).collect();
     Draft::good()

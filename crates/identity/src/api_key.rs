@@ -1,22 +1,23 @@
-//! API keys: their text, and what is stored of them.
+//! API keys: their text format and their stored digest.
 //!
 //! ```text
 //! pcl_ aesew3uvxdpqekkm _ RPOmV8CGkf20LizBDmXj9UBCY7BPy08hfWiG3pGVoVw 1ikveA
 //!      id, 80 bits        secret, 256 bits                             CRC-32 of all before
 //! ```
 //!
-//! The id is public and finds the key's record; it is in RFC 4648 base32, lower-case. Secret and checksum are in base62
-//! (`0-9A-Za-z`), so a double click selects all of a key and nothing needs quoting. A scanner of secrets finds keys by
+//! The ID is public and identifies the key's record; it is lower-case RFC 4648 base32. The secret and checksum are
+//! base62 (`0-9A-Za-z`), so a double click selects the whole key and no quoting is needed. A secret scanner finds keys
+//! with
 //!
 //! ```text
 //! \bpcl_[a-z2-7]{16}_[0-9A-Za-z]{49}\b
 //! ```
 //!
-//! and tells real ones from look-alikes without asking anybody: the last six characters are, in base62 with leading
-//! zeroes, the CRC-32 (of IEEE 802.3, as zlib computes it) of the 64 characters before them.
+//! and can reject false positives offline: the last six characters are the CRC-32 (IEEE 802.3, as computed by zlib) of
+//! the preceding 64 characters, in zero-padded base62.
 //!
-//! A node keeps the SHA-256 of a key. No slow hash is needed, because a secret of 256 random bits cannot be guessed; and
-//! the checksum helps nobody who guesses, because it follows from the rest.
+//! A node stores the SHA-256 of a key. A slow hash is unnecessary because a 256-bit random secret cannot be guessed.
+//! The checksum does not help an attacker, because it is derived from the rest of the key.
 
 use std::fmt::{self, Write as _};
 
@@ -25,13 +26,13 @@ use portcullis_model::Object;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq;
 
-/// What every key begins with.
+/// The prefix of every key.
 pub const PREFIX: &str = "pcl_";
 
-/// The type of the objects that stand for keys.
+/// The object type that represents API keys.
 pub const OBJECT_TYPE: &str = "api_key";
 
-/// Random bytes that a key is made of.
+/// The number of random bytes needed to generate a key.
 pub const RANDOM_BYTES: usize = ID_BYTES + SECRET_BYTES;
 
 const ID_BYTES: usize = KeyId::BYTES;
@@ -48,63 +49,64 @@ const LETTERS: usize = CHECKSUM_START + CHECKSUM_LETTERS;
 
 const BASE62: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
-/// Keeps the hashes of keys apart from all others.
+/// The domain separator for key digests.
 const DOMAIN: &[u8] = b"portcullis api key 1\0";
 
-/// An API key with its secret. Neither `Debug` nor `Display` shows that; only [`ApiKey::reveal`] does.
+/// An API key, including its secret. `Debug` and `Display` omit the secret; only [`ApiKey::reveal`] returns it.
 #[derive(Clone)]
 pub struct ApiKey {
     id: KeyId,
     secret: [u8; SECRET_LETTERS],
 }
 
-/// What is stored of a key: enough to recognise it, and useless to whoever reads it.
+/// The stored digest of a key. It can verify the key but cannot be used to authenticate.
 ///
-/// Deliberately not comparable: [`ApiKey::matches`] takes the same time whatever it finds.
+/// It deliberately does not implement `PartialEq`: use [`ApiKey::matches`], which compares in constant time.
 #[derive(Clone, Copy, Debug)]
 pub struct Digest(pub [u8; 32]);
 
-/// Why a text is no API key. What it says of the text is at most the id.
+/// The reason a string is not a valid API key. The error reveals at most the key's ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// It does not begin as keys do.
-    #[error("this is no API key: one begins with `pcl_`")]
+    /// The prefix is missing.
+    #[error("this is not an API key: API keys begin with `pcl_`")]
     Prefix,
-    /// It is too short or too long.
-    #[error("the API key has {length} characters and must have 70: it was cut off or run together; copy it again")]
+    /// The key is too short or too long.
+    #[error("the API key has {length} characters and must have 70: it was truncated or has extra text; copy it again")]
     Length {
-        /// How many bytes it has.
+        /// The length in bytes.
         length: usize,
     },
-    /// The id has other characters than ids have.
+    /// The ID contains invalid characters.
     #[error(
-        "the id of the API key is malformed: 16 characters of `a-z` and `2-7` and then `_` follow on `pcl_`; copy the key again"
+        "the id of the API key is malformed: `pcl_` must be followed by 16 characters from `a-z` and `2-7`, \
+         then `_`; copy the key again"
     )]
     Id,
-    /// The secret or the checksum has other characters than they have.
-    #[error("the API key `{id}` has a character that is no letter or digit: copy it again")]
+    /// The secret or checksum contains invalid characters.
+    #[error("the API key `{id}` contains a character that is not a letter or digit: copy it again")]
     Letter {
-        /// The public part.
+        /// The key's public ID.
         id: KeyId,
     },
-    /// The checksum is not that of the rest.
+    /// The checksum does not match.
     #[error("the API key `{id}` has a wrong checksum: it was mistyped; copy it again")]
     Checksum {
-        /// The public part.
+        /// The key's public ID.
         id: KeyId,
     },
 }
 
 impl ApiKey {
-    /// Makes a key of random bytes, which must come from a source fit for cryptography.
+    /// Generates a key from random bytes, which must come from a cryptographically secure source.
     pub fn generate(random: [u8; RANDOM_BYTES]) -> Self {
         let (id, secret) = random.split_at(ID_BYTES);
-        // INVARIANT: the random bytes are as long as both together.
+        // INVARIANT: `random` is exactly as long as the ID and the secret together.
         let id = KeyId::from_bytes(id.try_into().expect("an id"));
         Self::new(id, secret.try_into().expect("a secret"))
     }
 
-    /// Makes a key of an id, which may be that of an older key, and 32 random bytes.
+    /// Creates a key from an ID, which may belong to an existing key, and 32 random bytes.
     pub fn new(id: KeyId, secret: [u8; SECRET_BYTES]) -> Self {
         let mut limbs: [u32; 8] = [0; 8];
         for (limb, bytes) in limbs.iter_mut().zip(secret.chunks_exact(4)) {
@@ -123,7 +125,7 @@ impl ApiKey {
         Self { id, secret: letters }
     }
 
-    /// Reads a key. That it is well-formed says nothing about whether it was ever issued.
+    /// Parses a key. A well-formed key was not necessarily ever issued.
     pub fn parse(text: &str) -> Result<Self, KeyError> {
         let bytes = text.as_bytes();
         if !bytes.starts_with(PREFIX.as_bytes()) {
@@ -145,12 +147,12 @@ impl ApiKey {
         Ok(Self { id, secret })
     }
 
-    /// The public part.
+    /// Returns the public ID.
     pub fn id(&self) -> KeyId {
         self.id
     }
 
-    /// What is to be stored of the key.
+    /// Returns the digest to store for this key.
     pub fn digest(&self) -> Digest {
         Digest(
             Sha256::new()
@@ -162,12 +164,12 @@ impl ApiKey {
         )
     }
 
-    /// Whether it is the key that a digest was made of, in a time that does not depend on the answer.
+    /// Returns whether the key matches a digest, comparing in constant time.
     pub fn matches(&self, digest: &Digest) -> bool {
         self.digest().0.ct_eq(&digest.0).into()
     }
 
-    /// The object that stands for the key in grants: its public part and its digest.
+    /// Returns the object that represents the key in grants, made of its ID and digest.
     pub fn object(&self) -> Object {
         let mut name = format!("{OBJECT_TYPE}:{}.", self.id);
         for byte in self.digest().0 {
@@ -176,7 +178,7 @@ impl ApiKey {
         name.parse().expect("INVARIANT: letters, digits and a dot are the key of an object")
     }
 
-    /// The whole key, secret included: to be shown once, to whoever it is for.
+    /// Returns the full key, including the secret. It should be shown only once, to the key's owner.
     pub fn reveal(&self) -> String {
         let mut text = format!("{PREFIX}{}_", self.id);
         text.extend(self.secret.iter().copied().map(char::from));
@@ -186,7 +188,7 @@ impl ApiKey {
     }
 }
 
-/// The digit of a number below 62.
+/// Returns the base62 digit for a number below 62.
 fn digit(number: u64) -> u8 {
     BASE62[usize::try_from(number).expect("INVARIANT: a digit is below 62")]
 }
@@ -227,10 +229,10 @@ mod tests {
         ApiKey::generate(random)
     }
 
-    /// Issued keys have to work for ever.
+    /// Issued keys must keep working forever.
     #[test]
-    fn the_text_and_the_digest_are_frozen() {
-        // Computed by another program.
+    fn the_text_and_the_digest_never_change() {
+        // Computed by an independent implementation.
         let frozen = [
             (
                 ApiKey::generate([0; RANDOM_BYTES]),
@@ -257,13 +259,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_key_is_refused_without_its_secret() {
+    fn an_invalid_key_is_rejected_without_revealing_its_secret() {
         let good = key(1).reveal();
         let other = good.replace(&good[30..33], "___");
         for (text, expected) in [
-            ("", "this is no API key"),
-            ("sk_live_123", "this is no API key"),
-            ("PCL_", "this is no API key"),
+            ("", "this is not an API key"),
+            ("sk_live_123", "this is not an API key"),
+            ("PCL_", "this is not an API key"),
             ("pcl_", "the API key has 4 characters and must have 70"),
             (&good[..69], "the API key has 69 characters"),
             (&format!("{good} "), "the API key has 71 characters"),
@@ -301,7 +303,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_key_reads_as_it_was_revealed(random in prop::array::uniform32(any::<u8>()), id in prop::array::uniform10(any::<u8>())) {
+        fn a_revealed_key_round_trips(random in prop::array::uniform32(any::<u8>()), id in prop::array::uniform10(any::<u8>())) {
             let key = ApiKey::new(KeyId::from_bytes(id), random);
             let read = ApiKey::parse(&key.reveal()).unwrap();
             prop_assert_eq!(read.id(), key.id());

@@ -1,8 +1,8 @@
-//! What a certificate says about its holder.
+//! Extracts the holder's names from a certificate.
 //!
-//! The TLS library has verified the chain, the time and the purpose before; here only the leaf's names are read. A
-//! certificate whose names are ambiguous is refused, since two programs might read them in two ways: a second URI or common
-//! name, a name twice, control characters, anything behind the end.
+//! The TLS library has already verified the chain, validity period and key usage; this module only reads the leaf's
+//! names. A certificate with ambiguous names is rejected, because two programs might interpret it differently: a second
+//! URI or common name, a duplicate name, control characters, or trailing bytes.
 
 mod pattern;
 mod rules;
@@ -15,63 +15,64 @@ pub use rules::{Rules, RulesError, Unmapped};
 use crate::Shown;
 use crate::spiffe::{SpiffeError, SpiffeId};
 
-/// Largest certificate that is looked at, in bytes.
+/// The maximum certificate size in bytes.
 const CERTIFICATE_BYTES_MAX: usize = 64 * 1_024;
 
 /// The names in a leaf certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Names {
-    /// The only URI among its names, if that is a SPIFFE id.
+    /// The SPIFFE ID, if the certificate's only URI name is one.
     pub spiffe: Option<SpiffeId>,
-    /// The common name of its subject.
+    /// The subject's common name.
     pub common_name: Option<String>,
-    /// Its names in the DNS, in lower case and in the certificate's order.
+    /// The DNS names, in lower case and in certificate order.
     pub dns: Vec<String>,
-    /// When it becomes valid.
+    /// The start of the validity period.
     pub not_before: Timestamp,
-    /// When it ceases to be valid.
+    /// The end of the validity period.
     pub not_after: Timestamp,
 }
 
-/// Why a certificate is not taken. It has to be issued anew.
+/// The reason a certificate is rejected. It must be reissued.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
-    /// It cannot be read.
-    #[error("the certificate is no X.509 certificate in DER: present one of version 3")]
+    /// The certificate cannot be parsed.
+    #[error("the certificate is not a DER-encoded X.509 certificate: present a version 3 certificate")]
     Malformed,
-    /// Bytes follow on it, or there are too many of them.
-    #[error("the certificate is {length} bytes long and ends elsewhere, or is longer than 65536: present it alone")]
+    /// The certificate has trailing bytes or is too large.
+    #[error("the certificate is {length} bytes long and has trailing bytes or exceeds 65536: present it alone")]
     Length {
-        /// The bytes that were given.
+        /// The length of the input in bytes.
         length: usize,
     },
-    /// It has a list of names that cannot be read, or two lists.
+    /// The subject alternative name extension is malformed or duplicated.
     #[error("the subject alternative names of the certificate are malformed: issue it with one list of valid names")]
     AlternativeNames,
-    /// It has two URIs, so that it is not clear which of them is meant.
+    /// The certificate has more than one URI name, which is ambiguous.
     #[error("the certificate has {count} URIs among its names, `{first}` and others: issue it with one")]
     Uris {
-        /// How many.
+        /// The number of URIs.
         count: usize,
-        /// The first of them.
+        /// The first URI.
         first: Shown,
     },
-    /// Its URI claims to be a SPIFFE id and is none.
+    /// The URI has the SPIFFE scheme but is not a valid SPIFFE ID.
     #[error("the certificate has a malformed SPIFFE id: issue it with a valid one")]
     Spiffe(#[source] SpiffeError),
-    /// It may sign others, which a workload's must not.
-    #[error("the certificate of `{id}` may sign others, which that of a workload must not: present a leaf")]
+    /// A workload certificate is allowed to sign other certificates.
+    #[error("the certificate of `{id}` can sign other certificates, which a workload certificate must not: present a \
+     leaf")]
     Authority {
-        /// Its SPIFFE id.
+        /// The SPIFFE ID.
         id: SpiffeId,
     },
-    /// Its subject has two common names.
+    /// The subject has more than one common name.
     #[error("the subject of the certificate has {count} common names: issue it with one")]
     CommonNames {
-        /// How many.
+        /// The number of common names.
         count: usize,
     },
-    /// A name is empty or has characters that no name has.
+    /// A name is empty or contains unprintable characters.
     #[error(
         "the certificate has the name `{name}`, which is empty or has unprintable characters: issue it with another"
     )]
@@ -82,7 +83,7 @@ pub enum CertificateError {
 }
 
 impl Names {
-    /// Reads the names of a certificate in DER.
+    /// Parses the names from a DER certificate.
     pub fn of(der: &[u8]) -> Result<Self, CertificateError> {
         if der.len() > CERTIFICATE_BYTES_MAX {
             return Err(CertificateError::Length { length: der.len() });
@@ -111,7 +112,7 @@ impl Names {
     }
 }
 
-/// URIs and names in the DNS.
+/// Returns the URI names and the DNS names.
 fn alternative_names<'c>(certificate: &X509Certificate<'c>) -> Result<(Vec<&'c str>, Vec<String>), CertificateError> {
     let (mut uris, mut dns) = (Vec::new(), Vec::new());
     let lists = certificate
@@ -130,7 +131,7 @@ fn alternative_names<'c>(certificate: &X509Certificate<'c>) -> Result<(Vec<&'c s
                 GeneralName::URI(uri) => uris.push(*uri),
                 GeneralName::DNSName(name) => dns.push(printable(name)?.to_ascii_lowercase()),
                 GeneralName::Invalid(..) => return Err(CertificateError::AlternativeNames),
-                // Nothing is mapped by these.
+                // No rule maps these name types.
                 GeneralName::OtherName(..)
                 | GeneralName::RFC822Name(_)
                 | GeneralName::X400Address(_)
@@ -161,7 +162,7 @@ fn printable(name: &str) -> Result<&str, CertificateError> {
     if fit { Ok(name) } else { Err(CertificateError::Name { name: Shown::new(name) }) }
 }
 
-/// Whether it is that of an authority. What cannot be read counts as such.
+/// Returns whether the certificate can act as a CA. An unparsable extension is treated as if it can.
 fn may_sign(certificate: &X509Certificate<'_>) -> bool {
     let authority = certificate.basic_constraints().map_or(true, |found| found.is_some_and(|found| found.value.ca));
     let signs = certificate

@@ -1,4 +1,4 @@
-//! Who a caller is.
+//! The identity of an authenticated caller.
 
 use std::sync::Arc;
 
@@ -6,45 +6,45 @@ use portcullis_model::{Clock, Context, Object, Timestamp};
 
 use crate::api_key::KeyId;
 
-/// Who a caller is, and how that was established. What it may do is not decided by it.
+/// A caller's identity and how it was authenticated. It does not determine the caller's permissions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The caller: one object, so never everybody of a type nor the members of something.
+    /// The caller. It is a single object, never a wildcard or a userset.
     pub subject: Object,
-    /// Groups that whoever vouches for the caller counts it to, in that order and each once.
+    /// The groups that the issuer asserts for the caller, in the original order and without duplicates.
     pub groups: Vec<Object>,
-    /// What conditions may read about how the caller was identified.
+    /// Authentication attributes available to conditions.
     pub context: Context,
-    /// What was presented.
+    /// The kind of credential.
     pub method: Method,
-    /// When what was presented was issued, if it says so.
+    /// The credential's issue time, if it has one.
     pub issued_at: Option<Timestamp>,
-    /// From when on it counts no more.
+    /// The credential's expiry time.
     pub expires: Option<Timestamp>,
 }
 
-/// What a caller presented.
+/// The credential that a caller presented.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Method {
     /// A certificate whose chain the TLS library has verified.
     Certificate {
-        /// The name that was mapped to the subject, as it is in the certificate.
+        /// The name that was mapped to the subject, as it appears in the certificate.
         name: String,
     },
     /// An API key.
     ApiKey {
-        /// The public part of the key.
+        /// The key's public ID.
         id: KeyId,
     },
     /// A signed token.
     Jwt {
-        /// Who issued it.
+        /// The token's issuer.
         issuer: Arc<str>,
     },
 }
 
 impl Identity {
-    /// Whether it may have expired: true as soon as the clock cannot exclude it.
+    /// Returns whether the credential may have expired, allowing for the clock's error bound.
     pub fn is_expired(&self, clock: &Clock) -> bool {
         self.expires.is_some_and(|expires| clock.latest() >= expires)
     }
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_identity_expires_as_soon_as_it_may_have() {
+    fn an_identity_expires_at_the_upper_bound_of_the_clock() {
         let identity = Identity {
             subject: "user:alice".parse().unwrap(),
             groups: Vec::new(),

@@ -1,19 +1,20 @@
-//! JSON Web Tokens of configured issuers.
+//! Verifies JSON Web Tokens from configured issuers.
 //!
-//! A token passes these gates, and the first that refuses it says why:
+//! A token goes through these checks, and the first that fails determines the error:
 //!
-//! 1. its length (`token.rs`);
-//! 2. whether it was verified before, by its SHA-256 (`cache.rs`); then only 8 and 9 follow;
-//! 3. its form: three parts in base64url, header and claims as JSON objects without a name twice (`token.rs`, `json.rs`);
-//! 4. its header: an algorithm with a public key, no extension that must be understood, a type that is one for access;
-//! 5. its issuer, by the exact text of `iss`, which is not believed yet and only says whose keys count (`verifier.rs`);
-//! 6. its algorithm is on the issuer's list, its key is one of the issuer's, and the one is for the other (`jwks.rs`);
-//! 7. the signature, and only then what it says: audience, times, subject, groups (`claims.rs`);
-//! 8. the time, with the error that the clock may have;
-//! 9. whether the tokens of the subject are void since it was issued.
+//! 1. Length (`token.rs`).
+//! 2. Cache lookup by SHA-256 (`cache.rs`). On a hit, only 8 and 9 follow.
+//! 3. Format: three base64url parts, with the header and claims as JSON objects without duplicate names (`token.rs`,
+//!    `json.rs`).
+//! 4. Header: an asymmetric algorithm, no critical extensions, and an access token type.
+//! 5. Issuer, by exact match of `iss`, which is not trusted yet and only selects the keys (`verifier.rs`).
+//! 6. The issuer allows the algorithm and has the key, and the key fits the algorithm (`jwks.rs`).
+//! 7. Signature, and only then the claims: audience, times, subject and groups (`claims.rs`).
+//! 8. Validity period, allowing for the clock's error bound.
+//! 9. The subject's not-before time, which invalidates tokens issued earlier.
 //!
-//! Keys are fetched from the configured place by a [`Keeper`], and by nobody else. A key that is not known makes it look
-//! again, at most once in 30 seconds.
+//! Only a [`Keeper`] fetches keys, and only from the configured location. An unknown key triggers a refresh at most
+//! once every 30 seconds.
 
 mod algorithm;
 mod cache;

@@ -1,76 +1,77 @@
-//! How often a source may fail to say who it is.
+//! Rate-limits authentication failures per source.
 //!
-//! A source is an address, or the network of 64 bits that a host of IPv6 chooses its addresses in. Each may fail a few
-//! times at once and then at a rate. Attempts that succeed cost nothing. What follows beyond the rate is up to whoever asks: many
-//! callers may share an address, so whoever fails on purpose could keep the others out.
+//! A source is an IPv4 address or an IPv6 /64 network, within which a host chooses its own addresses. Each source is
+//! allowed a burst of failures and then a steady rate. Successful attempts are free. The user of this module decides
+//! what happens above the limit: many callers may share an address, so one that fails on purpose could lock the others
+//! out.
 //!
-//! A source is remembered by one number, the time at which it is forgiven everything. When too many are remembered, whoever
-//! is forgiven first is forgotten first, so that a flood from many sources does not free the worst of them.
+//! The state of a source is one number: the time at which its full burst is restored. When the table is full, the
+//! source with the earliest time is evicted, so that a flood from many sources does not reset the worst offenders.
 
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How much is tolerated.
+/// The limits on failures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tolerance {
-    /// Failures of one source that are tolerated at once.
+    /// The number of failures that one source may have in a burst.
     pub burst: u32,
-    /// Time after which one more is tolerated.
+    /// The time after which one more failure is allowed.
     pub interval: Duration,
-    /// Sources that are remembered.
+    /// The maximum number of tracked sources.
     pub sources: usize,
 }
 
 impl Default for Tolerance {
-    /// Ten at once, then one in six seconds; 65,536 sources, which take about 10 MB.
+    /// Allows a burst of ten, then one failure every six seconds. Tracks 65,536 sources, which take about 10 MB.
     fn default() -> Self {
         Self { burst: 10, interval: Duration::from_secs(6), sources: 65_536 }
     }
 }
 
-/// Who counts as one source: an address of IPv4, or a network of 64 bits of IPv6.
+/// The unit of rate limiting: an IPv4 address or an IPv6 /64 network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Source(u128);
 
-/// The failures of all sources. Times are those of a clock that only goes forward, since any start.
+/// Tracks the failures of all sources. Times are monotonic, from an arbitrary start.
 #[derive(Clone, Debug)]
 pub struct Limiter {
     tolerance: Tolerance,
     forgiven: BTreeMap<Source, Duration>,
-    /// INVARIANT: the same pairs, by time.
+    /// INVARIANT: holds the same pairs as `forgiven`, ordered by time.
     order: BTreeSet<(Duration, Source)>,
 }
 
-/// A source has failed too often. Try again after that long.
+/// A source has exceeded its failure limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too many failed attempts to authenticate from this address: correct the credential, and try again in {} ms", wait.as_millis())]
 pub struct TooMany {
-    /// How long to wait for the next attempt.
+    /// How long to wait before the next attempt.
     pub wait: Duration,
 }
 
 impl Limiter {
-    /// Remembers nothing yet.
+    /// Creates an empty limiter.
     pub fn new(tolerance: Tolerance) -> Self {
         Self { tolerance, forgiven: BTreeMap::new(), order: BTreeSet::new() }
     }
 
-    /// Whether a source may try.
+    /// Checks whether a source may attempt to authenticate.
     pub fn allow(&self, source: IpAddr, now: Duration) -> Result<(), TooMany> {
         let Some(forgiven) = self.forgiven.get(&Source::of(source)) else { return Ok(()) };
         let wait = forgiven.saturating_sub(now).saturating_sub(self.tolerated());
         if wait.is_zero() { Ok(()) } else { Err(TooMany { wait }) }
     }
 
-    /// Takes note that a source has failed.
+    /// Records a failure.
     pub fn failed(&mut self, source: IpAddr, now: Duration) {
         let source = Source::of(source);
         let before = self.forgiven.remove(&source);
         if let Some(before) = before {
             self.order.remove(&(before, source));
         }
-        // Attempts that were allowed side by side may all fail; together they cost no more than the whole burst.
+        // Concurrent attempts may all be allowed and then fail; cap their total cost at one full burst.
         let most = now.saturating_add(self.tolerated()).saturating_add(self.tolerance.interval);
         let after = before.unwrap_or(now).max(now).saturating_add(self.tolerance.interval).min(most);
         self.forget(now);
@@ -80,17 +81,17 @@ impl Limiter {
         }
     }
 
-    /// How many sources are remembered.
+    /// Returns the number of tracked sources.
     pub fn sources(&self) -> usize {
         self.forgiven.len()
     }
 
-    /// The debt with which a source may still try.
+    /// Returns the largest debt at which a source may still make an attempt.
     fn tolerated(&self) -> Duration {
         self.tolerance.interval.saturating_mul(self.tolerance.burst.saturating_sub(1))
     }
 
-    /// Makes room for one, and drops a few that are forgiven.
+    /// Makes room for one source, and removes a few whose debt has expired.
     fn forget(&mut self, now: Duration) {
         for _ in 0..4 {
             let Some((forgiven, source)) = self.order.first().copied() else { return };
@@ -104,10 +105,10 @@ impl Limiter {
 }
 
 impl Source {
-    /// The source that an address belongs to.
+    /// Returns the source that an address belongs to.
     pub fn of(address: IpAddr) -> Self {
         match address.to_canonical() {
-            // Apart from all networks of IPv6, whose lower half is zero.
+            // Bit 32 distinguishes it from every IPv6 network, whose lower 64 bits are zero.
             IpAddr::V4(address) => Self(u128::from(u32::from(address)) | 1 << 32),
             IpAddr::V6(address) => Self(u128::from(address) >> 64 << 64),
         }
@@ -153,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_of_ipv6_is_one_source_and_an_address_of_ipv4_is_one_however_written() {
+    fn an_ipv6_network_is_one_source_and_so_is_an_ipv4_address_in_any_notation() {
         let mut limiter = limiter(2, 10);
         assert_eq!(failures(&mut limiter, "2001:db8:0:1::1", ms(0)), 2);
         for (source, blocked) in [
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_that_fail_together_cost_no_more_than_one_that_is_too_many() {
+    fn concurrent_failures_cost_at_most_one_burst() {
         let mut limiter = limiter(2, 10);
         (0..1_000).for_each(|_| limiter.failed(address("192.0.2.1"), ms(0)));
         assert!(limiter.allow(address("192.0.2.1"), ms(99)).is_err());
@@ -177,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_sources_does_not_free_the_worst() {
+    fn a_flood_of_sources_does_not_evict_the_worst_offender() {
         let mut limiter = limiter(5, 10);
         assert_eq!(failures(&mut limiter, "192.0.2.1", ms(0)), 5);
         for nth in 0..1_000 {

@@ -1,12 +1,12 @@
-//! What a caller sent, made fit to be shown.
+//! Sanitizes caller-supplied text for messages.
 
 use std::fmt;
 
-/// Most characters of a caller's text that a message repeats.
+/// The maximum number of a caller's characters quoted in a message.
 const CHARACTERS_MAX: usize = 80;
 
-/// A piece of a caller's text for a message: short, and nothing in it but printable ASCII, since messages go to logs and
-/// terminals and whoever sends the text has not been identified yet.
+/// Caller-supplied text, truncated and escaped to printable ASCII, because messages reach logs and terminals and the
+/// caller is not authenticated yet.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Shown(Box<str>);
 
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_shown_is_short_and_printable() {
+    fn text_is_truncated_and_escaped() {
         assert_eq!(Shown::new("a b").to_string(), "a b");
         assert_eq!(Shown::new("a\u{1b}[2J\n\u{202e}").to_string(), r"a\u{1b}[2J\n\u{202e}");
         assert_eq!(Shown::new(&"x".repeat(81)).to_string(), format!("{}…", "x".repeat(80)));

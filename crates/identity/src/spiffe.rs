@@ -1,4 +1,4 @@
-//! SPIFFE ids: `spiffe://example.org/ns/shop/sa/web`.
+//! SPIFFE IDs, such as `spiffe://example.org/ns/shop/sa/web`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,36 +7,36 @@ use crate::Shown;
 
 const SCHEME: &str = "spiffe://";
 
-/// Longest id, in bytes, that the standard allows.
+/// The maximum ID length in bytes, as set by the standard.
 const ID_BYTES_MAX: usize = 2_048;
-/// Longest trust domain, in bytes.
+/// The maximum trust domain length in bytes.
 const TRUST_DOMAIN_BYTES_MAX: usize = 255;
 
-/// The id of a workload: a trust domain and a path, both in the only form that they can be written in.
+/// A workload ID: a trust domain and a path, both in canonical form.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SpiffeId {
     text: String,
     path_start: usize,
 }
 
-/// Why a URI is no SPIFFE id of a workload. The certificate has to be issued anew.
+/// The reason a URI is not a workload's SPIFFE ID. The certificate must be reissued.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SpiffeError {
-    /// It does not begin with the scheme.
-    #[error("`{uri}` is no SPIFFE id: one begins with `spiffe://`")]
+    /// The scheme is wrong.
+    #[error("`{uri}` is not a SPIFFE id: it must begin with `spiffe://`")]
     Scheme {
         /// The URI.
         uri: Shown,
     },
-    /// It is too long.
-    #[error("the SPIFFE id `{uri}` is {length} bytes long: the most is 2048, of which 255 for the trust domain")]
+    /// The ID is too long.
+    #[error("the SPIFFE id `{uri}` is {length} bytes long: the maximum is 2048, and 255 for the trust domain")]
     TooLong {
         /// The URI.
         uri: Shown,
-        /// Its length in bytes.
+        /// The length in bytes.
         length: usize,
     },
-    /// The trust domain is empty or has other characters than it may.
+    /// The trust domain is empty or contains invalid characters.
     #[error(
         "the SPIFFE id `{uri}` has no valid trust domain: give lower-case letters, digits and `. - _`, and no port or user"
     )]
@@ -44,8 +44,8 @@ pub enum SpiffeError {
         /// The URI.
         uri: Shown,
     },
-    /// There is no path, so that it names a trust domain and no workload; or a segment of it is empty, `.` or `..`, or has
-    /// other characters than it may.
+    /// The path is missing, so the ID names a trust domain and not a workload; or a segment is empty, is `.` or `..`,
+    /// or contains invalid characters.
     #[error(
         "the SPIFFE id `{uri}` has no valid path: give segments of letters, digits and `. - _` that are not `.` or `..`"
     )]
@@ -56,22 +56,22 @@ pub enum SpiffeError {
 }
 
 impl SpiffeId {
-    /// The `example.org` of `spiffe://example.org/ns/shop`.
+    /// Returns the trust domain: the `example.org` of `spiffe://example.org/ns/shop`.
     pub fn trust_domain(&self) -> &str {
         &self.text[SCHEME.len()..self.path_start]
     }
 
-    /// The `/ns/shop` of `spiffe://example.org/ns/shop`.
+    /// Returns the path: the `/ns/shop` of `spiffe://example.org/ns/shop`.
     pub fn path(&self) -> &str {
         &self.text[self.path_start..]
     }
 
-    /// The whole URI.
+    /// Returns the whole URI.
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// Whether a URI claims to be a SPIFFE id, right or wrong.
+    /// Returns whether a URI has the SPIFFE scheme, whether or not it is valid.
     pub(crate) fn is_claimed(uri: &str) -> bool {
         uri.get(.."spiffe:".len()).is_some_and(|start| start.eq_ignore_ascii_case("spiffe:"))
     }
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_of_workloads_are_taken_apart() {
+    fn workload_ids_are_parsed() {
         let id: SpiffeId = "spiffe://example.org/ns/shop/sa/Web_1".parse().unwrap();
         assert_eq!((id.trust_domain(), id.path()), ("example.org", "/ns/shop/sa/Web_1"));
         assert_eq!(id.to_string(), "spiffe://example.org/ns/shop/sa/Web_1");
@@ -130,12 +130,12 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_is_refused_by_name() {
+    fn invalid_ids_are_rejected_with_a_reason() {
         for (uri, problem) in [
-            ("", "is no SPIFFE id"),
-            ("https://example.org/a", "is no SPIFFE id"),
-            ("SPIFFE://example.org/a", "is no SPIFFE id"),
-            ("spiffe:/example.org/a", "is no SPIFFE id"),
+            ("", "is not a SPIFFE id"),
+            ("https://example.org/a", "is not a SPIFFE id"),
+            ("SPIFFE://example.org/a", "is not a SPIFFE id"),
+            ("spiffe:/example.org/a", "is not a SPIFFE id"),
             ("spiffe:///a", "has no valid trust domain"),
             ("spiffe://Example.org/a", "has no valid trust domain"),
             ("spiffe://example.org:80/a", "has no valid trust domain"),

@@ -1,7 +1,7 @@
-//! Texts with places, such as `user:{sub}`, that make an object of what is known about a caller.
+//! Templates with placeholders, such as `user:{sub}`, that map a caller's attributes to an object.
 //!
-//! INVARIANT: two different fillings of one template make two different objects, and all objects of a template are of one
-//! type. Otherwise whoever can choose a part of a name could take the name of somebody else.
+//! INVARIANT: a template maps different values to different objects, all of one type. Otherwise a caller who controls
+//! part of a name could impersonate another caller.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use crate::Shown;
 
-/// What makes an object of named values.
+/// Maps named values to an object.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Template {
@@ -25,10 +25,10 @@ enum Piece {
     Place(String),
 }
 
-/// Why a text is no template. Correct the configuration.
+/// The reason a configured template is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// There is no type before the first `:`, or a place within it.
+    /// The type before the first `:` is missing or contains a placeholder.
     #[error(
         "the template `{template}` does not begin with a type: give `type:` and then names in braces, as in `user:{{sub}}`"
     )]
@@ -36,69 +36,72 @@ pub enum Malformed {
         /// The whole template.
         template: String,
     },
-    /// What stands for the type is none.
+    /// The type name is invalid.
     #[error("the template `{template}` has no valid type")]
     Type {
         /// The whole template.
         template: String,
-        /// What is wrong with the type.
+        /// The reason the type is invalid.
         source: NameError,
     },
-    /// A brace has no partner.
-    #[error("the template `{template}` has a brace without its partner: write places as `{{name}}`")]
+    /// A brace is unmatched.
+    #[error("the template `{template}` has an unmatched brace: write placeholders as `{{name}}`")]
     Brace {
         /// The whole template.
         template: String,
     },
-    /// Two places touch, so that it could not be told where the one ends.
-    #[error("the template `{template}` has two places side by side: put a character between them, as in `{{a}}/{{b}}`")]
+    /// Two placeholders are adjacent, so the boundary between their values would be ambiguous.
+    #[error("the template `{template}` has two adjacent placeholders: put a character between them, as in \
+     `{{a}}/{{b}}`")]
     Adjacent {
         /// The whole template.
         template: String,
     },
-    /// There is nothing behind the type.
-    #[error("the template `{template}` has no id: give one behind `:`, as in `user:{{sub}}`")]
+    /// Nothing follows the type.
+    #[error("the template `{template}` has no id: give one after `:`, as in `user:{{sub}}`")]
     NoKey {
         /// The whole template.
         template: String,
     },
 }
 
-/// Why values make no object.
+/// The reason values cannot be mapped to an object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
-    /// A value is not given.
-    #[error("`{place}` is not given: let the issuer add it, or map another name")]
+    /// A value is missing.
+    #[error("`{place}` is missing: configure the issuer to add it, or map another name")]
     Missing {
         /// The name of the value.
         place: String,
     },
     /// A value is empty.
-    #[error("`{place}` is empty: let the issuer fill it, or map another name")]
+    #[error("`{place}` is empty: configure the issuer to set it, or map another name")]
     Empty {
         /// The name of the value.
         place: String,
     },
-    /// A value contains what separates it from the next, so that other values could make the same object.
-    #[error("`{place}` is `{value}`, which contains the separator `{separator}`: map to a template with another one")]
+    /// A value contains the separator that follows it, so other values could map to the same object.
+    #[error("`{place}` is `{value}`, which contains the separator `{separator}`: use a template with another \
+     separator")]
     Separator {
         /// The name of the value.
         place: String,
         /// The value.
         value: Shown,
-        /// What follows its place.
+        /// The separator after the placeholder.
         separator: String,
     },
-    /// Put together, it is no object id.
-    #[error("`{object}` is no object: an id is at most 1024 letters, digits and `/ _ | - = + . @ :`; map another name")]
+    /// The result is not a valid object ID.
+    #[error("`{object}` is not a valid object: an id is at most 1024 letters, digits and `/ _ | - = + . @ :`; map \
+     another name")]
     NoObject {
-        /// What was put together.
+        /// The invalid result.
         object: Shown,
     },
 }
 
 impl Template {
-    /// The names of the places.
+    /// Returns the names of the placeholders.
     pub fn places(&self) -> impl Iterator<Item = &str> {
         self.pieces.iter().filter_map(|piece| match piece {
             Piece::Place(name) => Some(name.as_str()),
@@ -106,7 +109,7 @@ impl Template {
         })
     }
 
-    /// Makes an object of the values of the places.
+    /// Substitutes values for the placeholders and returns the object.
     pub fn fill<'v>(&self, value: impl Fn(&str) -> Option<&'v str>) -> Result<Object, Unfit> {
         let mut key = String::new();
         for (nth, piece) in self.pieces.iter().enumerate() {
@@ -124,20 +127,21 @@ impl Template {
                 }
             }
         }
-        // The error of the name would repeat all of it, which a caller may have chosen.
+        // `NameError` would quote the whole caller-controlled name.
         match ObjectKey::new(&key) {
             Ok(key) => Ok(Object { object_type: self.object_type.clone(), key }),
             Err(_) => Err(Unfit::NoObject { object: Shown::new(&format!("{}:{key}", self.object_type)) }),
         }
     }
 
-    /// Whether a place follows a piece.
+    /// Returns whether a placeholder occurs at or after piece `nth`.
     fn goes_on(&self, nth: usize) -> bool {
         self.pieces[nth..].iter().any(|piece| matches!(piece, Piece::Place(_)))
     }
 }
 
-/// The first separator has to be where the value ends, also where both together contain it earlier.
+/// Checks that the separator first occurs where the value ends, including occurrences that overlap the end of the
+/// value.
 fn separated(name: &str, value: &str, separator: &str) -> Result<(), Unfit> {
     if format!("{value}{separator}").find(separator) == Some(value.len()) {
         return Ok(());
@@ -218,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn templates_read_as_they_print() {
+    fn templates_round_trip() {
         for text in ["user:{sub}", "acme/user:x-{a}/{b}.y", "group:{}", "service:gateway", "user:a:{b}"] {
             assert_eq!(text.parse::<Template>().unwrap().to_string(), text);
         }
@@ -240,10 +244,10 @@ mod tests {
             ("user:{a}/{b}", "x/y", "z", Err("`a` is `x/y`, which contains the separator `/`")),
             ("user:{a}.x", "a.x", "", Ok("user:a.x.x")),
             ("user:{a}", "", "", Err("`a` is empty")),
-            ("user:{c}", "", "", Err("`c` is not given")),
-            ("user:{a}", "*", "", Err("`user:*` is no object")),
-            ("user:{a}", "alice#member", "", Err("`user:alice#member` is no object")),
-            ("user:{a}", "al\nice", "", Err("`user:al\\nice` is no object")),
+            ("user:{c}", "", "", Err("`c` is missing")),
+            ("user:{a}", "*", "", Err("`user:*` is not a valid object")),
+            ("user:{a}", "alice#member", "", Err("`user:alice#member` is not a valid object")),
+            ("user:{a}", "al\nice", "", Err("`user:al\\nice` is not a valid object")),
         ] {
             match (filled(template, a, b), expected) {
                 (Ok(object), Ok(expected)) => assert_eq!(object, expected),
@@ -255,7 +259,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn other_values_make_another_object(
+        fn different_values_map_to_different_objects(
             one in ("[-a./]{1,4}", "[-a./]{1,4}"),
             two in ("[-a./]{1,4}", "[-a./]{1,4}"),
             template in prop::sample::select(vec!["user:{a}/{b}", "user:{a}--{b}", "user:a{a}-a-{b}-a", "user:{b}a{a}"]),

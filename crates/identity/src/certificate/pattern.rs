@@ -1,7 +1,7 @@
-//! Patterns of names: `spiffe://example.org/ns/*/sa/*`, `*.example.org`.
+//! Name patterns, such as `spiffe://example.org/ns/*/sa/*` and `*.example.org`.
 
-/// A name in parts, of which each has at most one star. A star stands for at least one character and never reaches over the
-/// end of its part, so there is one way at most in which a name matches.
+/// A name split into parts, each with at most one wildcard. A wildcard matches at least one character and stays within
+/// its part, so a name matches in at most one way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Pattern {
     separator: Option<char>,
@@ -15,7 +15,7 @@ enum Part {
 }
 
 impl Pattern {
-    /// Reads a pattern; none if a part has two stars.
+    /// Parses a pattern. Returns `None` if a part has two wildcards.
     pub(super) fn new(text: &str, separator: Option<char>) -> Option<Self> {
         let parts = split(text, separator).map(|part| match part.split_once('*') {
             None => Some(Part::Literal(part.to_owned())),
@@ -25,12 +25,12 @@ impl Pattern {
         Some(Self { separator, parts: parts.collect::<Option<_>>()? })
     }
 
-    /// How many stars there are.
+    /// Returns the number of wildcards.
     pub(super) fn stars(&self) -> usize {
         self.parts.iter().filter(|part| matches!(part, Part::Star { .. })).count()
     }
 
-    /// What the stars stand for in a name, if it matches.
+    /// Returns the text captured by each wildcard, if the name matches.
     pub(super) fn matched<'n>(&self, name: &'n str) -> Option<Vec<&'n str>> {
         let mut stars = Vec::new();
         let mut rest = split(name, self.separator);
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_stays_within_its_part() {
+    fn a_wildcard_stays_within_its_part() {
         for (pattern, separator, name, expected) in [
             ("a/*/c", Some('/'), "a/b/c", Some(vec!["b"])),
             ("a/*/c", Some('/'), "a/b/b/c", None),

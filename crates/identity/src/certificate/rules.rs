@@ -1,4 +1,4 @@
-//! Which subject a certificate is for.
+//! Maps certificates to subjects.
 
 use portcullis_model::Context;
 use serde::Deserialize;
@@ -9,10 +9,10 @@ use crate::spiffe::{SpiffeError, SpiffeId};
 use crate::template::{Template, Unfit};
 use crate::{Identity, Method, Shown};
 
-/// Most rules.
+/// The maximum number of rules.
 const RULES_MAX: usize = 1_000;
 
-/// Rules in order, of which the first that fits a certificate says its subject.
+/// An ordered list of rules. The first rule that matches a certificate determines its subject.
 ///
 /// ```toml
 /// [[rules]]
@@ -28,9 +28,9 @@ const RULES_MAX: usize = 1_000;
 /// subject = "service:build-{1}"
 /// ```
 ///
-/// `{1}` is what the first star stands for. A star stands for at least one character and stays within its segment of a
-/// path, or its label of a name in the DNS; a trust domain has none. A certificate with a SPIFFE id is for that and nothing
-/// else, so other rules are not asked about it.
+/// `{1}` is the text captured by the first wildcard. A wildcard matches at least one character and stays within its
+/// path segment or DNS label; a trust domain cannot contain one. A certificate with a SPIFFE ID is identified by that
+/// ID alone, so only `spiffe` rules apply to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "Vec<Written>")]
 pub struct Rules(Vec<Rule>);
@@ -49,7 +49,7 @@ enum Kind {
     Dns,
 }
 
-/// A rule as it is configured.
+/// A rule as written in the configuration.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct Written {
@@ -59,74 +59,75 @@ struct Written {
     subject: Template,
 }
 
-/// Why rules are not taken. Correct the configuration.
+/// The reason the configured rules are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RulesError {
-    /// A rule says several names or none.
+    /// A rule has no pattern, or more than one.
     #[error("the rule for `{subject}` must have one of `spiffe`, `common-name` and `dns`, and has {count}")]
     Kinds {
-        /// Its template.
+        /// The rule's subject template.
         subject: Template,
-        /// How many it has.
+        /// The number of patterns.
         count: usize,
     },
-    /// A pattern has two stars in one part.
-    #[error("the pattern `{pattern}` has two stars in one part: give one for each segment, label or common name")]
+    /// A pattern has two wildcards in one part.
+    #[error("the pattern `{pattern}` has two wildcards in one part: use at most one per segment, label or common name")]
     Stars {
         /// The pattern.
         pattern: String,
     },
-    /// A pattern for SPIFFE ids matches none.
-    #[error("no SPIFFE id matches the pattern `{pattern}`: only segments of its path may have stars")]
+    /// A SPIFFE pattern cannot match any valid ID.
+    #[error("no SPIFFE id matches the pattern `{pattern}`: only path segments may have wildcards")]
     NoSpiffe {
         /// The pattern.
         pattern: String,
-        /// What is wrong with an id that it would match.
+        /// The reason a matching ID would be invalid.
         source: SpiffeError,
     },
-    /// The template names what the pattern does not give.
+    /// The template refers to a wildcard that the pattern does not have.
     #[error(
-        "the template `{subject}` has the place `{place}`, and the pattern `{pattern}` has {stars} stars: number them from 1"
+        "the template `{subject}` has the placeholder `{place}` but the pattern `{pattern}` has {stars} \
+         wildcards: number them from 1"
     )]
     Place {
         /// The template.
         subject: Template,
-        /// The name of the place.
+        /// The name of the placeholder.
         place: String,
         /// The pattern.
         pattern: String,
-        /// How many stars it has.
+        /// The number of wildcards in the pattern.
         stars: usize,
     },
     /// There are too many rules.
-    #[error("there are {count} rules for certificates: the most is 1000")]
+    #[error("there are {count} certificate rules: the maximum is 1000")]
     TooMany {
-        /// How many.
+        /// The number of rules.
         count: usize,
     },
 }
 
-/// Why a certificate is for nobody.
+/// The reason a certificate maps to no subject.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unmapped {
-    /// No rule fits it.
-    #[error("no rule for certificates fits {names}: add one, or present another certificate")]
+    /// No rule matches.
+    #[error("no certificate rule matches {names}: add one, or present another certificate")]
     NoRule {
-        /// The names that rules were asked about.
+        /// The names that were tried.
         names: Shown,
     },
-    /// What the rule makes of it is no subject.
-    #[error("the certificate's name `{name}` makes no subject: map another one")]
+    /// The matching rule produces an invalid subject.
+    #[error("the certificate's name `{name}` does not map to a valid subject: map another name")]
     Unfit {
-        /// The name that fits the rule.
+        /// The name that matched the rule.
         name: Shown,
-        /// Why not.
+        /// The reason the subject is invalid.
         source: Unfit,
     },
 }
 
 impl Rules {
-    /// Says who a certificate is for.
+    /// Maps a certificate's names to an identity.
     pub fn identify(&self, names: &Names) -> Result<Identity, Unmapped> {
         for rule in &self.0 {
             for name in rule.kind.names(names) {
@@ -147,7 +148,7 @@ impl Rules {
     }
 }
 
-/// The names that count, for a message.
+/// Formats the names that rules are matched against, for an error message.
 fn listed(names: &Names) -> String {
     let all = [Kind::Spiffe, Kind::CommonName, Kind::Dns].map(|kind| kind.names(names));
     let quoted: Vec<String> = all.into_iter().flatten().map(|name| format!("`{name}`")).collect();
@@ -155,13 +156,13 @@ fn listed(names: &Names) -> String {
 }
 
 impl Kind {
-    /// The names of this kind that a certificate is for.
+    /// Returns the certificate's names of this kind that rules may match.
     fn names(self, names: &Names) -> Vec<&str> {
         match (self, &names.spiffe) {
             (Self::Spiffe, Some(id)) => vec![id.as_str()],
             (Self::Spiffe, None) | (Self::CommonName | Self::Dns, Some(_)) => Vec::new(),
             (Self::CommonName, None) => names.common_name.as_deref().into_iter().collect(),
-            // A name that stands for many is nobody's.
+            // A wildcard name does not identify one caller.
             (Self::Dns, None) => names.dns.iter().map(String::as_str).filter(|name| !name.contains('*')).collect(),
         }
     }
@@ -199,7 +200,7 @@ impl TryFrom<Written> for Rule {
         };
         let pattern = Pattern::new(&text, separator).ok_or_else(|| RulesError::Stars { pattern: text.clone() })?;
         if kind == Kind::Spiffe {
-            // A star in the trust domain would let every authority name the caller.
+            // A wildcard in the trust domain would let any authority name the caller.
             let start =
                 text.char_indices().filter(|(_, letter)| *letter == '/').nth(2).map_or(text.len(), |(at, _)| at);
             let example = format!("{}{}", &text[..start], text[start..].replace('*', "x"));
@@ -243,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_rule_that_fits_says_the_subject() {
+    fn the_first_matching_rule_determines_the_subject() {
         let rules = read(&[
             r#"spiffe = "spiffe://example.org/ns/*/sa/*"; subject = "service:{2}.{1}""#,
             r#"spiffe = "spiffe://example.org/gateway"; subject = "service:gateway""#,
@@ -258,11 +259,11 @@ mod tests {
             (names("", "admin", &["a.build.example.org"]), "user:root"),
             (names("", "x", &["a.example.org", "a.build.example.org"]), "service:build-a"),
             (names("", "alice@example.org", &["*.build.example.org"]), "user:alice@example.org"),
-            (names("spiffe://other.org/ns/shop/sa/web", "admin", &[]), "no rule for certificates fits `spiffe://other"),
-            (names("spiffe://example.org/ns/a/b/sa/c", "admin", &[]), "no rule for certificates fits"),
-            (names("", "Alice Smith", &[]), "the certificate's name `Alice Smith` makes no subject"),
-            (names("", "*", &[]), "the certificate's name `*` makes no subject"),
-            (names("", "", &[]), "no rule for certificates fits a certificate without a name"),
+            (names("spiffe://other.org/ns/shop/sa/web", "admin", &[]), "no certificate rule matches `spiffe://other"),
+            (names("spiffe://example.org/ns/a/b/sa/c", "admin", &[]), "no certificate rule matches"),
+            (names("", "Alice Smith", &[]), "the certificate's name `Alice Smith` does not map to a valid subject"),
+            (names("", "*", &[]), "the certificate's name `*` does not map to a valid subject"),
+            (names("", "", &[]), "no certificate rule matches a certificate without a name"),
         ] {
             match rules.identify(&names) {
                 Ok(identity) => assert_eq!(identity.subject.to_string(), expected),
@@ -280,18 +281,18 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_are_wrong_are_refused_by_name() {
+    fn invalid_rules_are_rejected_with_a_reason() {
         for (rule, expected) in [
             (r#"subject = "user:x""#, "must have one of `spiffe`, `common-name` and `dns`, and has 0"),
             (r#"dns = "a"; spiffe = "spiffe://a/b"; subject = "user:x""#, "and has 2"),
             (r#"dns = "a"; subject = "user:x"; role = "x""#, "unknown field `role`"),
             (r#"dns = "a""#, "missing field `subject`"),
             (r#"dns = "*"; subject = "*:{1}""#, "the template `*:{1}` has no valid type"),
-            (r#"dns = "*"; subject = "user:{2}""#, "has the place `2`"),
-            (r#"dns = "*"; subject = "user:{0}""#, "has the place `0`"),
-            (r#"dns = "*"; subject = "user:{01}""#, "has the place `01`"),
-            (r#"dns = "*"; subject = "user:{sub}""#, "has the place `sub`"),
-            (r#"common-name = "*a*"; subject = "user:{1}""#, "has two stars in one part"),
+            (r#"dns = "*"; subject = "user:{2}""#, "has the placeholder `2`"),
+            (r#"dns = "*"; subject = "user:{0}""#, "has the placeholder `0`"),
+            (r#"dns = "*"; subject = "user:{01}""#, "has the placeholder `01`"),
+            (r#"dns = "*"; subject = "user:{sub}""#, "has the placeholder `sub`"),
+            (r#"common-name = "*a*"; subject = "user:{1}""#, "has two wildcards in one part"),
             (r#"spiffe = "spiffe://*/a"; subject = "user:{1}""#, "no SPIFFE id matches the pattern `spiffe://*/a`"),
             (r#"spiffe = "spiffe://*"; subject = "user:{1}""#, "no SPIFFE id matches"),
             (r#"spiffe = "*"; subject = "user:{1}""#, "no SPIFFE id matches"),

@@ -1,11 +1,12 @@
-//! Signature algorithms of RFC 7518 and RFC 8037, as far as they have a public key.
+//! The asymmetric signature algorithms of RFC 7518 and RFC 8037.
 
 use std::fmt;
 
 use ring::signature::{self, RsaParameters};
 use serde::Deserialize;
 
-/// How a token is signed. There is no `none` and nothing with a shared secret, so neither can be configured or asked for.
+/// A token's signature algorithm. `none` and the shared-secret algorithms are absent, so they can be neither configured
+/// nor requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 pub enum Algorithm {
     /// RSASSA-PKCS1-v1_5 with SHA-256.
@@ -38,7 +39,7 @@ pub enum Algorithm {
 }
 
 impl Algorithm {
-    /// All of them.
+    /// All supported algorithms.
     pub const ALL: [Self; 9] = [
         Self::Rs256,
         Self::Rs384,
@@ -51,7 +52,7 @@ impl Algorithm {
         Self::EdDsa,
     ];
 
-    /// The name in the header of a token, where letters of the other case are another name.
+    /// Returns the case-sensitive name used in a token's header.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Rs256 => "RS256",
@@ -70,7 +71,7 @@ impl Algorithm {
         Self::ALL.into_iter().find(|algorithm| algorithm.as_str() == name)
     }
 
-    /// How ring verifies it with an RSA key; nothing where it takes a key of another kind.
+    /// Returns ring's RSA verification parameters, or `None` for an algorithm that does not use RSA.
     pub(super) fn rsa(self) -> Option<&'static RsaParameters> {
         match self {
             Self::Rs256 => Some(&signature::RSA_PKCS1_2048_8192_SHA256),

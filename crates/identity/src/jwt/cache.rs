@@ -1,8 +1,8 @@
-//! Tokens that were verified before, since a signature takes many times as long as a look.
+//! A cache of verified tokens. Verifying a signature takes many times as long as a lookup.
 //!
-//! A token is known by its SHA-256, so that memory does not depend on its length and nobody reads tokens out of it. What is
-//! kept is that the signature and the claims were right under a generation of the issuer's keys; time is compared again at
-//! every look. When there is no room, the first token goes that was not looked for since the last round.
+//! Tokens are keyed by their SHA-256, so that memory use does not depend on their length and they cannot be read from
+//! memory. An entry records that the signature and claims were valid under one generation of the issuer's keys; the
+//! validity period is checked on every lookup. Eviction uses the CLOCK (second chance) algorithm.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,18 +12,18 @@ use foldhash::fast::FixedState;
 use super::claims::Lifetime;
 use crate::Identity;
 
-/// Parts with a lock each, so that cores do not wait for each other. A power of two.
+/// The number of separately locked shards, which reduces contention. A power of two.
 const SHARDS: usize = 16;
 
 /// The SHA-256 of a token.
 pub(super) type TokenDigest = [u8; 32];
 
-/// A token that was verified.
+/// A verified token.
 #[derive(Clone, Debug)]
 pub(super) struct Verified {
     pub(super) identity: Arc<Identity>,
     pub(super) lifetime: Lifetime,
-    /// The place of its issuer.
+    /// The index of the token's issuer.
     pub(super) issuer: usize,
     /// The generation of the issuer's keys.
     pub(super) generation: u64,
@@ -37,10 +37,10 @@ pub(super) struct Cache {
 #[derive(Debug)]
 struct Shard {
     capacity: usize,
-    /// INVARIANT: says for each slot's digest where it is, and nothing else. Nothing goes through it in its order.
+    /// INVARIANT: maps exactly the digests in `slots` to their indexes. It is never iterated.
     places: HashMap<TokenDigest, usize, FixedState>,
     slots: Vec<Slot>,
-    /// Where the search for room goes on.
+    /// The clock hand: the next slot to consider for eviction.
     hand: usize,
 }
 
@@ -48,12 +48,12 @@ struct Shard {
 struct Slot {
     digest: TokenDigest,
     verified: Verified,
-    /// Whether it was looked for since the hand came by.
+    /// Whether the entry was read since the hand last passed it.
     used: bool,
 }
 
 impl Cache {
-    /// Holds so many tokens, to the next multiple of the number of parts; with 0, none.
+    /// Creates a cache for `tokens` entries, rounded up to a multiple of the shard count. 0 disables it.
     pub(super) fn new(tokens: usize) -> Self {
         let capacity = tokens.div_ceil(SHARDS);
         let shard = || Shard { capacity, places: HashMap::default(), slots: Vec::new(), hand: 0 };
@@ -68,18 +68,18 @@ impl Cache {
         self.shard(&digest).insert(digest, verified);
     }
 
-    /// How many tokens are held.
+    /// Returns the number of cached tokens.
     pub(super) fn tokens(&self) -> usize {
         self.shards.iter().map(|shard| locked(shard).slots.len()).sum()
     }
 
     fn shard(&self, digest: &TokenDigest) -> MutexGuard<'_, Shard> {
-        // Another byte than those that the map begins with.
+        // Use a byte other than the leading ones, which the map's hash starts with.
         locked(&self.shards[usize::from(digest[31]) % SHARDS])
     }
 }
 
-/// A panic while it is locked leaves at worst a token out.
+/// Locks a shard, ignoring poisoning: a panic under the lock at worst loses an entry.
 fn locked(shard: &Mutex<Shard>) -> MutexGuard<'_, Shard> {
     shard.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -105,7 +105,7 @@ impl Shard {
         }
     }
 
-    /// The slot that is to be given up. Ends: whatever it passes by, it gives up the next time.
+    /// Returns the slot to evict. The loop terminates because it clears `used` on every slot that it passes.
     fn room(&mut self) -> Option<usize> {
         loop {
             let place = self.hand;
@@ -137,7 +137,7 @@ mod tests {
         Verified { identity: Arc::new(identity), lifetime: Lifetime::until(Timestamp(9)), issuer: 0, generation }
     }
 
-    /// All in one part.
+    /// Returns a digest in a fixed shard.
     fn digest(number: u32) -> TokenDigest {
         let mut digest = [0; 32];
         digest[..4].copy_from_slice(&number.to_le_bytes());
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_bounded_and_what_is_looked_for_stays() {
+    fn memory_is_bounded_and_recently_used_tokens_stay() {
         let cache = Cache::new(4 * SHARDS);
         for number in 0..1_000 {
             cache.insert(digest(number), verified(u64::from(number)));
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_is_verified_again_takes_its_own_place() {
+    fn a_reverified_token_replaces_its_entry() {
         let cache = Cache::new(1);
         for generation in 0..3 {
             cache.insert(digest(7), verified(generation));
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn without_room_nothing_is_held() {
+    fn a_cache_of_size_zero_holds_nothing() {
         let cache = Cache::new(0);
         cache.insert(digest(7), verified(1));
         assert!(cache.get(&digest(7)).is_none());

@@ -1,4 +1,4 @@
-//! From verified claims to an identity.
+//! Converts verified claims to an identity.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use super::issuers::{Groups, Issuer};
 use super::json::Members;
 use crate::{Identity, Method, Shown};
 
-/// What is sought in a token whose signature is right.
+/// The claims of a token with a valid signature.
 pub(super) struct Claims<'c> {
     issuer: &'c Issuer,
     members: &'c Members,
 }
 
-/// When a token counts.
+/// A token's validity period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Lifetime {
     issued_at: Option<Timestamp>,
@@ -24,7 +24,7 @@ pub(super) struct Lifetime {
     expires: Timestamp,
 }
 
-/// The issuer that a token says to be of, in which nobody believes yet.
+/// Returns the token's unverified `iss` claim.
 pub(super) fn issuer(members: &Members) -> Result<&str, Error> {
     match members.get("iss") {
         Some(Value::Text(issuer)) => Ok(issuer),
@@ -34,13 +34,13 @@ pub(super) fn issuer(members: &Members) -> Result<&str, Error> {
 }
 
 impl Lifetime {
-    /// Ends then, whenever it began.
+    /// Returns a lifetime with only an expiry.
     #[cfg(test)]
     pub(super) fn until(expires: Timestamp) -> Self {
         Self { issued_at: None, not_before: None, expires }
     }
 
-    /// Whether a token counts now: only if the clock leaves no doubt, be it as wrong as it may.
+    /// Checks that the token is valid throughout the clock's error interval.
     pub(super) fn check(&self, clock: &Clock) -> Result<(), Error> {
         let (earliest, latest) = (clock.earliest(), clock.latest());
         if latest >= self.expires {
@@ -49,14 +49,14 @@ impl Lifetime {
         if let Some(not_before) = self.not_before.filter(|not_before| earliest < *not_before) {
             return Err(Error::NotYet { not_before, earliest });
         }
-        // It is no bound for use, only has to be possible.
+        // `iat` does not restrict use; it only must not be certainly in the future.
         match self.issued_at.filter(|issued_at| *issued_at > latest) {
             Some(issued_at) => Err(Error::Future { issued_at, latest }),
             None => Ok(()),
         }
     }
 
-    /// Whether it was issued since the tokens of its subject were declared void.
+    /// Checks that the token was not issued before its subject's not-before time.
     pub(super) fn check_void(&self, not_before: Option<Timestamp>) -> Result<(), Error> {
         match (not_before, self.issued_at) {
             (None, _) => Ok(()),
@@ -73,7 +73,7 @@ impl<'c> Claims<'c> {
     }
 
     pub(super) fn lifetime(&self) -> Result<Lifetime, Error> {
-        // Towards the earlier where it ends, and towards the later where it starts.
+        // Round the end of the period down and its start up.
         let issued_at = self.time("iat", f64::floor)?;
         let mut expires = self.time("exp", f64::floor)?.ok_or_else(|| Error::Missing { claim: "exp".into() })?;
         if let Some(max_age) = self.issuer.max_age {
@@ -85,7 +85,7 @@ impl<'c> Claims<'c> {
     }
 
     pub(super) fn check_audience(&self) -> Result<(), Error> {
-        let expected = "a text or a list of texts";
+        let expected = "a string or a list of strings";
         let audiences: Vec<&str> = match self.members.get("aud") {
             None => return Err(Error::Missing { claim: "aud".into() }),
             Some(Value::Text(audience)) => vec![audience],
@@ -116,7 +116,7 @@ impl<'c> Claims<'c> {
     fn subject(&self) -> Result<Object, Error> {
         let template = &self.issuer.subject;
         for claim in template.places() {
-            // Where users may enter any address, it would make them whoever has it.
+            // If users can enter any address, an unverified one would let them impersonate its owner.
             if claim == "email" && self.members.get("email_verified") != Some(&Value::Bool(true)) {
                 return Err(Error::EmailNotVerified);
             }
@@ -127,7 +127,7 @@ impl<'c> Claims<'c> {
 
     fn groups(&self) -> Result<Vec<Object>, Error> {
         let Some(Groups { claim, object }) = &self.issuer.groups else { return Ok(Vec::new()) };
-        // An issuer leaves out what is too much, and says where it is to be fetched (OpenID Connect Core, 5.6.2).
+        // An issuer may omit a large claim and reference its location instead (OpenID Connect Core, 5.6.2).
         let root = claim.split('.').next().unwrap_or(claim);
         if let Some(Value::Map(elsewhere)) = self.members.get("_claim_names")
             && (elsewhere.contains_key(claim.as_str()) || elsewhere.contains_key(root))
@@ -135,13 +135,13 @@ impl<'c> Claims<'c> {
             return Err(Error::GroupsElsewhere { claim: claim.clone() });
         }
         let names = match nested(self.members, claim).map_err(|()| wrong(claim, "a path through objects"))? {
-            // Entra's form of the same in tokens that must stay short.
+            // Entra signals the same with `hasgroups` in tokens that must stay short.
             None if self.members.get("hasgroups").is_some_and(|has| *has != Value::Bool(false)) => {
                 return Err(Error::GroupsElsewhere { claim: claim.clone() });
             }
             None => Vec::new(),
             Some(Value::Text(name)) => vec![&**name],
-            Some(list) => texts(list).ok_or_else(|| wrong(claim, "a text or a list of texts"))?,
+            Some(list) => texts(list).ok_or_else(|| wrong(claim, "a string or a list of strings"))?,
         };
         let mut groups = Vec::new();
         for name in names {
@@ -164,10 +164,10 @@ impl<'c> Claims<'c> {
             fields.insert("acr".into(), Value::Text(class.into()));
         }
         if let Some(methods) = self.members.get("amr") {
-            texts(methods).ok_or_else(|| wrong("amr", "a list of texts"))?;
+            texts(methods).ok_or_else(|| wrong("amr", "a list of strings"))?;
             fields.insert("amr".into(), methods.clone());
         }
-        // Conditions know points in time by their text.
+        // Conditions take timestamps as strings.
         if let Some(time) = self.time("auth_time", f64::floor)? {
             fields.insert("auth_time".into(), Value::Text(time.to_string().into()));
         }
@@ -182,7 +182,7 @@ impl<'c> Claims<'c> {
         }
     }
 
-    /// A number of seconds since 1970, which may have a fraction.
+    /// Parses a claim that holds seconds since the Unix epoch, possibly fractional.
     fn time(&self, claim: &str, round: fn(f64) -> f64) -> Result<Option<Timestamp>, Error> {
         let expected = "a number of seconds since 1970 before the year 10000";
         let milliseconds = match self.members.get(claim) {
@@ -190,7 +190,7 @@ impl<'c> Claims<'c> {
             Some(Value::Int(seconds)) => seconds.checked_mul(1_000),
             #[expect(
                 clippy::cast_possible_truncation,
-                reason = "what does not fit stops at the largest, which is refused"
+                reason = "an out-of-range value saturates and is then rejected"
             )]
             Some(Value::Double(seconds)) => Some(round(seconds.get() * 1_000.0) as i64),
             Some(_) => None,
@@ -200,7 +200,7 @@ impl<'c> Claims<'c> {
     }
 }
 
-/// The texts of a list that has nothing else.
+/// Returns the items of a list, if they are all strings.
 fn texts(list: &Value) -> Option<Vec<&str>> {
     let Value::List(items) = list else { return None };
     let mut texts = Vec::new();
@@ -211,8 +211,8 @@ fn texts(list: &Value) -> Option<Vec<&str>> {
     Some(texts)
 }
 
-/// Finds a claim by its name, or else by a path with dots. Names may contain dots too, as URLs and client ids do, so the longest
-/// name that is present is followed. Fails if the path leads through a value that is no object.
+/// Finds a claim by name, or else by a dotted path. Names may contain dots, as URLs and client IDs do, so the longest
+/// name that is present is followed. Fails if the path passes through a value that is not an object.
 fn nested<'m>(members: &'m Members, path: &str) -> Result<Option<&'m Value>, ()> {
     if let Some(value) = members.get(path) {
         return Ok(Some(value));

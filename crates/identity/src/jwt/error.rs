@@ -1,4 +1,4 @@
-//! Why a token is not taken.
+//! Token verification errors.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,57 +11,58 @@ use super::token::{Part, TOKEN_BYTES_MAX};
 use crate::Shown;
 use crate::template::Unfit;
 
-/// Why a token is not taken. Nothing of it is repeated but short names that it gives; and what its claims are is told only
-/// about tokens whose signature is right.
+/// The reason a token is rejected. An error quotes only short names from the token, and reports claims only if the
+/// signature is valid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// It is too long.
-    #[error("the token is {length} bytes long: the most is {TOKEN_BYTES_MAX}; leave claims out at the issuer")]
+    /// The token is too long.
+    #[error("the token is {length} bytes long: the maximum is {TOKEN_BYTES_MAX}; configure the issuer to include \
+     fewer claims")]
     TooLong {
-        /// Its length.
+        /// The length in bytes.
         length: usize,
     },
-    /// It does not have three parts.
-    #[error("the token is no signed token in compact form: send header, claims and signature, joined by two `.`")]
+    /// The token does not have three parts.
+    #[error("the token is not a signed token in compact form: send the header, claims and signature, separated by `.`")]
     Parts,
-    /// A part is not in base64url in its only form.
+    /// A part is not canonical base64url.
     #[error("the {part} of the token is not base64url without padding: send the token as it was issued")]
     Base64 {
         /// The part.
         part: Part,
     },
-    /// A part is not a JSON object of which every name is given once.
+    /// A part is not a JSON object with unique names.
     #[error("the {part} of the token cannot be read: {problem}")]
     Json {
         /// The part.
         part: Part,
-        /// What is wrong.
+        /// The parse error.
         problem: JsonError,
     },
-    /// A member of the header is missing or of another kind.
-    #[error("the header of the token has no valid `{member}`, which is a text")]
+    /// A header parameter is missing or has the wrong type.
+    #[error("the header of the token has no valid `{member}`, which must be a string")]
     Header {
-        /// The member.
+        /// The parameter.
         member: &'static str,
     },
-    /// It says to be something else than a token for access.
+    /// The token is not an access token.
     #[error("the token is of type `{given}`: send one of type `JWT` or `at+jwt`")]
     Type {
-        /// What it says.
+        /// The token's type.
         given: Shown,
     },
-    /// It requires extensions.
-    #[error("the token has extensions in `crit`, of which none is supported: let the issuer leave them out")]
+    /// The token requires critical extensions.
+    #[error("the token has extensions in `crit`, which are not supported: configure the issuer to omit them")]
     Critical,
-    /// It is signed in a way that is never taken.
+    /// The algorithm is not supported.
     #[error(
         "the token is signed with `{given}`, which is not supported: sign with one of RS256, PS256, ES256, EdDSA and their longer forms"
     )]
     Algorithm {
-        /// What it says.
+        /// The algorithm in the header.
         given: Shown,
     },
-    /// It is signed in a way that is not taken of this issuer.
+    /// The algorithm is not allowed for this issuer.
     #[error("the token is signed with {algorithm}, which is not among the `algorithms` of `{issuer}`")]
     NotAllowed {
         /// The algorithm.
@@ -69,154 +70,162 @@ pub enum Error {
         /// The issuer.
         issuer: Arc<str>,
     },
-    /// It is of an issuer that is not configured.
+    /// The issuer is not configured.
     #[error(
-        "the token is of the issuer `{given}`, which is not trusted: add it to `issuers`, exactly so, or use another"
+        "the token is from the issuer `{given}`, which is not trusted: add this exact value to `issuers`, or \
+         use another issuer"
     )]
     Issuer {
-        /// What it says.
+        /// The issuer in the token.
         given: Shown,
     },
-    /// The keys of the issuer are not known yet.
-    #[error("the keys of `{issuer}` have not been fetched yet: try again; if it lasts, look at the node's log")]
+    /// The issuer's keys have not been fetched yet.
+    #[error("the keys of `{issuer}` have not been fetched yet: try again, and check the node's log if this persists")]
     NoKeys {
         /// The issuer.
         issuer: Arc<str>,
     },
-    /// The issuer has no key of that id, as far as is known. It is going to be asked again, though not too often.
+    /// The key ID is not in the issuer's cached key set. This triggers a rate-limited refresh.
     #[error(
         "the token is signed with the key `{given}`, which `{issuer}` does not have: try again in a minute if it is new"
     )]
     UnknownKey {
         /// The issuer.
         issuer: Arc<str>,
-        /// The id of the key.
+        /// The key ID.
         given: Shown,
     },
-    /// It names no key, and more than one may be meant, or none is.
-    #[error("the token names no key, and `{issuer}` has not exactly one for {algorithm}: let the issuer add `kid`")]
+    /// The token has no key ID, and the issuer does not have exactly one key for the algorithm.
+    #[error("the token names no key, and `{issuer}` does not have exactly one for {algorithm}: configure the issuer \
+     to add `kid`")]
     NoKeyId {
         /// The issuer.
         issuer: Arc<str>,
         /// The algorithm.
         algorithm: Algorithm,
     },
-    /// The key that it names is not for the algorithm that it names.
-    #[error("the token is signed with {algorithm}, which the key `{given}` of `{issuer}` is not for")]
+    /// The key does not support the token's algorithm.
+    #[error("the token is signed with {algorithm}, which the key `{given}` of `{issuer}` does not support")]
     KeyKind {
         /// The issuer.
         issuer: Arc<str>,
-        /// The id of the key.
+        /// The key ID.
         given: Shown,
         /// The algorithm.
         algorithm: Algorithm,
     },
-    /// The signature is wrong.
-    #[error("the signature of the token is wrong: `{issuer}` has not issued it so")]
+    /// The signature is invalid.
+    #[error("the signature of the token is wrong: it was modified or not issued by `{issuer}`")]
     Signature {
         /// The issuer.
         issuer: Arc<str>,
     },
-    /// A claim that is needed is missing.
-    #[error("the token has no claim `{claim}`: let the issuer add it")]
+    /// A required claim is missing.
+    #[error("the token has no claim `{claim}`: configure the issuer to add it")]
     Missing {
         /// The claim.
         claim: String,
     },
-    /// A claim is of another kind.
+    /// A claim has the wrong type.
     #[error("the claim `{claim}` of the token is not {expected}: correct it at the issuer")]
     Claim {
         /// The claim.
         claim: String,
-        /// What it has to be.
+        /// The expected type.
         expected: &'static str,
     },
-    /// It is for somebody else.
+    /// The token is for another audience.
     #[error(
-        "the token is for the audience {given}: ask the issuer for one that is for Portcullis, as configured in `audiences`"
+        "the token is for the audience {given}: request a token for one of the `audiences` configured in \
+         Portcullis"
     )]
     Audience {
-        /// Whom it is for.
+        /// The token's audiences.
         given: Shown,
     },
-    /// It has expired, or may have.
+    /// The token has expired, or may have.
     #[error("the token expired at {expires}, and it may be {latest} by now: get a new one")]
     Expired {
-        /// When.
+        /// The expiry time.
         expires: Timestamp,
-        /// What time it may be.
+        /// The upper bound of the current time.
         latest: Timestamp,
     },
-    /// It is not valid yet, or may not be.
+    /// The token is not valid yet, or may not be.
     #[error(
-        "the token is valid from {not_before}, and it may be {earliest} only: wait, and check the clocks of node and issuer"
+        "the token is valid from {not_before}, and it may be only {earliest}: wait, and check the clocks of \
+         the node and the issuer"
     )]
     NotYet {
-        /// From when on it is valid.
+        /// The start of the validity period.
         not_before: Timestamp,
-        /// What time it may be.
+        /// The lower bound of the current time.
         earliest: Timestamp,
     },
-    /// It was issued later than now.
-    #[error("the token was issued at {issued_at}, and it is {latest} at most: check the clocks of node and issuer")]
+    /// The token's issue time is in the future.
+    #[error("the token was issued at {issued_at}, and it is {latest} at most: check the clocks of the node and the \
+     issuer")]
     Future {
-        /// When it says to have been issued.
+        /// The issue time in the token.
         issued_at: Timestamp,
-        /// What time it may be.
+        /// The upper bound of the current time.
         latest: Timestamp,
     },
-    /// All tokens of the subject that were issued before some time are void.
-    #[error("the tokens of the subject that were issued before {not_before} are void: get a new one")]
+    /// The token was issued before its subject's not-before time.
+    #[error("the subject's tokens issued before {not_before} were invalidated: get a new one")]
     Void {
-        /// The time.
+        /// The not-before time.
         not_before: Timestamp,
     },
-    /// The address of the subject is not verified.
+    /// The subject's email address is not verified.
     #[error(
-        "the subject is called by the claim `email`, and `email_verified` is not true: verify the address at the issuer"
+        "the subject is derived from the claim `email`, and `email_verified` is not true: verify the address \
+         at the issuer"
     )]
     EmailNotVerified,
-    /// The claims make no subject.
+    /// The claims do not map to a valid subject.
     #[error("the token has no valid subject")]
     Subject(#[source] Unfit),
-    /// A group makes no group here. To leave it out could allow what members of it are denied.
-    #[error("the token names a group that is none here: rename it at the issuer, or let the issuer leave it out")]
+    /// A group name does not map to a valid object. Skipping it could allow access that is denied to the group's
+    /// members.
+    #[error("the token has an invalid group name: rename the group at the issuer, or configure the issuer to omit it")]
     Group(#[source] Unfit),
-    /// The groups have been left out of the token, to be fetched elsewhere.
+    /// The issuer omitted the groups from the token and expects them to be fetched separately.
     #[error(
-        "the groups are not in the token, which has `_claim_names` or `hasgroups` instead: let the issuer put the claim \
-         `{claim}` into it"
+        "the groups are not in the token, which has `_claim_names` or `hasgroups` instead: configure the \
+         issuer to include the claim `{claim}`"
     )]
     GroupsElsewhere {
         /// The claim.
         claim: String,
     },
-    /// The claims are no context for conditions.
-    #[error("the claims of the token are no context for conditions")]
+    /// The claims are not a valid context for conditions.
+    #[error("the claims of the token are not a valid context for conditions")]
     Context(#[source] ContextError),
-    /// How old it is cannot be told, and matters.
-    #[error("the token has no `iat`, and `{issuer}` is configured with `max-age` {max_age:?}: let the issuer add it")]
+    /// The token has no issue time, but the issuer has a maximum age.
+    #[error("the token has no `iat`, and `{issuer}` is configured with `max-age` {max_age:?}: configure the issuer to \
+     add it")]
     NoAge {
         /// The issuer.
         issuer: Arc<str>,
-        /// The longest age.
+        /// The maximum age.
         max_age: Duration,
     },
 }
 
-/// What follows from an error.
+/// The category of a verification error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The token is wrong, or made up. It will never be taken.
+    /// The token is malformed or forged and will never be accepted.
     Invalid,
-    /// It was or will be right, at another time.
+    /// The token was or will be valid at another time.
     Untimely,
-    /// It cannot be told yet. The same token may be taken later, and says nothing against the caller.
+    /// The token cannot be verified yet. It may be accepted later, so the caller is not at fault.
     Undecided,
 }
 
 impl Error {
-    /// What follows from it.
+    /// Returns the error's category.
     pub fn kind(&self) -> Kind {
         match self {
             Self::TooLong { .. }
@@ -242,7 +251,7 @@ impl Error {
             | Self::Context(_)
             | Self::NoAge { .. } => Kind::Invalid,
             Self::Expired { .. } | Self::NotYet { .. } | Self::Future { .. } | Self::Void { .. } => Kind::Untimely,
-            // Anybody can make up an id, and finds out nothing by that; a real one is new, and its callers are many.
+            // Inventing a key ID reveals nothing to an attacker, whereas a real new key has many legitimate callers.
             Self::NoKeys { .. } | Self::UnknownKey { .. } => Kind::Undecided,
         }
     }

@@ -1,10 +1,10 @@
-//! Fetching of keys: the only input and output of this crate.
+//! Fetches issuers' keys (JWKS). This is the only I/O in the crate.
 //!
-//! Keys come from the configured address and from nowhere else: no redirect is followed, no proxy is used, and nothing that
-//! a token says has any influence. An answer has a limit in time and in size. What cannot be fetched or read changes
-//! nothing: the last good keys stay in use, until they are older than the issuer's `jwks-max-age`.
+//! Keys come only from the configured location: redirects are not followed, no proxy is used, and tokens have no
+//! influence on the request. Responses are limited in time and size. After a failed fetch the last good keys stay in
+//! use until they are older than the issuer's `jwks-max-age`.
 //!
-//! Calls block, so they belong to a thread that may.
+//! Calls block, so they must run on a thread that is allowed to block.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -20,19 +20,19 @@ use super::jwks::{KeySet, SET_BYTES_MAX, SetError};
 use super::schedule::Schedule;
 use super::verifier::Trusted;
 
-/// Longest time for an answer, from the name's resolution to the last byte.
+/// The timeout for a fetch, from name resolution to the last byte.
 pub const TIME_LIMIT: Duration = Duration::from_secs(5);
 
-/// Longest file of authorities, in bytes.
+/// The maximum size of a CA file in bytes.
 const AUTHORITIES_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 
-/// Keeps the keys of an issuer up to date.
+/// Refreshes the keys of one issuer.
 #[derive(Debug)]
 pub struct Keeper {
     trusted: Trusted,
     source: Source,
     schedule: Schedule,
-    /// When the last fetch succeeded, in the time of [`Self::step`].
+    /// When the last fetch succeeded, on the `elapsed` clock of [`Self::step`].
     fetched_at: Option<Duration>,
     defects: Vec<SetError>,
 }
@@ -43,7 +43,7 @@ enum Source {
     File { path: PathBuf, seen: Option<Version> },
 }
 
-/// What tells that a file has changed.
+/// The metadata used to detect that a file has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Version {
     modified: SystemTime,
@@ -51,25 +51,26 @@ struct Version {
     inode: u64,
 }
 
-/// Why keys could not be fetched. The last good ones stay in use, and it is tried again.
+/// The reason a fetch failed. The last good keys stay in use and the fetch is retried.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
-    /// The address does not answer, in time or at all.
+    /// The request failed or timed out.
     #[error("the keys at `{url}` cannot be fetched")]
     Url {
-        /// The address.
+        /// The URL.
         url: String,
-        /// Why not.
+        /// The cause.
         source: Box<ureq::Error>,
     },
-    /// The address answers with something else.
+    /// The response has an unexpected status.
     #[error(
-        "the keys at `{url}` cannot be fetched: the answer has status {status}; give the address that they are at, no redirect"
+        "the keys at `{url}` cannot be fetched: the response has status {status}; give their final URL, as \
+         redirects are not followed"
     )]
     Status {
-        /// The address.
+        /// The URL.
         url: String,
-        /// The status of HTTP.
+        /// The HTTP status.
         status: u16,
     },
     /// A file cannot be read.
@@ -77,30 +78,30 @@ pub enum FetchError {
     File {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         source: io::Error,
     },
-    /// A file of authorities has none.
-    #[error("`{}` has no certificate of an authority: give a file in PEM", path.display())]
+    /// The CA file contains no certificate.
+    #[error("`{}` contains no CA certificate: give a file in PEM format", path.display())]
     NoAuthority {
         /// The file.
         path: PathBuf,
     },
-    /// The system knows no authority.
-    #[error("this system has no certificates of authorities: install them, or set `jwks-ca-file`")]
+    /// The system trust store is empty.
+    #[error("this system has no CA certificates: install them, or set `jwks-ca-file`")]
     NoSystemAuthority,
-    /// What came is no set of keys.
-    #[error("the keys at `{place}` are not taken")]
+    /// The content is not a valid key set.
+    #[error("the keys at `{place}` are invalid")]
     Set {
-        /// The address or the file.
+        /// The URL or file path.
         place: String,
-        /// Why not.
+        /// The cause.
         source: SetError,
     },
 }
 
 impl Keeper {
-    /// Prepares to fetch; reads the authorities of the connection, and fetches nothing yet.
+    /// Creates a refresher and loads its CA certificates. It does not fetch keys yet.
     pub fn new(trusted: Trusted) -> Result<Self, FetchError> {
         let source = match &trusted.issuer.keys {
             KeySource::Url { url, ca_file } => {
@@ -112,17 +113,17 @@ impl Keeper {
         Ok(Self { trusted, source, schedule: Schedule::default(), fetched_at: None, defects: Vec::new() })
     }
 
-    /// Whose keys.
+    /// Returns the issuer whose keys are refreshed.
     pub fn trusted(&self) -> &Trusted {
         &self.trusted
     }
 
-    /// Why keys of the last fetched set were skipped.
+    /// Returns the reasons why keys in the last fetched set were skipped.
     pub fn defects(&self) -> &[SetError] {
         &self.defects
     }
 
-    /// Whether fetches have failed for an hour, or for half of the keys' maximum age if that is less.
+    /// Returns whether fetches have failed for an hour, or for half of the keys' maximum age if that is less.
     pub fn is_stale(&self, elapsed: Duration) -> bool {
         self.age(elapsed) > (self.trusted.issuer.jwks_max_age / 2).min(Duration::from_hours(1)) + TIME_LIMIT
     }
@@ -131,8 +132,8 @@ impl Keeper {
         self.fetched_at.map_or(Duration::ZERO, |at| elapsed.saturating_sub(at))
     }
 
-    /// Fetches the keys if that is due, and says whether they are others than before. Called about once a second, with the
-    /// time since any start and the time of day.
+    /// Fetches the keys if a refresh is due, and returns whether they changed. Call it about once a second, with the
+    /// time since an arbitrary fixed start and the wall-clock time.
     pub fn step(&mut self, elapsed: Duration, now: Timestamp) -> Option<Result<bool, FetchError>> {
         if self.age(elapsed) > self.trusted.issuer.jwks_max_age {
             self.trusted.keys.clear();
@@ -154,11 +155,11 @@ impl Keeper {
 }
 
 impl Source {
-    /// Whether it is worth a look before one is due.
+    /// Returns whether the source has changed and should be read before the next scheduled refresh.
     fn has_changed(&self) -> bool {
         match self {
             Self::Url { .. } => false,
-            // A file that is gone is looked for when it is due.
+            // A missing file is retried on the normal schedule.
             Self::File { path, seen } => Version::of(path).is_ok_and(|version| Some(version) != *seen),
         }
     }
@@ -167,7 +168,7 @@ impl Source {
         let (place, bytes) = match self {
             Self::Url { agent, url } => (url.clone(), get(agent, url)?),
             Self::File { path, seen } => {
-                // Before it is read, so that a change meanwhile is seen the next time.
+                // Record the version before reading, so that a concurrent change is detected next time.
                 *seen = Version::of(path).ok();
                 (path.display().to_string(), read(path, SET_BYTES_MAX)?)
             }
@@ -187,14 +188,14 @@ fn get(agent: &ureq::Agent, url: &str) -> Result<Vec<u8>, FetchError> {
     answer.body_mut().with_config().limit(SET_BYTES_MAX as u64).read_to_vec().map_err(failed)
 }
 
-/// A byte more than the limit, where there is one, so that the reader sees that it is too long.
+/// Reads up to `most` + 1 bytes, so that the caller can detect an oversized file.
 fn read(path: &Path, most: usize) -> Result<Vec<u8>, FetchError> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(most as u64 + 1).read_to_end(&mut bytes));
     read.map(|_| bytes).map_err(|source| FetchError::File { path: path.to_owned(), source })
 }
 
-/// A client for one address, with the settings of nobody else.
+/// Returns an HTTP client for one URL that inherits no external settings.
 fn agent(is_plain: bool, ca_file: Option<&Path>, time_limit: Duration) -> Result<ureq::Agent, FetchError> {
     let authorities = match (is_plain, ca_file) {
         (true, _) => Vec::new(),
@@ -208,7 +209,7 @@ fn agent(is_plain: bool, ca_file: Option<&Path>, time_limit: Duration) -> Result
         .max_redirects(0)
         .max_redirects_will_error(false)
         .http_status_as_error(false)
-        // Otherwise the environment would name one.
+        // Otherwise a proxy would be taken from the environment.
         .proxy(None)
         .max_idle_connections(0)
         .user_agent("portcullis")
@@ -228,7 +229,8 @@ fn authorities(path: &Path) -> Result<Vec<Certificate<'static>>, FetchError> {
     if certificates.is_empty() { Err(none()) } else { Ok(certificates) }
 }
 
-/// What cannot be read of them is left out, as any program does; without any, no certificate would be right.
+/// Loads the system's CA certificates, skipping unreadable ones. Fails if there are none, since no server could be
+/// verified.
 fn system_authorities() -> Result<Vec<Certificate<'static>>, FetchError> {
     let found = rustls_native_certs::load_native_certs().certs;
     if found.is_empty() {
@@ -265,7 +267,7 @@ mod tests {
         let key =
             |id: &str, x: &str| format!(r#"{{"kid":"{id}","kty":"OKP","crv":"Ed25519","x":"{}A"}}"#, x.repeat(42));
         let (old, new, short) = (key("old", "A"), key("new", "B"), r#"{"kty":"RSA","n":"AQAB","e":"AQAB"}"#);
-        // The minute, the list of keys, the trusted ids, the number of defects, and whether the set is stale.
+        // The minute, the key list, the trusted IDs, the number of defects, and whether the set is stale.
         for (minute, keys, ids, defects, is_stale) in [
             (0, format!("[{old}]"), "old", 0, false),
             (10, format!("[{short},{new},{new}]"), "new", 1, false),
@@ -290,14 +292,14 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_never_ends_is_given_up() {
+    fn a_stalled_response_times_out() {
         for started in ["", "HTTP/1.1 200 OK\r\n", "HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\n{"] {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             let url = format!("http://{}/keys", listener.local_addr().unwrap());
             let server = thread::spawn(move || {
                 let (mut stream, _) = listener.accept().unwrap();
                 stream.write_all(started.as_bytes()).unwrap();
-                // Ends when the client has gone.
+                // Returns when the client disconnects.
                 let mut asked = Vec::new();
                 let _ = stream.read_to_end(&mut asked);
                 asked

@@ -1,4 +1,4 @@
-//! Which issuers are trusted, and for what.
+//! The configuration of trusted token issuers.
 
 use core::net::IpAddr;
 use std::path::PathBuf;
@@ -11,15 +11,15 @@ use serde::Deserialize;
 use super::algorithm::Algorithm;
 use crate::template::Template;
 
-/// Most issuers, most audiences of one, most algorithms of one and most claims for conditions of one.
+/// The maximum number of issuers, and of audiences, algorithms and context claims per issuer.
 const ENTRIES_MAX: usize = 64;
-/// Longest address of an issuer or of its keys, in bytes.
+/// The maximum length of an issuer or JWKS URL in bytes.
 const URL_BYTES_MAX: usize = 2_048;
 
 /// Two fetch intervals, so that keys do not expire between successful fetches.
 const JWKS_MAX_AGE_MIN: Duration = Duration::from_mins(10);
 
-/// The issuers whose tokens are taken.
+/// The issuers whose tokens are accepted.
 ///
 /// ```toml
 /// [[issuers]]
@@ -41,9 +41,9 @@ pub struct Issuers(pub(super) Vec<Arc<Issuer>>);
 /// One issuer.
 #[derive(Clone, Debug)]
 pub struct Issuer {
-    /// Its address, exactly as its tokens say it.
+    /// The issuer URL, exactly as it appears in `iss`.
     pub issuer: Arc<str>,
-    /// Where its keys are.
+    /// The source of the issuer's keys.
     pub keys: KeySource,
     pub(super) audiences: Vec<String>,
     pub(super) algorithms: Vec<Algorithm>,
@@ -54,21 +54,21 @@ pub struct Issuer {
     pub(super) jwks_max_age: Duration,
 }
 
-/// Where the keys of an issuer are.
+/// The source of an issuer's keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeySource {
-    /// At an address.
+    /// A JWKS URL.
     Url {
-        /// The address, of scheme `https`; or `http` on this machine.
+        /// The URL. The scheme is `https`, or `http` for a loopback host.
         url: Uri,
-        /// The authorities, in PEM, that its certificate may be of; without it, those of the system.
+        /// A PEM file of CA certificates for verifying the server. The default is the system trust store.
         ca_file: Option<PathBuf>,
     },
-    /// In a file.
+    /// A JWKS file.
     File(PathBuf),
 }
 
-/// Which claim lists the groups of the subject, and what they are called here.
+/// The claim that lists the subject's groups, and the template that maps them to objects.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Groups {
@@ -76,7 +76,7 @@ pub(super) struct Groups {
     pub(super) object: Template,
 }
 
-/// An issuer as it is configured.
+/// An issuer as written in the configuration.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct Written {
@@ -94,10 +94,10 @@ struct Written {
     max_age: Option<String>,
 }
 
-/// Why a configuration of issuers is not taken. Correct it.
+/// The reason an issuer configuration is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IssuersError {
-    /// Its maximum age of keys is no duration, or too short.
+    /// `jwks-max-age` is not a duration, or is too short.
     #[error(
         "the issuer `{issuer}` has the `jwks-max-age` `{max_age}`: give a duration of at least `10m`, such as `24h`"
     )]
@@ -107,47 +107,49 @@ pub enum IssuersError {
         /// The configured value.
         max_age: String,
     },
-    /// It has no valid address.
-    #[error("the issuer `{issuer}` is no address: give exactly what its tokens have as `iss`, `https://` included")]
+    /// The issuer is not a valid URL.
+    #[error("the issuer `{issuer}` is not a URL: give the exact `iss` value of its tokens, including `https://`")]
     Issuer {
         /// The issuer.
         issuer: String,
     },
-    /// It is there twice.
-    #[error("the issuer `{issuer}` is configured twice: give all in one")]
+    /// The issuer is configured twice.
+    #[error("the issuer `{issuer}` is configured twice: merge the entries")]
     Twice {
         /// The issuer.
         issuer: String,
     },
-    /// A list is empty, too long or has an empty text.
+    /// A list is empty, is too long or contains an empty string.
     #[error("the issuer `{issuer}` has {count} `{list}`: give 1 to 64, none of them empty")]
     List {
         /// The issuer.
         issuer: String,
-        /// The list.
+        /// The name of the list.
         list: &'static str,
-        /// How many it has.
+        /// The number of items.
         count: usize,
     },
-    /// It has no source of keys, or two.
-    #[error("the issuer `{issuer}` must have one of `jwks-url`, with `jwks-ca-file` if need be, and `jwks-file`")]
+    /// The issuer has no key source, or two.
+    #[error("the issuer `{issuer}` must have one of `jwks-url` (optionally with `jwks-ca-file`) and `jwks-file`")]
     Source {
         /// The issuer.
         issuer: String,
     },
-    /// The address of its keys is none.
+    /// The JWKS URL is invalid.
     #[error(
-        "the issuer `{issuer}` has `jwks-url` `{url}`: give one of `https`, or of `http` on this machine, without a user"
+        "the issuer `{issuer}` has `jwks-url` `{url}`: give an `https` URL, or an `http` URL on loopback, \
+         without credentials"
     )]
     Url {
         /// The issuer.
         issuer: String,
-        /// The address.
+        /// The URL.
         url: String,
     },
-    /// Its template would give all callers one subject.
+    /// The subject template would map all callers to one subject.
     #[error(
-        "the issuer `{issuer}` has the subject `{subject}` for everybody: name a claim in it, as in `user:{{sub}}`"
+        "the issuer `{issuer}` maps every caller to the subject `{subject}`: include a claim in it, as in \
+         `user:{{sub}}`"
     )]
     Subject {
         /// The issuer.
@@ -155,9 +157,10 @@ pub enum IssuersError {
         /// The template.
         subject: Template,
     },
-    /// Its template for groups has other places than the one.
+    /// The group template does not have exactly one unnamed placeholder.
     #[error(
-        "the issuer `{issuer}` has the group `{object}`: give one with `{{}}` in it and no other place, as in `group:{{}}`"
+        "the issuer `{issuer}` has the group `{object}`: give a template whose only placeholder is `{{}}`, as \
+         in `group:{{}}`"
     )]
     Groups {
         /// The issuer.
@@ -165,18 +168,18 @@ pub enum IssuersError {
         /// The template.
         object: Template,
     },
-    /// Its longest age is none.
+    /// `max-age` is not a positive duration.
     #[error("the issuer `{issuer}` has `max-age` `{max_age}`: give a duration above zero, such as `30m` or `8h`")]
     MaxAge {
         /// The issuer.
         issuer: String,
-        /// What was given.
+        /// The configured value.
         max_age: String,
     },
-    /// There are too many.
-    #[error("there are {count} issuers: the most is 64")]
+    /// There are too many issuers.
+    #[error("there are {count} issuers: the maximum is 64")]
     TooMany {
-        /// How many.
+        /// The number of issuers.
         count: usize,
     },
 }
@@ -251,7 +254,7 @@ impl Written {
         match (&self.jwks_url, &self.jwks_file, &self.jwks_ca_file) {
             (Some(text), None, ca_file) => {
                 let url = text.parse().ok().filter(|url| text.len() <= URL_BYTES_MAX && may_be_fetched(url));
-                // What stands before `@` may be a password.
+                // The text before `@` may contain a password.
                 let shown = || text.rsplit_once('@').map_or_else(|| text.clone(), |(_, rest)| format!("…@{rest}"));
                 let url = url.ok_or_else(|| IssuersError::Url { issuer: issuer(), url: shown() })?;
                 Ok(KeySource::Url { url, ca_file: ca_file.clone() })
@@ -262,7 +265,7 @@ impl Written {
     }
 }
 
-/// Keys that come over a network in clear could be anybody's.
+/// Returns whether a URL is safe to fetch keys from. Keys sent over a network in plaintext could be replaced.
 fn may_be_fetched(url: &Uri) -> bool {
     let (Some(scheme), Some(authority)) = (url.scheme_str(), url.authority()) else { return false };
     if authority.as_str().contains('@') || authority.host().is_empty() {
@@ -290,7 +293,7 @@ mod tests {
         ("subject", r#""user:{sub}""#),
     ];
 
-    /// Reads a good configuration in which some keys have other values, or none.
+    /// Parses a valid configuration with some settings changed or removed.
     fn read(changes: &[(&str, &str)]) -> Result<Issuers, String> {
         let mut entries: std::collections::BTreeMap<&str, &str> = GOOD.iter().copied().collect();
         entries.extend(changes.iter().copied());
@@ -316,11 +319,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_refused_by_name() {
+    fn an_invalid_issuer_is_rejected_with_a_reason() {
         for ((key, value), expected) in [
-            (("issuer", r#""login.example.org""#), "the issuer `login.example.org` is no address"),
-            (("issuer", r#""https://""#), "the issuer `https://` is no address"),
-            (("issuer", r#""https://a b""#), "the issuer `https://a b` is no address"),
+            (("issuer", r#""login.example.org""#), "the issuer `login.example.org` is not a URL"),
+            (("issuer", r#""https://""#), "the issuer `https://` is not a URL"),
+            (("issuer", r#""https://a b""#), "the issuer `https://a b` is not a URL"),
             (("audiences", "[]"), "has 0 `audiences`"),
             (("audiences", r#"[""]"#), "has 1 `audiences`"),
             (("algorithms", "[]"), "has 0 `algorithms`"),
@@ -335,7 +338,7 @@ mod tests {
             (("jwks-url", r#""https://a:b@example.org/keys""#), "`jwks-url` `…@example.org/keys`"),
             (("jwks-url", r#""file:///etc/passwd""#), "`jwks-url` `file:"),
             (("jwks-url", r#""/keys""#), "`jwks-url` `/keys`"),
-            (("subject", r#""user:everybody""#), "the subject `user:everybody` for everybody"),
+            (("subject", r#""user:everybody""#), "maps every caller to the subject `user:everybody`"),
             (("subject", r#""{sub}""#), "the template `{sub}` does not begin with a type"),
             (("groups", r#"{ claim = "groups", object = "group:{name}" }"#), "the group `group:{name}`"),
             (("groups", r#"{ claim = "groups", object = "group:all" }"#), "the group `group:all`"),

@@ -1,7 +1,7 @@
-//! JSON objects of which every name is given once.
+//! Parses JSON objects and rejects duplicate names.
 //!
-//! RFC 8259 leaves open what a name means that is given twice, and parsers differ: one that checks a token and one that
-//! uses it could read two different claims. So it is refused, at any depth.
+//! RFC 8259 leaves the meaning of a duplicate name undefined, and parsers differ: the one that verifies a token and the
+//! one that uses it could read different claims. Duplicates are therefore rejected at any depth.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -14,16 +14,16 @@ use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 
 use crate::Shown;
 
-/// Why bytes are no such object.
+/// The reason the input is not an acceptable JSON object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JsonError {
-    /// They are not JSON, or too deep.
-    #[error("it is no valid JSON")]
+    /// The input is not JSON, or is nested too deeply.
+    #[error("it is not valid JSON")]
     Malformed,
-    /// They are JSON of another kind.
-    #[error("it is no JSON object")]
+    /// The input is JSON but not an object.
+    #[error("it is not a JSON object")]
     NoObject,
-    /// A name is given twice.
+    /// A name is duplicated.
     #[error("`{name}` is given twice")]
     Twice {
         /// The name.
@@ -46,7 +46,7 @@ pub(super) fn object(bytes: &[u8]) -> Result<Members, JsonError> {
     }
 }
 
-/// Reads any value, and leaves the name behind that is given twice.
+/// Deserializes any value, and records the name if it finds a duplicate.
 #[derive(Clone, Copy)]
 struct Once<'a>(&'a RefCell<Option<Shown>>);
 
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn objects_are_read_as_contexts_are() {
+    fn objects_are_parsed_like_contexts() {
         for text in
             [r#"{"b":[1,2.5,null,{"x":-0.0}],"a":{"y":"\u00e4","x":true},"n":42.0,"u":18446744073709551615}"#, "{}"]
         {
@@ -128,19 +128,19 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_is_refused() {
+    fn malformed_json_and_duplicate_names_are_rejected() {
         let deep = format!("{{\"a\":{}{}}}", "[".repeat(1_000), "]".repeat(1_000));
         for (text, expected) in [
             (r#"{"a":1,"a":1}"#, "`a` is given twice"),
             (r#"{"a":1,"\u0061":2}"#, "`a` is given twice"),
             (r#"{"x":[{"b\n":1,"b\n":2}]}"#, r"`b\n` is given twice"),
-            ("[]", "it is no JSON object"),
-            ("null", "it is no JSON object"),
-            ("", "it is no valid JSON"),
-            ("{} {}", "it is no valid JSON"),
-            ("{}x", "it is no valid JSON"),
-            (r#"{"a":1e999}"#, "it is no valid JSON"),
-            (&deep, "it is no valid JSON"),
+            ("[]", "it is not a JSON object"),
+            ("null", "it is not a JSON object"),
+            ("", "it is not valid JSON"),
+            ("{} {}", "it is not valid JSON"),
+            ("{}x", "it is not valid JSON"),
+            (r#"{"a":1e999}"#, "it is not valid JSON"),
+            (&deep, "it is not valid JSON"),
         ] {
             assert_eq!(object(text.as_bytes()).unwrap_err().to_string(), expected, "{text}");
         }

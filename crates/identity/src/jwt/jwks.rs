@@ -1,7 +1,8 @@
-//! Sets of public keys (RFC 7517).
+//! JSON Web Key Sets (RFC 7517).
 //!
-//! A key that we have no use for is left out: one for encryption, of another type or another curve. A defective key is
-//! skipped and reported: a secret, a short key, two keys with one id. Rejecting the whole set would keep withdrawn keys trusted.
+//! Unsupported keys are ignored: encryption keys, and keys of other types or curves. Defective keys are skipped and
+//! reported: secret keys, short keys, and keys that share an ID. Rejecting the whole set would keep withdrawn keys
+//! trusted.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,18 +17,18 @@ use super::algorithm::Algorithm;
 use super::json::{self, JsonError, Members};
 use crate::Shown;
 
-/// Longest set, in bytes.
+/// The maximum size of a key set in bytes.
 pub const SET_BYTES_MAX: usize = 256 * 1_024;
-/// Most keys in a set, of any kind.
+/// The maximum number of keys in a set, including unsupported ones.
 pub const KEYS_MAX: usize = 64;
-/// Shortest RSA key, in bits.
+/// The minimum RSA key size in bits.
 pub const RSA_BITS_MIN: usize = 2_048;
-/// Longest RSA key, in bits: verification takes longer with the length.
+/// The maximum RSA key size in bits, which bounds verification time.
 pub const RSA_BITS_MAX: usize = 8_192;
-/// Longest id of a key, in bytes.
+/// The maximum length of a key ID in bytes.
 const KEY_ID_BYTES_MAX: usize = 1_024;
 
-/// The keys of an issuer that verify signatures.
+/// An issuer's signature verification keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeySet(Vec<Key>);
 
@@ -35,7 +36,7 @@ pub struct KeySet(Vec<Key>);
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Key {
     id: Option<Box<str>>,
-    /// The only algorithm that it is for, if it says so.
+    /// The algorithm that the key is restricted to, if any.
     algorithm: Option<Algorithm>,
     material: Material,
 }
@@ -46,42 +47,42 @@ enum Material {
         n: Box<[u8]>,
         e: Box<[u8]>,
     },
-    /// A point as `04 x y`.
+    /// An uncompressed point, `04 x y`.
     P256([u8; 65]),
     P384([u8; 97]),
     Ed25519([u8; 32]),
 }
 
-/// A defect of a set or of one of its keys, which the issuer has to correct.
+/// A defect in a key set or in one of its keys, which the issuer must correct.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SetError {
-    /// It is too long.
-    #[error("the key set is longer than {SET_BYTES_MAX} bytes: give the address of a JWK set")]
+    /// The set is too large.
+    #[error("the key set is longer than {SET_BYTES_MAX} bytes: give the location of a JWK set")]
     TooLong,
-    /// It is no JSON object.
-    #[error("the key set cannot be read: {0}; give the address of a JWK set")]
+    /// The set is not a JSON object.
+    #[error("the key set cannot be read: {0}; give the location of a JWK set")]
     Json(JsonError),
-    /// It has no list of keys.
-    #[error("the key set has no list of objects `keys`: give the address of a JWK set")]
+    /// The set has no list of keys.
+    #[error("the key set has no list of objects `keys`: give the location of a JWK set")]
     NoKeys,
-    /// It has too many keys.
-    #[error("the key set has {count} keys: the most is {KEYS_MAX}")]
+    /// The set has too many keys.
+    #[error("the key set has {count} keys: the maximum is {KEYS_MAX}")]
     TooMany {
-        /// How many.
+        /// The number of keys.
         count: usize,
     },
-    /// A member of a key is not what the standard says.
+    /// A key parameter is invalid.
     #[error("the key {key} has no valid `{member}`: correct it at the issuer")]
     Member {
-        /// Which key.
+        /// The key.
         key: KeyName,
-        /// The member.
+        /// The parameter.
         member: &'static str,
     },
-    /// A key is secret, and has been given away.
-    #[error("the key {key} is secret and must not be in a public set: replace it at the issuer, it can be misused")]
+    /// The set exposes a secret key.
+    #[error("the key {key} is secret and must not be in a public set: it is compromised, so replace it at the issuer")]
     Secret {
-        /// Which key.
+        /// The key.
         key: KeyName,
     },
     /// An RSA key is too short or too long.
@@ -89,39 +90,39 @@ pub enum SetError {
         "the RSA key {key} has {bits} bits, and must have {RSA_BITS_MIN} to {RSA_BITS_MAX}: replace it at the issuer"
     )]
     Bits {
-        /// Which key.
+        /// The key.
         key: KeyName,
-        /// Its length.
+        /// The key size in bits.
         bits: usize,
     },
-    /// Two keys have one id.
-    #[error("two keys have the id {key}: give each one of its own at the issuer")]
+    /// Two keys have the same ID.
+    #[error("two keys have the id {key}: give each a unique id at the issuer")]
     Twice {
-        /// Which key.
+        /// The key.
         key: KeyName,
     },
     /// No key can verify a signature.
-    #[error("no key of the set can verify signatures: give one of RSA, P-256, P-384 or Ed25519")]
+    #[error("no key in the set can verify signatures: add an RSA, P-256, P-384 or Ed25519 key")]
     Useless,
 }
 
-/// A key of a set, for messages: by its id or its place.
+/// Identifies a key in error messages, by ID or by position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyName {
-    /// Its `kid`.
+    /// The key's `kid`.
     Id(Shown),
-    /// Its place in the list, from 1.
+    /// The key's position in the list, starting at 1.
     Place(usize),
 }
 
 impl KeySet {
-    /// Reads a set, and fails on its first defect.
+    /// Parses a set, failing on the first defect.
     pub fn parse(bytes: &[u8]) -> Result<Self, SetError> {
         let (set, defects) = Self::parse_usable(bytes)?;
         defects.into_iter().next().map_or(Ok(set), Err)
     }
 
-    /// Reads the usable keys of a set, which may be none, and returns them with the defects of the others.
+    /// Parses a set and returns its usable keys, which may be none, with the defects of the others.
     pub fn parse_usable(bytes: &[u8]) -> Result<(Self, Vec<SetError>), SetError> {
         if bytes.len() > SET_BYTES_MAX {
             return Err(SetError::TooLong);
@@ -153,17 +154,17 @@ impl KeySet {
         Ok((Self(keys), defects))
     }
 
-    /// How many keys there are.
+    /// Returns the number of keys.
     pub fn count(&self) -> usize {
         self.0.len()
     }
 
-    /// The key of an id.
+    /// Returns the key with this ID.
     pub(super) fn with_id(&self, id: &str) -> Option<&Key> {
         self.0.iter().find(|key| key.id.as_deref() == Some(id))
     }
 
-    /// The only key that an algorithm may be used with, for tokens that name none.
+    /// Returns the key for an algorithm if there is exactly one. Used for tokens without a key ID.
     pub(super) fn only(&self, algorithm: Algorithm) -> Option<&Key> {
         let mut fit = self.0.iter().filter(|key| key.fits(algorithm));
         fit.next().filter(|_| fit.next().is_none())
@@ -171,7 +172,7 @@ impl KeySet {
 }
 
 impl Key {
-    /// Whether it is one for the algorithm.
+    /// Returns whether the key can be used with the algorithm.
     pub(super) fn fits(&self, algorithm: Algorithm) -> bool {
         let kind = match self.material {
             Material::Rsa { .. } => algorithm.rsa().is_some(),
@@ -182,7 +183,7 @@ impl Key {
         kind && self.algorithm.is_none_or(|only| only == algorithm)
     }
 
-    /// Whether a signature is right. With an algorithm that the key is not for, none is.
+    /// Verifies a signature. Always fails if the key does not fit the algorithm.
     pub(super) fn verify(&self, algorithm: Algorithm, message: &[u8], signature: &[u8]) -> bool {
         let point = |with: &'static dyn VerificationAlgorithm, point: &[u8]| {
             UnparsedPublicKey::new(with, point).verify(message, signature).is_ok()
@@ -199,7 +200,7 @@ impl Key {
     }
 }
 
-/// Reads the members of one key.
+/// Parses the parameters of one key.
 struct Reader<'j> {
     members: &'j Members,
     name: KeyName,
@@ -214,16 +215,16 @@ impl<'j> Reader<'j> {
         Self { members, name }
     }
 
-    /// The key, unless it is of no use.
+    /// Returns the key, or `None` if it is unsupported.
     fn key(&self) -> Result<Option<Key>, SetError> {
         let kind = self.text("kty")?.ok_or_else(|| self.wrong("kty"))?;
-        // `k` is that of a shared secret, `d` that of every private key.
+        // `k` marks a shared secret, and `d` a private key of any type.
         if kind == "oct" || self.members.contains_key("k") || self.members.contains_key("d") {
             return Err(SetError::Secret { key: self.name.clone() });
         }
         let curve = self.text("crv")?;
         let is_for_signatures = self.text("use")?.is_none_or(|purpose| purpose == "sig") && self.may_verify()?;
-        // One that is for an algorithm we know nothing of must not be used with another.
+        // A key restricted to an unknown algorithm must not be used with another.
         let algorithm = self.text("alg")?.map(Algorithm::named);
         if !is_for_signatures || algorithm == Some(None) {
             return Ok(None);
@@ -240,7 +241,7 @@ impl<'j> Reader<'j> {
             return Err(self.wrong("kid"));
         }
         let key = Key { id: id.map(Box::from), algorithm: algorithm.flatten(), material };
-        // A key whose own `alg` does not fit could never be used.
+        // A key whose `alg` does not fit its type could never be used.
         if key.algorithm.is_some_and(|only| !key.fits(only)) { Err(self.wrong("alg")) } else { Ok(Some(key)) }
     }
 
@@ -258,7 +259,7 @@ impl<'j> Reader<'j> {
         if !(RSA_BITS_MIN..=RSA_BITS_MAX).contains(&bits) {
             return Err(SetError::Bits { key: self.name.clone(), bits });
         }
-        // ring takes odd exponents from 3 to below 2^33; common are 3 and 65537.
+        // ring accepts odd exponents from 3 up to but excluding 2^33; 3 and 65537 are the common ones.
         let exponent = e.iter().fold(0_u64, |number, byte| number << 8 | u64::from(*byte));
         if e.len() > 4 || exponent < 3 || exponent % 2 == 0 {
             return Err(self.wrong("e"));
@@ -283,7 +284,7 @@ impl<'j> Reader<'j> {
         self.bytes(member)?.try_into().map_err(|_| self.wrong(member))
     }
 
-    /// A number without leading zeroes, which some issuers send though they must not.
+    /// Parses an integer and strips leading zeroes, which some issuers send although the standard forbids them.
     fn number(&self, member: &'static str) -> Result<Box<[u8]>, SetError> {
         let bytes = self.bytes(member)?;
         let start = bytes.iter().position(|byte| *byte != 0).unwrap_or(bytes.len());
@@ -342,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_without_use_for_us_are_left_out() {
+    fn unsupported_keys_are_ignored() {
         let point = URL_SAFE_NO_PAD.encode([1; 32]);
         for (key, count) in [
             (format!(r#"{ED},"kid":"a","alg":"EdDSA","use":"sig","key_ops":["verify"],"x5c":["?"]"#), 2),
@@ -360,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_that_are_wrong_are_refused_by_name() {
+    fn invalid_sets_are_rejected_with_a_reason() {
         let point = URL_SAFE_NO_PAD.encode([1; 32]);
         for (key, expected) in [
             (r#""kty":"oct","k":"c2VjcmV0""#.to_owned(), "the key number 1 is secret"),
@@ -378,7 +379,7 @@ mod tests {
             (format!(r#"{ED},"kid":"""#), "the key `` has no valid `kid`"),
             (format!(r#"{ED},"kid":"a","alg":"RS256""#), "the key `a` has no valid `alg`"),
             (format!(r#"{ED},"key_ops":"verify""#), "the key number 1 has no valid `key_ops`"),
-            (format!(r#"{ED},"use":"enc""#), "no key of the set can verify"),
+            (format!(r#"{ED},"use":"enc""#), "no key in the set can verify"),
             (format!(r#"{ED},"kid":"a","kid":"b""#), "the key set cannot be read: `kid` is given twice"),
         ] {
             let refused = parsed(std::slice::from_ref(&key)).unwrap_err();
@@ -393,7 +394,7 @@ mod tests {
             ("{}", "the key set has no list"),
             (r#"{"keys":{}}"#, "the key set has no list"),
             (r#"{"keys":[1]}"#, "the key set has no list"),
-            ("<html>", "the key set cannot be read: it is no valid JSON"),
+            ("<html>", "the key set cannot be read: it is not valid JSON"),
             (&" ".repeat(SET_BYTES_MAX + 1), "the key set is longer than 262144 bytes"),
         ] {
             assert!(KeySet::parse(set.as_bytes()).unwrap_err().to_string().starts_with(expected), "{expected}");

@@ -1,7 +1,7 @@
-//! The keys of an issuer as they are known now.
+//! The current keys of an issuer.
 //!
-//! Readers take an immutable snapshot. A set that replaces another one makes a new generation, and what was verified in an
-//! older one counts no more; fetching the same set again does not.
+//! Readers take an immutable snapshot. A changed set starts a new generation, which invalidates tokens cached under
+//! older ones. Fetching the same set again does not.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,26 +11,26 @@ use portcullis_model::Timestamp;
 
 use super::jwks::KeySet;
 
-/// Shortest time between two fetches that unknown keys ask for.
+/// The minimum interval between fetches triggered by unknown keys.
 const REFETCH_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The keys of one issuer, shared by those who verify and the one who fetches.
+/// The keys of one issuer, shared between verifiers and the refresher.
 #[derive(Debug)]
 pub struct Keys {
     current: ArcSwapOption<Snapshot>,
     refetch: Mutex<Refetch>,
 }
 
-/// A set, and since when it is known.
+/// A key set and when it was last fetched.
 #[derive(Clone, Debug)]
 pub(super) struct Snapshot {
     pub(super) set: Arc<KeySet>,
-    /// Grows with every other set.
+    /// Incremented whenever the set changes.
     pub(super) generation: u64,
     fetched: Timestamp,
 }
 
-/// Whether an unknown key is a reason to fetch. Anybody can make one up, so it is one at most once per interval.
+/// Rate-limits fetches triggered by unknown keys to one per interval, because anyone can invent a key ID.
 #[derive(Clone, Copy, Debug)]
 pub struct Refetch {
     interval: Duration,
@@ -39,14 +39,14 @@ pub struct Refetch {
 }
 
 impl Keys {
-    /// None are known yet.
+    /// Creates an instance with no keys.
     pub fn new() -> Self {
         Self { current: ArcSwapOption::empty(), refetch: Mutex::new(Refetch::new(REFETCH_INTERVAL)) }
     }
 
-    /// Takes a set that was fetched, and says whether it is another one than before.
+    /// Stores a fetched set, and returns whether it differs from the previous one.
     pub fn replace(&self, set: KeySet, now: Timestamp) -> bool {
-        // Also keeps two writers apart.
+        // The lock also serializes writers.
         let _refetch = self.refetch();
         let before = self.current.load_full();
         let (snapshot, changed) = match before {
@@ -67,12 +67,12 @@ impl Keys {
         }
     }
 
-    /// When the keys were fetched last with success. Without an answer there are none.
+    /// Returns the time of the last successful fetch, if any.
     pub fn fetched(&self) -> Option<Timestamp> {
         self.current.load().as_ref().map(|current| current.fetched)
     }
 
-    /// Takes the wish to fetch at once, if there is one.
+    /// Returns and clears the pending request for an immediate fetch.
     pub fn take_refetch(&self) -> bool {
         self.refetch().take()
     }
@@ -85,13 +85,13 @@ impl Keys {
         self.current.load().as_ref().map(|current| current.generation)
     }
 
-    /// Takes note of a key that is not in the set.
+    /// Records a lookup of a key that is not in the set.
     pub(super) fn missed(&self, now: Timestamp) {
         self.refetch().ask(now);
     }
 
     fn refetch(&self) -> MutexGuard<'_, Refetch> {
-        // What is in it is right at any time.
+        // Poisoning is ignored because the state is always consistent.
         self.refetch.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -103,15 +103,15 @@ impl Default for Keys {
 }
 
 impl Refetch {
-    /// No key was asked for yet.
+    /// Creates a limiter with no pending request.
     pub fn new(interval: Duration) -> Self {
         Self { interval, last: None, wanted: false }
     }
 
-    /// Asks to fetch; says whether that is granted.
+    /// Requests a fetch, and returns whether the rate limit allows it.
     pub fn ask(&mut self, now: Timestamp) -> bool {
         let interval = u64::try_from(self.interval.as_millis()).unwrap_or(u64::MAX);
-        // A clock that was set back is no reason to wait until it has caught up.
+        // If the clock was set back, do not wait for it to catch up.
         let granted = self.last.is_none_or(|last| now < last || now >= last.plus_ms(interval));
         if granted {
             *self = Self { last: Some(now), wanted: true, ..*self };
@@ -119,7 +119,7 @@ impl Refetch {
         granted
     }
 
-    /// Whether a fetch is wanted; it is not any more then.
+    /// Returns and clears the pending request.
     pub fn take(&mut self) -> bool {
         std::mem::take(&mut self.wanted)
     }
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn another_set_is_another_generation() {
+    fn a_changed_set_starts_a_new_generation() {
         let keys = Keys::new();
         assert_eq!((keys.generation(), keys.fetched()), (None, None));
         for (id, time, changed, generation) in
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_keys_are_a_reason_to_fetch_once_per_interval() {
+    fn unknown_keys_trigger_at_most_one_fetch_per_interval() {
         let mut refetch = Refetch::new(Duration::from_secs(30));
         assert!(!refetch.take());
         for (now, granted) in [

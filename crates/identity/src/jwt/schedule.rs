@@ -1,15 +1,15 @@
-//! When keys are fetched.
+//! The key refresh schedule.
 
 use std::time::Duration;
 
-/// Time between two fetches that go well.
+/// The interval between successful fetches.
 const INTERVAL: Duration = Duration::from_mins(5);
-/// Time to the second attempt after one that failed; it doubles with each.
+/// The backoff after the first failure. It doubles with each further failure.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
-/// Longest time between two attempts while they fail.
+/// The maximum backoff.
 const BACKOFF_MAX: Duration = Duration::from_mins(1);
 
-/// When the next fetch is due. Times are those of a clock that only goes forward, since any start.
+/// Tracks when the next fetch is due. Times are monotonic, from an arbitrary start.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Schedule {
     next: Duration,
@@ -17,9 +17,9 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// Whether to fetch now; `wanted` if a key was asked for that is not known.
+    /// Returns whether to fetch now. `wanted` is true if a token named an unknown key.
     pub(super) fn is_due(&self, now: Duration, wanted: bool) -> bool {
-        // An issuer that fails is not asked more often because somebody has made up a key.
+        // Invented key IDs must not bypass the backoff for a failing issuer.
         now >= self.next || (wanted && self.failures == 0)
     }
 
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failures_make_the_time_longer_and_success_makes_it_regular() {
+    fn failures_back_off_and_success_restores_the_interval() {
         let mut schedule = Schedule::default();
         let mut now = Duration::ZERO;
         for pause in [1, 2, 4, 8, 16, 32, 60, 60] {

@@ -1,4 +1,4 @@
-//! A token in the compact form of RFC 7515, taken apart. Nothing in it is believed yet.
+//! Parses the compact serialization of RFC 7515. Nothing in the result is trusted yet.
 
 use std::fmt;
 
@@ -11,15 +11,15 @@ use super::error::Error;
 use super::json::{self, Members};
 use crate::Shown;
 
-/// Longest token, in bytes.
+/// The maximum token length in bytes.
 pub const TOKEN_BYTES_MAX: usize = 16 * 1_024;
 
 /// A part of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// How it is signed.
+    /// The header.
     Header,
-    /// What it says.
+    /// The claims.
     Claims,
     /// The signature.
     Signature,
@@ -28,17 +28,17 @@ pub enum Part {
 /// A token whose signature has not been verified.
 pub(super) struct Unverified<'t> {
     pub(super) algorithm: Algorithm,
-    /// Which key it says to be signed with. Only ever compared with ids of the issuer's keys.
+    /// The claimed key ID. It is only ever compared with the IDs of the issuer's keys.
     pub(super) key_id: Option<String>,
     pub(super) claims: Members,
-    /// The text that is signed.
+    /// The signing input.
     pub(super) signed: &'t [u8],
     pub(super) signature: Vec<u8>,
 }
 
 impl<'t> Unverified<'t> {
     pub(super) fn parse(token: &'t str) -> Result<Self, Error> {
-        // Before anything else: the rest takes time with the length.
+        // Check this first, because the cost of the rest grows with the length.
         if token.len() > TOKEN_BYTES_MAX {
             return Err(Error::TooLong { length: token.len() });
         }
@@ -58,7 +58,7 @@ impl<'t> Unverified<'t> {
     }
 }
 
-/// Refuses padding, blanks and unused bits that are not zero: a token has one spelling.
+/// Decodes a part. Padding, whitespace and nonzero trailing bits are rejected, so a token has only one encoding.
 fn bytes(part: Part, text: &str) -> Result<Vec<u8>, Error> {
     URL_SAFE_NO_PAD.decode(text).map_err(|_| Error::Base64 { part })
 }
@@ -67,8 +67,8 @@ fn object(part: Part, text: &str) -> Result<Members, Error> {
     json::object(&bytes(part, text)?).map_err(|problem| Error::Json { part, problem })
 }
 
-/// Reads what matters of a header. Keys and addresses of keys in it (`jwk`, `jku`, `x5c`, `x5u`) do not: whoever made the
-/// token up would be asked whether it is right.
+/// Reads the algorithm and key ID from a header. Embedded keys and key URLs (`jwk`, `jku`, `x5c`, `x5u`) are ignored,
+/// because they would let a forger supply the verification key.
 fn read_header(header: &Members) -> Result<(Algorithm, Option<String>), Error> {
     let text = |member: &'static str| match header.get(member) {
         None => Ok(None),

@@ -1,4 +1,4 @@
-//! From a token to whoever it is of.
+//! Verifies a token and returns its identity.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use super::keys::{Keys, Snapshot};
 use super::token::{TOKEN_BYTES_MAX, Unverified};
 use crate::{Identity, Shown};
 
-/// Tokens that are remembered unless told otherwise. Each takes about as much as its claims, usually below 1 KB.
+/// The default cache capacity. Each token takes about the size of its claims, usually under 1 KB.
 pub const CACHED_TOKENS: usize = 16_384;
 
-/// Verifies tokens of the issuers that are configured. Shared by all who have a token, and does no input or output.
+/// Verifies tokens from the configured issuers. It is shared between requests and performs no I/O.
 #[derive(Debug)]
 pub struct Verifier {
     trusted: Vec<Trusted>,
@@ -27,30 +27,31 @@ pub struct Verifier {
 /// An issuer and its keys.
 #[derive(Clone, Debug)]
 pub struct Trusted {
-    /// What is configured.
+    /// The issuer's configuration.
     pub issuer: Arc<Issuer>,
-    /// Its keys. They are not known at first, and to be fetched by somebody else.
+    /// The issuer's keys. They are initially empty and are fetched outside the verifier.
     pub keys: Arc<Keys>,
 }
 
 impl Verifier {
-    /// Trusts the issuers, and remembers so many tokens.
+    /// Creates a verifier for the issuers, with a cache of `cached_tokens` entries.
     pub fn new(issuers: &Issuers, cached_tokens: usize) -> Self {
         let trusted = issuers.0.iter().map(|issuer| Trusted { issuer: Arc::clone(issuer), keys: Arc::default() });
         Self { trusted: trusted.collect(), cache: Cache::new(cached_tokens) }
     }
 
-    /// The issuers, for whoever fetches their keys.
+    /// Returns the issuers, so that their keys can be fetched.
     pub fn trusted(&self) -> &[Trusted] {
         &self.trusted
     }
 
-    /// How many tokens are remembered.
+    /// Returns the number of cached tokens.
     pub fn cached_tokens(&self) -> usize {
         self.cache.tokens()
     }
 
-    /// Says who a token is of. `not_before` says for a subject before which time its tokens are void.
+    /// Verifies a token and returns its identity. `not_before` returns a subject's not-before time; tokens issued
+    /// earlier are rejected.
     pub fn verify(
         &self,
         token: &str,
@@ -76,14 +77,14 @@ impl Verifier {
         Ok(identity)
     }
 
-    /// Whether the issuer still has the keys that a token was verified with.
+    /// Returns whether the issuer's keys are unchanged since the token was verified.
     fn is_current(&self, known: &Verified) -> bool {
         self.trusted[known.issuer].keys.generation() == Some(known.generation)
     }
 
     fn verify_anew(&self, token: &str, clock: &Clock) -> Result<Verified, Error> {
         let unverified = Unverified::parse(token)?;
-        // Not believed yet: it only says whose keys are tried.
+        // The claim is not trusted yet; it only selects the keys to try.
         let claimed = claims::issuer(&unverified.claims)?;
         let found = self.trusted.iter().enumerate().find(|(_, trusted)| *trusted.issuer.issuer == *claimed);
         let (place, trusted) = found.ok_or_else(|| Error::Issuer { given: Shown::new(claimed) })?;
@@ -98,7 +99,7 @@ impl Verifier {
 }
 
 impl Trusted {
-    /// Verifies with a key of this issuer, and says of which generation.
+    /// Verifies the signature with one of this issuer's keys, and returns the key set's generation.
     fn verify_signature(&self, unverified: &Unverified<'_>, clock: &Clock) -> Result<u64, Error> {
         let (issuer, algorithm) = (|| Arc::clone(&self.issuer.issuer), unverified.algorithm);
         if !self.issuer.algorithms.contains(&algorithm) {

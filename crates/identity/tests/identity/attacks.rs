@@ -1,4 +1,4 @@
-//! Tokens that somebody made up or changed. Each is refused, for the right reason.
+//! Forged and modified tokens. Each must be rejected for the right reason.
 
 use portcullis_identity::jwt::{Kind, TOKEN_BYTES_MAX};
 use ring::hmac;
@@ -6,7 +6,7 @@ use ring::hmac;
 use crate::keys::{ED25519, P256, P384, RSA, base64};
 use crate::world::{Draft, NOW, TWO, verified, verifier};
 
-/// A forgery: what it is, the token, and how the refusal begins.
+/// A test case: its name, the token, and the expected start of the error.
 type Forgery = (&'static str, String, &'static str);
 
 fn refused(forgeries: Vec<Forgery>) {
@@ -14,13 +14,13 @@ fn refused(forgeries: Vec<Forgery>) {
     for (name, token, expected) in forgeries {
         let refused = verified(&verifier, &token, &NOW).expect_err(name);
         assert!(refused.starts_with(expected), "{name}: {refused}");
-        // Neither claims nor signatures get into messages, which go to logs.
+        // Error messages are logged, so they must not contain claims or signatures.
         assert!(
             token.split('.').filter(|part| part.len() > 10).all(|part| !refused.contains(part)),
             "{name}: {refused}"
         );
         assert!(refused.len() < 500, "{name}: {refused}");
-        // What was refused once is not taken later.
+        // A rejected token stays rejected.
         assert_eq!(verified(&verifier, &token, &NOW), Err(refused), "{name}");
     }
     assert_eq!(verifier.cached_tokens(), 0);
@@ -83,7 +83,7 @@ fn algorithms_cannot_be_confused() {
     ]);
 }
 
-/// What anybody can know of the first issuer's RSA key.
+/// The publicly known parts of the first issuer's RSA key.
 struct RsaSecrets {
     public: Vec<u8>,
     set: String,
@@ -97,7 +97,7 @@ impl RsaSecrets {
 }
 
 #[test]
-fn keys_cannot_be_chosen() {
+fn a_token_cannot_supply_its_own_key() {
     let good = Draft::good();
     let own = format!("{{{}}}", ED25519[1].jwk());
     let with_id = |id: &str| good.clone().header("kid", &format!("\"{id}\"")).token();
@@ -137,7 +137,7 @@ fn keys_cannot_be_chosen() {
 }
 
 #[test]
-fn claims_are_held_to() {
+fn invalid_claims_are_rejected() {
     let good = Draft::good();
     let with = |claim: &str, value: &str| good.clone().claim(claim, value).token();
     refused(vec![
@@ -153,27 +153,27 @@ fn claims_are_held_to() {
         ("another aud", with("aud", r#""portcullis2""#), "the token is for the audience `portcullis2`"),
         ("other auds", with("aud", r#"["a", "b"]"#), "the token is for the audience `a`, `b`"),
         ("no auds", with("aud", "[]"), "the token is for the audience nobody"),
-        ("aud a number", with("aud", "1"), "the claim `aud` of the token is not a text or a list"),
+        ("aud a number", with("aud", "1"), "the claim `aud` of the token is not a string or a list"),
         ("auds of any kind", with("aud", r#"["portcullis", 1]"#), "the claim `aud` of the token is not"),
         ("aud an object", with("aud", r#"{"portcullis": 1}"#), "the claim `aud` of the token is not"),
         ("no iss", with("iss", ""), "the token has no claim `iss`"),
         ("iss a list", with("iss", r#"["https://one.example.org"]"#), "the claim `iss` of the token is not a text"),
-        ("another iss", with("iss", r#""https://evil.org""#), "the token is of the issuer `https://evil.org`"),
+        ("another iss", with("iss", r#""https://evil.org""#), "the token is from the issuer `https://evil.org`"),
         (
             "iss with a slash",
             with("iss", r#""https://one.example.org/""#),
-            "the token is of the issuer `https://one.exam",
+            "the token is from the issuer `https://one.exam",
         ),
-        ("iss in capitals", with("iss", r#""HTTPS://one.example.org""#), "the token is of the issuer `HTTPS"),
-        ("no sub", with("sub", ""), "the token has no valid subject: `sub` is not given"),
+        ("iss in capitals", with("iss", r#""HTTPS://one.example.org""#), "the token is from the issuer `HTTPS"),
+        ("no sub", with("sub", ""), "the token has no valid subject: `sub` is missing"),
         ("sub a number", with("sub", "7"), "the claim `sub` of the token is not a text"),
         ("sub null", with("sub", "null"), "the claim `sub` of the token is not a text"),
         ("sub empty", with("sub", r#""""#), "the token has no valid subject: `sub` is empty"),
-        ("sub everybody", with("sub", r#""*""#), "the token has no valid subject: `user:*` is no object"),
+        ("sub everybody", with("sub", r#""*""#), "the token has no valid subject: `user:*` is not a valid object"),
         (
             "sub the members",
             with("sub", r#""x#member""#),
-            "the token has no valid subject: `user:x#member` is no object",
+            "the token has no valid subject: `user:x#member` is not a valid object",
         ),
         ("sub with a blank", with("sub", r#""al ice""#), "the token has no valid subject: `user:al ice`"),
         ("sub with a NUL", with("sub", r#""alice\u0000""#), r"the token has no valid subject: `user:alice\u{0}`"),
@@ -184,17 +184,17 @@ fn claims_are_held_to() {
         ),
         ("jti a number", with("jti", "1"), "the claim `jti` of the token is not a text"),
         ("acr a number", with("acr", "1"), "the claim `acr` of the token is not a text"),
-        ("amr a text", with("amr", r#""mfa""#), "the claim `amr` of the token is not a list of texts"),
+        ("amr a text", with("amr", r#""mfa""#), "the claim `amr` of the token is not a list of strings"),
         ("auth_time a text", with("auth_time", r#""1000""#), "the claim `auth_time` of the token is not a number"),
-        ("groups a number", with("groups", "7"), "the claim `groups` of the token is not a text or a list"),
-        ("a group without a name", with("groups", r#"["a", ""]"#), "the token names a group that is none here: "),
-        ("a group that is all", with("groups", r#"["*"]"#), "the token names a group that is none here: rename it"),
+        ("groups a number", with("groups", "7"), "the claim `groups` of the token is not a string or a list"),
+        ("a group without a name", with("groups", r#"["a", ""]"#), "the token has an invalid group name: "),
+        ("a group that is all", with("groups", r#"["*"]"#), "the token has an invalid group name: rename the group"),
         ("groups elsewhere", with("_claim_names", r#"{"groups": "x"}"#), "the groups are not in the token"),
     ]);
 }
 
 #[test]
-fn what_two_parsers_could_read_differently_is_refused() {
+fn ambiguous_tokens_are_rejected() {
     let good = Draft::good();
     refused(vec![
         (
@@ -230,7 +230,7 @@ fn what_two_parsers_could_read_differently_is_refused() {
 }
 
 #[test]
-fn a_token_has_one_form() {
+fn a_token_has_one_encoding() {
     let good = Draft::good();
     let token = good.token();
     let parts: Vec<&str> = token.split('.').collect();
@@ -239,14 +239,14 @@ fn a_token_has_one_form() {
     let one = format!(r#"{{"protected":"{header}","signature":"{signature}"}}"#);
     let flat = format!(r#"{{"payload":"{claims}","protected":"{header}","signature":"{signature}"}}"#);
     refused(vec![
-        ("JSON, one signature", json(&one), "the token is no signed token in compact form"),
-        ("JSON, two signatures", json(&format!("{one},{one}")), "the token is no signed token in compact form"),
-        ("JSON, flat", flat, "the token is no signed token in compact form"),
-        ("two signatures", format!("{token}.{signature}"), "the token is no signed token in compact form"),
-        ("encrypted", "a.b.c.d.e".to_owned(), "the token is no signed token in compact form"),
-        ("two parts", format!("{header}.{claims}"), "the token is no signed token in compact form"),
-        ("empty", String::new(), "the token is no signed token in compact form"),
-        ("dots", "..".to_owned(), "the header of the token cannot be read: it is no valid JSON"),
+        ("JSON, one signature", json(&one), "the token is not a signed token in compact form"),
+        ("JSON, two signatures", json(&format!("{one},{one}")), "the token is not a signed token in compact form"),
+        ("JSON, flat", flat, "the token is not a signed token in compact form"),
+        ("two signatures", format!("{token}.{signature}"), "the token is not a signed token in compact form"),
+        ("encrypted", "a.b.c.d.e".to_owned(), "the token is not a signed token in compact form"),
+        ("two parts", format!("{header}.{claims}"), "the token is not a signed token in compact form"),
+        ("empty", String::new(), "the token is not a signed token in compact form"),
+        ("dots", "..".to_owned(), "the header of the token cannot be read: it is not valid JSON"),
         ("padding", format!("{token}=="), "the signature of the token is not base64url"),
         ("padding of claims", format!("{header}.{claims}==.{signature}"), "the claims of the token is not base64url"),
         ("a line break", format!("{token}\n"), "the signature of the token is not base64url"),
@@ -278,7 +278,7 @@ fn a_token_has_one_form() {
     ]);
 }
 
-/// Sets a bit of the last letter that no byte has.
+/// Sets an unused trailing bit in the last base64 character.
 fn with_unused_bit(token: &str) -> String {
     const LETTERS: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let (start, last) = token.split_at(token.len() - 1);
@@ -286,7 +286,7 @@ fn with_unused_bit(token: &str) -> String {
     format!("{start}{}", &LETTERS[place + 1..place + 2])
 }
 
-/// The same claims for somebody else.
+/// Returns the same claims with another subject.
 fn other(claims: &str) -> String {
     use base64::Engine;
     let text = base64::engine::general_purpose::URL_SAFE_NO_PAD.decode(claims).unwrap();
@@ -294,7 +294,7 @@ fn other(claims: &str) -> String {
 }
 
 #[test]
-fn every_changed_letter_of_a_token_is_refused() {
+fn changing_any_character_of_a_token_invalidates_it() {
     let (verifier, token) = (verifier(), Draft::good().token());
     assert!(verified(&verifier, &token, &NOW).is_ok());
     for at in 0..token.len() {
@@ -305,7 +305,7 @@ fn every_changed_letter_of_a_token_is_refused() {
 }
 
 #[test]
-fn a_caller_is_only_to_blame_for_what_it_can_know() {
+fn errors_are_classified_by_whether_the_caller_is_at_fault() {
     let verifier = crate::world::verifier_of(
         &format!(
             "[[issuers]]\nissuer = \"{TWO}\"\naudiences = [\"a\"]\nalgorithms = [\"EdDSA\"]\njwks-file = \"/a\"\nsubject = \"user:{{sub}}\""

@@ -1,4 +1,4 @@
-//! What is remembered of tokens, and for how long; and when keys are to be fetched.
+//! The token cache, and refreshes triggered by unknown keys.
 
 use portcullis_model::{Clock, Timestamp};
 
@@ -6,13 +6,13 @@ use crate::keys::{self, ED25519, RSA};
 use crate::world::{Draft, NOW, give, verified, verifier};
 
 #[test]
-fn a_token_is_forgotten_with_the_keys_that_it_was_verified_with() {
+fn a_cached_token_is_invalidated_when_the_keys_change() {
     let (verifier, token) = (verifier(), Draft::good().token());
     let before = keys::set(&[("ed", &ED25519[0])]);
     for (set, expected) in [
         (before.clone(), ""),
         (before.clone(), ""),
-        // The same id for another key.
+        // A different key with the same ID.
         (keys::set(&[("ed", &ED25519[1])]), "the signature of the token is wrong"),
         (before.clone(), ""),
         (keys::set(&[("rsa", &RSA[0])]), "the token is signed with the key `ed`"),
@@ -27,11 +27,11 @@ fn a_token_is_forgotten_with_the_keys_that_it_was_verified_with() {
 }
 
 #[test]
-fn other_issuers_keys_change_nothing() {
+fn another_issuers_keys_do_not_invalidate_the_cache() {
     let (verifier, token) = (verifier(), Draft::good().token());
     let first = verifier.verify(&token, &NOW, |_| None).unwrap();
     give(&verifier, 1, &keys::set(&[("new", &ED25519[1])]));
-    // The very same, so it was remembered.
+    // The same allocation, so it came from the cache.
     assert!(std::sync::Arc::ptr_eq(&first, &verifier.verify(&token, &NOW, |_| None).unwrap()));
 }
 
@@ -46,7 +46,7 @@ fn memory_is_bounded() {
 }
 
 #[test]
-fn an_unknown_key_asks_to_fetch_at_most_once_per_interval() {
+fn an_unknown_key_triggers_at_most_one_fetch_per_interval() {
     let verifier = verifier();
     let [one, two] = verifier.trusted() else { panic!("two issuers") };
     let unknown = Draft::good().header("kid", r#""new""#).token();

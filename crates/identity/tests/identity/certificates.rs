@@ -1,4 +1,4 @@
-//! Certificates as authorities issue them, and as they should not.
+//! Valid and invalid certificates.
 
 use portcullis_identity::certificate::Names;
 use portcullis_model::Timestamp;
@@ -11,12 +11,12 @@ use crate::world::reasons;
 
 const WEB: &str = "spiffe://example.org/ns/shop/sa/web";
 
-/// A certificate without any name, to be changed.
+/// Returns the parameters of a certificate with only the given names.
 fn params(common_names: &[&str], uris: &[&str], dns: &[&str]) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     for (nth, name) in common_names.iter().enumerate() {
-        // The library has each kind of name once; the second is the same kind by its number.
+        // rcgen stores each attribute type once, so the second common name is added by its OID.
         let kind = if nth == 0 { DnType::CommonName } else { DnType::CustomDnType(vec![2, 5, 4, 3]) };
         params.distinguished_name.push(kind, DnValue::Utf8String((*name).to_owned()));
     }
@@ -32,7 +32,7 @@ fn der(params: &CertificateParams) -> Vec<u8> {
     params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().to_vec()
 }
 
-/// The names, or why the certificate is not taken.
+/// Returns the certificate's names, or the reason it is rejected.
 fn names(der: &[u8]) -> Result<String, String> {
     let names = Names::of(der).map_err(|error| reasons(&error))?;
     let spiffe = names.spiffe.map_or_else(|| "-".to_owned(), |id| id.to_string());
@@ -96,9 +96,9 @@ fn ambiguous_and_malformed_certificates_are_refused() {
         (with_list(&[WEB], &[0x30, 0x03, 0x86, 0x01, b'a']), "the subject alternative names"),
         ([&good[..], &[0]].concat(), "the certificate is"),
         ([&good[..], &good[..]].concat(), "the certificate is"),
-        (good[..good.len() - 1].to_vec(), "the certificate is no X.509 certificate"),
-        (Vec::new(), "the certificate is no X.509 certificate"),
-        (b"-----BEGIN CERTIFICATE-----".to_vec(), "the certificate is no X.509 certificate"),
+        (good[..good.len() - 1].to_vec(), "the certificate is not a DER-encoded X.509 certificate"),
+        (Vec::new(), "the certificate is not a DER-encoded X.509 certificate"),
+        (b"-----BEGIN CERTIFICATE-----".to_vec(), "the certificate is not a DER-encoded X.509 certificate"),
         (vec![0x30; 70_000], "the certificate is 70000 bytes long"),
     ] {
         let refused = names(&certificate).expect_err(expected);

@@ -1,4 +1,4 @@
-//! Keys that come from an address or a file.
+//! Fetching keys from a URL or a file.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -29,7 +29,7 @@ fn keeper(verifier: &Verifier) -> Keeper {
     Keeper::new(verifier.trusted()[0].clone()).unwrap()
 }
 
-/// What a step does: nothing, `same`, `other`, or why it fails.
+/// Runs one step and returns `nothing`, `same`, `other` or the error.
 fn step(keeper: &mut Keeper, seconds: u64) -> String {
     match keeper.step(Duration::from_secs(seconds), Timestamp(i64::try_from(seconds).unwrap())) {
         None => "nothing".to_owned(),
@@ -43,7 +43,7 @@ fn answer(status: &str, headers: &str, body: &str) -> String {
     format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\nconnection: close\r\n{headers}\r\n{body}", body.len())
 }
 
-/// Answers calls one after the other, in clear or with a certificate; ends with the paths that were asked for.
+/// Serves the responses in order, with or without TLS. The thread returns the requested paths.
 fn serve(listener: TcpListener, tls: Option<Arc<ServerConfig>>, answers: Vec<String>) -> JoinHandle<Vec<String>> {
     fn exchange(mut stream: impl Read + Write, answer: &str) -> Option<String> {
         let mut asked = Vec::new();
@@ -52,7 +52,7 @@ fn serve(listener: TcpListener, tls: Option<Arc<ServerConfig>>, answers: Vec<Str
             stream.read_exact(&mut byte).ok()?;
             asked.push(byte[0]);
         }
-        // Whoever has enough of the answer hangs up.
+        // The client may disconnect before it has read the whole response.
         let _ = stream.write_all(answer.as_bytes()).and_then(|()| stream.flush());
         Some(String::from_utf8(asked).unwrap().split(' ').nth(1).unwrap().to_owned())
     }
@@ -98,13 +98,13 @@ fn the_last_good_keys_stay_while_none_can_be_fetched() {
     let verifier = verifier(&format!("jwks-url = \"http://127.0.0.1:{port}/keys\""));
     let (mut keeper, token) = (keeper(&verifier), Draft::good().token());
     for (seconds, expected, fetched, taken) in [
-        (0, "the answer has status 503", None, false),
+        (0, "the response has status 503", None, false),
         (1, "other", Some(1), true),
         (300, "nothing", Some(1), true),
-        (301, "the answer has status 302", Some(1), true),
+        (301, "the response has status 302", Some(1), true),
         (302, "cannot be fetched", Some(1), true),
         (303, "nothing", Some(1), true),
-        (304, "it is no valid JSON", Some(1), true),
+        (304, "it is not valid JSON", Some(1), true),
         (308, "cannot be fetched", Some(1), true),
         (316, "same", Some(316), true),
         (616, "other", Some(616), false),
@@ -115,12 +115,12 @@ fn the_last_good_keys_stay_while_none_can_be_fetched() {
         assert_eq!(verified(&verifier, &token, &NOW).is_ok(), taken, "at {seconds}");
     }
     assert_eq!(server.join().unwrap(), vec!["/keys"; 8]);
-    // Now nobody listens any more.
+    // The server has stopped listening.
     assert!(step(&mut keeper, 916).contains("cannot be fetched"));
 }
 
 #[test]
-fn an_unknown_key_is_fetched_before_its_time() {
+fn an_unknown_key_triggers_an_early_fetch() {
     let (listener, port) = listener();
     let sets = [keys::set(&[("old", &ED25519[0])]), keys::set(&[("ed", &ED25519[0])])];
     let server = serve(listener, None, sets.iter().map(|set| answer("200 OK", "", set)).collect());
@@ -141,7 +141,7 @@ fn a_file_is_read_again_when_it_has_changed() {
     let verifier = verifier(&format!("jwks-file = {:?}", file.to_str().unwrap()));
     let mut keeper = keeper(&verifier);
     let write = |text: &str| {
-        // As it should be done, so that nobody reads half of it.
+        // Replace the file atomically, so that a reader never sees half of it.
         fs::write(folder.path().join("new"), text).unwrap();
         fs::rename(folder.path().join("new"), &file).unwrap();
     };
@@ -161,7 +161,7 @@ fn a_file_is_read_again_when_it_has_changed() {
     assert_eq!(keeper.trusted().keys.fetched(), Some(Timestamp(2)));
 }
 
-/// A certificate for this machine: of whom clients may take it, and a server that has it.
+/// Creates a self-signed certificate, and returns the setting that trusts it and a server configuration that uses it.
 fn certified(folder: &Path, name: &str) -> (String, Arc<ServerConfig>) {
     let made = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
     let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(made.signing_key.serialize_der()));
@@ -178,7 +178,7 @@ fn certified(folder: &Path, name: &str) -> (String, Arc<ServerConfig>) {
 }
 
 #[test]
-fn a_server_needs_a_certificate_of_a_configured_authority() {
+fn a_server_needs_a_certificate_from_a_configured_authority() {
     let folder = tempfile::tempdir().unwrap();
     let good = answer("200 OK", "", &keys::set(&[("ed", &ED25519[0])]));
     let (right, right_server) = certified(folder.path(), "127.0.0.1");
@@ -187,7 +187,7 @@ fn a_server_needs_a_certificate_of_a_configured_authority() {
         (right.as_str(), &right_server, true),
         (wrong_name.as_str(), &right_server, false),
         (wrong_name.as_str(), &wrong_server, false),
-        // Those of the system, if it has any.
+        // The system trust store, if there is one.
         ("", &right_server, false),
     ] {
         let (listener, port) = listener();
@@ -202,7 +202,7 @@ fn a_server_needs_a_certificate_of_a_configured_authority() {
         assert_eq!(server.join().unwrap().len(), usize::from(is_taken));
     }
     fs::write(folder.path().join("empty"), "").unwrap();
-    for (file, expected) in [("empty", "has no certificate of an authority"), ("missing", "cannot be read")] {
+    for (file, expected) in [("empty", "contains no CA certificate"), ("missing", "cannot be read")] {
         let path = folder.path().join(file);
         let verifier =
             verifier(&format!("jwks-url = \"https://127.0.0.1/\"\njwks-ca-file = {:?}", path.to_str().unwrap()));

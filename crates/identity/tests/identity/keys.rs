@@ -1,4 +1,4 @@
-//! Keys that sign, and their public halves as JWK.
+//! Signing keys and their public JWKs.
 
 use std::fmt::Write;
 use std::sync::LazyLock;
@@ -13,7 +13,7 @@ use ring::signature::{
     RsaEncoding, RsaKeyPair,
 };
 
-/// A key that signs.
+/// A signing key.
 pub(crate) enum Signer {
     Rsa { pair: Box<RsaKeyPair>, n: Vec<u8> },
     P256(EcdsaKeyPair),
@@ -21,14 +21,14 @@ pub(crate) enum Signer {
     Ed25519(Ed25519KeyPair),
 }
 
-/// Two of each kind, so that there is a wrong one.
+/// Two keys of each kind, so that tests can sign with the wrong one.
 pub(crate) static RSA: LazyLock<[Signer; 2]> = LazyLock::new(|| [1, 2].map(rsa));
 pub(crate) static P256: LazyLock<[Signer; 2]> = LazyLock::new(|| [(), ()].map(|()| p256()));
 pub(crate) static P384: LazyLock<[Signer; 2]> = LazyLock::new(|| [(), ()].map(|()| p384()));
 pub(crate) static ED25519: LazyLock<[Signer; 2]> = LazyLock::new(|| [1, 2].map(ed25519));
 
 impl Signer {
-    /// Signs by an algorithm that the key is for.
+    /// Signs with an algorithm that the key supports.
     pub(crate) fn sign(&self, algorithm: &str, message: &[u8]) -> Vec<u8> {
         let random = SystemRandom::new();
         match self {
@@ -51,7 +51,7 @@ impl Signer {
         }
     }
 
-    /// The members of its JWK without `kid`.
+    /// Returns the members of the key's JWK, without `kid`.
     pub(crate) fn jwk(&self) -> String {
         let curve = |name: &str, point: &[u8]| {
             let (x, y) = point[1..].split_at(point.len() / 2);
@@ -72,7 +72,7 @@ pub(crate) fn base64(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// A set of keys by id.
+/// Returns a JWK set of keys with the given IDs.
 pub(crate) fn set(keys: &[(&str, &Signer)]) -> String {
     let mut text = String::new();
     for (id, key) in keys {
@@ -98,7 +98,7 @@ fn ed25519(seed: u8) -> Signer {
     Signer::Ed25519(Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap())
 }
 
-/// Makes an RSA key of 2048 bits, the same for the same seed. For tests only: whoever knows the seed knows the key.
+/// Generates a 2048-bit RSA key deterministically. For tests only: the seed reveals the key.
 fn rsa(seed: u64) -> Signer {
     let mut dice = Dice(seed);
     let exponent = BigUint::from(65_537_u32);
@@ -119,7 +119,7 @@ fn rsa(seed: u64) -> Signer {
     Signer::Rsa { pair: Box::new(RsaKeyPair::from_components(&components).unwrap()), n }
 }
 
-/// Numbers that look random, and are the same for the same seed.
+/// A seeded pseudorandom number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -130,7 +130,7 @@ impl Dice {
         mixed ^ (mixed >> 31)
     }
 
-    /// A prime of 1024 bits of which the two highest are set, so that the product of two has 2048.
+    /// Returns a 1024-bit prime with its two highest bits set, so that the product of two has 2048 bits.
     fn prime(&mut self) -> BigUint {
         let mut bytes: Vec<u8> = (0..16).flat_map(|_| self.next().to_be_bytes()).collect();
         bytes[0] |= 0xC0;
@@ -143,7 +143,7 @@ impl Dice {
     }
 }
 
-/// Fermat's test by two bases, behind a sieve; good enough for numbers that nobody chose.
+/// Trial division followed by Fermat's test with two bases, which is sufficient for non-adversarial numbers.
 fn is_prime(number: &BigUint) -> bool {
     let zero = BigUint::from(0_u32);
     let small = (3..2_000_u32).step_by(2);
@@ -151,7 +151,7 @@ fn is_prime(number: &BigUint) -> bool {
         return false;
     }
     let less = number - 1_u32;
-    // The public exponent must not divide it.
+    // The public exponent must not divide `number - 1`.
     &less % 65_537_u32 != zero
         && [2_u32, 3].iter().all(|base| BigUint::from(*base).modpow(&less, number) == BigUint::from(1_u32))
 }

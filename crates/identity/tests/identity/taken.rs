@@ -1,4 +1,4 @@
-//! Tokens that are taken, and what is made of them.
+//! Accepted tokens and the identities that they map to.
 
 use portcullis_identity::Method;
 use portcullis_model::Timestamp;
@@ -6,7 +6,7 @@ use portcullis_model::Timestamp;
 use crate::keys::{self, ED25519, P256, P384, RSA, Signer};
 use crate::world::{Draft, NOW, ONE, give, verified, verifier, verifier_of};
 
-/// The second issuer's, with whatever it needs.
+/// Returns a token with the claims that the second issuer requires.
 fn of_the_second() -> Draft {
     Draft::good().claim("iss", r#""https://two.example.org""#).claim("org", r#""acme""#).claim("iat", "1200")
 }
@@ -40,20 +40,20 @@ fn every_algorithm_is_verified() {
 }
 
 #[test]
-fn without_an_id_the_key_has_to_be_the_only_one() {
+fn a_token_without_a_key_id_needs_exactly_one_matching_key() {
     let verifier = verifier();
     let token = Draft::good().header("kid", "").token();
     assert!(verified(&verifier, &token, &NOW).is_ok());
     give(&verifier, 0, &keys::set(&[("a", &ED25519[0]), ("b", &ED25519[1]), ("c", &RSA[0])]));
     let refused = verified(&verifier, &token, &NOW).unwrap_err();
     assert!(
-        refused.starts_with(&format!("the token names no key, and `{ONE}` has not exactly one for EdDSA")),
+        refused.starts_with(&format!("the token names no key, and `{ONE}` does not have exactly one for EdDSA")),
         "{refused}"
     );
 }
 
 #[test]
-fn a_key_that_says_its_algorithm_is_for_no_other() {
+fn a_key_with_an_algorithm_is_restricted_to_it() {
     let verifier = verifier();
     let set = format!(r#"{{"keys":[{{"kid":"rsa","alg":"RS256",{}}}]}}"#, RSA[0].jwk());
     give(&verifier, 0, &set);
@@ -106,14 +106,14 @@ fn each_issuer_has_its_own_rules() {
     let identity = verified(&verifier, &token(of_the_second().claim("groups", r#"["eng"]"#)), &NOW).unwrap();
     assert_eq!(identity.subject.to_string(), "service:acme/alice");
     assert!(identity.groups.is_empty() && identity.context.is_empty());
-    // No longer than 600 s from 1200, whatever `exp` says.
+    // `max-age` limits the lifetime to 600 s from 1200, regardless of `exp`.
     assert_eq!(identity.expires, Some(Timestamp(1_800_000)));
     for (draft, expected) in [
         (
             of_the_second().claim("org", r#""acme/x""#),
             "the token has no valid subject: `org` is `acme/x`, which contains",
         ),
-        (of_the_second().claim("org", ""), "the token has no valid subject: `org` is not given"),
+        (of_the_second().claim("org", ""), "the token has no valid subject: `org` is missing"),
         (of_the_second().claim("iat", ""), "the token has no `iat`, and"),
         (of_the_second().claim("iat", "900"), "the token expired at 1970-01-01T00:25:00Z"),
         (of_the_second().claim("aud", r#""other""#), "the token is for the audience `other`"),
@@ -125,7 +125,7 @@ fn each_issuer_has_its_own_rules() {
 }
 
 #[test]
-fn an_address_that_is_not_verified_is_no_name() {
+fn an_unverified_email_address_cannot_be_a_subject() {
     let verifier = verifier_of(
         &format!(
             "[[issuers]]\nissuer = \"{ONE}\"\naudiences = [\"portcullis\"]\nalgorithms = [\"EdDSA\"]\njwks-file = \"/a\"\nsubject = \"user:{{email}}\""

@@ -1,11 +1,11 @@
-//! When a token counts: only while the clock leaves no doubt.
+//! A token is valid only if it is valid throughout the clock's error interval.
 
 use portcullis_model::{Clock, Timestamp};
 
 use crate::world::{Draft, NOW, verified, verifier};
 
 #[test]
-fn a_token_counts_only_while_the_clock_leaves_no_doubt() {
+fn a_token_must_be_valid_throughout_the_clock_error_interval() {
     for (claim, value, reading, error_ms, expected) in [
         ("exp", "2000", 1_999_999, 0, ""),
         ("exp", "2000", 2_000_000, 0, "the token expired"),
@@ -19,7 +19,7 @@ fn a_token_counts_only_while_the_clock_leaves_no_doubt() {
         ("nbf", "1000", 1_000_250, 250, ""),
         ("nbf", "1000", 1_000_249, 250, "the token is valid from"),
         ("nbf", "1000.0005", 1_000_000, 0, "the token is valid from"),
-        // When it was issued is no bound, but has to be possible.
+        // `iat` does not restrict use; it only must not be certainly in the future.
         ("iat", "1600", 1_600_000, 0, ""),
         ("iat", "1600", 1_599_999, 0, "the token was issued at"),
         ("iat", "1600", 1_599_750, 250, ""),
@@ -29,7 +29,7 @@ fn a_token_counts_only_while_the_clock_leaves_no_doubt() {
         let clock = Clock { reading: Timestamp(reading), error_ms };
         let fresh = verified(&verifier, &token, &clock).map(drop).err().unwrap_or_default();
         assert!(fresh.starts_with(expected) && fresh.is_empty() == expected.is_empty(), "{claim} {value}: {fresh}");
-        // One that is remembered is treated alike.
+        // A cached token behaves the same.
         let again = crate::world::verifier();
         if verified(&again, &token, &Clock { reading: Timestamp(1_700_000), error_ms: 0 }).is_ok() {
             assert_eq!(again.cached_tokens(), 1);
@@ -39,10 +39,10 @@ fn a_token_counts_only_while_the_clock_leaves_no_doubt() {
 }
 
 #[test]
-fn tokens_of_before_a_time_can_be_void() {
+fn tokens_issued_before_the_not_before_time_are_rejected() {
     let verifier = verifier();
     let (dated, undated) = (Draft::good().token(), Draft::good().claim("iat", "").token());
-    // Also once they are remembered.
+    // The second pass uses the cache.
     for _ in 0..2 {
         for (token, not_before, expected) in [
             (&dated, None, ""),
@@ -51,7 +51,7 @@ fn tokens_of_before_a_time_can_be_void() {
             (
                 &dated,
                 Some(1_000_001),
-                "the tokens of the subject that were issued before 1970-01-01T00:16:40.001Z are void",
+                "the subject's tokens issued before 1970-01-01T00:16:40.001Z were invalidated",
             ),
             (&undated, Some(0), "the token has no claim `iat`"),
         ] {

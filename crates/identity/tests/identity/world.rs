@@ -1,4 +1,4 @@
-//! Two issuers, and tokens as they should be, to be changed.
+//! Test fixture: two issuers, and a builder for tokens.
 
 use portcullis_identity::Identity;
 use portcullis_identity::jwt::{Issuers, KeySet, Verifier};
@@ -10,7 +10,7 @@ use crate::keys::{self, ED25519, P256, P384, RSA, Signer, base64};
 pub(crate) const ONE: &str = "https://one.example.org";
 pub(crate) const TWO: &str = "https://two.example.org";
 
-/// Tokens are valid from second 1,000 to second 2,000, and it is 1,500.
+/// The current time is second 1,500. Tokens are valid from second 1,000 to second 2,000.
 pub(crate) const NOW: Clock = Clock { reading: Timestamp(1_500_000), error_ms: 250 };
 
 pub(crate) const ISSUERS: &str = r#"
@@ -37,13 +37,13 @@ struct File {
     issuers: Issuers,
 }
 
-/// A verifier of the issuers of a configuration, without keys.
+/// Returns a verifier for the configured issuers, without keys.
 pub(crate) fn verifier_of(configuration: &str, cached_tokens: usize) -> Verifier {
     let file: File = toml::from_str(configuration).unwrap();
     Verifier::new(&file.issuers, cached_tokens)
 }
 
-/// A verifier of both issuers.
+/// Returns a verifier for both issuers, with their keys.
 pub(crate) fn verifier() -> Verifier {
     let verifier = verifier_of(ISSUERS, 100);
     let one = [("rsa", &RSA[0]), ("p256", &P256[0]), ("p384", &P384[0]), ("ed", &ED25519[0])];
@@ -52,12 +52,12 @@ pub(crate) fn verifier() -> Verifier {
     verifier
 }
 
-/// Gives an issuer its keys.
+/// Sets an issuer's keys.
 pub(crate) fn give(verifier: &Verifier, issuer: usize, set: &str) {
     verifier.trusted()[issuer].keys.replace(KeySet::parse(set.as_bytes()).unwrap(), NOW.reading);
 }
 
-/// A token that is to be signed.
+/// An unsigned token.
 #[derive(Clone)]
 pub(crate) struct Draft {
     header: Vec<(String, String)>,
@@ -65,7 +65,7 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// A good one of the first issuer, signed with its key for `EdDSA`.
+    /// Returns a valid token from the first issuer, for its `EdDSA` key.
     pub(crate) fn good() -> Self {
         let own = |members: &[(&str, &str)]| {
             members.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
@@ -83,36 +83,36 @@ impl Draft {
         }
     }
 
-    /// With another member in the header, in JSON; without it, if that is empty.
+    /// Sets a header parameter to a JSON value, or removes it if the value is empty.
     pub(crate) fn header(mut self, name: &str, value: &str) -> Self {
         set(&mut self.header, name, value);
         self
     }
 
-    /// With another claim, in JSON; without it, if that is empty.
+    /// Sets a claim to a JSON value, or removes it if the value is empty.
     pub(crate) fn claim(mut self, name: &str, value: &str) -> Self {
         set(&mut self.claims, name, value);
         self
     }
 
-    /// With a claim for the second time.
+    /// Adds a duplicate claim.
     pub(crate) fn claim_again(mut self, name: &str, value: &str) -> Self {
         self.claims.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// With a member of the header for the second time.
+    /// Adds a duplicate header parameter.
     pub(crate) fn header_again(mut self, name: &str, value: &str) -> Self {
         self.header.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// Signed by the right key.
+    /// Signs the token with the correct key.
     pub(crate) fn token(&self) -> String {
         self.signed(&ED25519[0], "EdDSA")
     }
 
-    /// Signed by a key, whatever the header says.
+    /// Signs the token with any key and algorithm, regardless of the header.
     pub(crate) fn signed(&self, signer: &Signer, algorithm: &str) -> String {
         self.with_signature(|message| signer.sign(algorithm, message))
     }
@@ -137,12 +137,12 @@ fn object(members: &[(String, String)]) -> String {
     format!("{{{}}}", members.join(","))
 }
 
-/// Who a token is of, or why it is not taken, with all reasons.
+/// Verifies a token, and returns its identity or the full error chain.
 pub(crate) fn verified(verifier: &Verifier, token: &str, clock: &Clock) -> Result<Identity, String> {
     verifier.verify(token, clock, |_| None).map(|identity| (*identity).clone()).map_err(|error| reasons(&error))
 }
 
-/// A message with its sources.
+/// Formats an error with its sources.
 pub(crate) fn reasons(error: &dyn std::error::Error) -> String {
     let sources = std::iter::successors(error.source(), |error| error.source());
     sources.fold(error.to_string(), |text, source| format!("{text}: {source}"))
