@@ -1,43 +1,43 @@
-//! What is certain and what is possible.
+//! Lower and upper bounds on a boolean result.
 
-/// An answer as a pair: whether it is certainly yes, and whether it is possibly yes.
+/// A possibly uncertain boolean, as a pair: whether it is certainly true, and whether it is possibly true.
 ///
-/// INVARIANT: what is certain is possible.
+/// INVARIANT: `lower` implies `upper`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Bounds {
-    /// Yes, whatever becomes of what is uncertain.
+    /// True however the uncertain inputs resolve.
     pub lower: bool,
-    /// Yes, if all that is uncertain turns out so.
+    /// True if all uncertain inputs resolve favorably.
     pub upper: bool,
 }
 
 impl Bounds {
-    /// Certainly yes.
+    /// Certainly true.
     pub const YES: Self = Self { lower: true, upper: true };
-    /// Certainly no.
+    /// Certainly false.
     pub const NO: Self = Self { lower: false, upper: false };
-    /// Possibly yes.
+    /// Possibly true.
     pub const MAYBE: Self = Self { lower: false, upper: true };
 
-    /// Yes if either is.
+    /// Returns `self || other`.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
         Self { lower: self.lower || other.lower, upper: self.upper || other.upper }
     }
 
-    /// Yes if both are.
+    /// Returns `self && other`.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self { lower: self.lower && other.lower, upper: self.upper && other.upper }
     }
 
-    /// Yes if it is, and another is not.
+    /// Returns `self && !other`.
     #[must_use]
     pub fn without(self, other: Self) -> Self {
         self.and(Self { lower: !other.upper, upper: !other.lower })
     }
 
-    /// The answer, where the bounds agree.
+    /// Returns the result if the bounds agree.
     pub fn decided(self) -> Option<bool> {
         (self.lower == self.upper).then_some(self.upper)
     }

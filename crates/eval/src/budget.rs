@@ -1,82 +1,82 @@
-//! What one evaluation may cost.
+//! Resource limits for an evaluation.
 
 use std::sync::Arc;
 
 use portcullis_model::{CaveatName, PermissionName, TypeName, limit};
 
-/// How many visits lie between two looks at the deadline.
+/// The number of visits between deadline checks.
 const VISITS_PER_LOOK: u64 = 256;
 
-/// What one evaluation may cost. Exceeding it is an error, never a deny.
+/// The limits of one evaluation. Exceeding a limit is an error, never a deny.
 pub struct Budget<'a> {
-    /// The longest chain of groups, or of scopes.
+    /// The maximum length of a chain of groups or scopes.
     pub depth: u32,
-    /// The most tuples.
+    /// The maximum number of tuples to visit.
     pub visited: u64,
-    /// Says whether the deadline has come.
+    /// Returns whether the deadline has passed.
     pub is_late: &'a dyn Fn() -> bool,
 }
 
 impl<'a> Budget<'a> {
-    /// The limits of the interface, with a deadline.
+    /// Creates a budget with the API's standard limits and a deadline.
     pub fn new(is_late: &'a dyn Fn() -> bool) -> Self {
         Self { depth: limit::DEPTH_MAX, visited: limit::VISITED_MAX, is_late }
     }
 }
 
-/// Why an evaluation has no answer. It is never an allow, and never a deny.
+/// The reason that an evaluation failed. An error is neither an allow nor a deny.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// A chain is too long.
+    /// A chain of groups or scopes is too long.
     #[error("a chain of groups or scopes is longer than {most}: flatten the groups or the folders")]
     DepthExceeded {
         /// The limit.
         most: u32,
     },
-    /// Too much was visited.
-    #[error("more than {most} tuples were visited: fewer groups or grants on the way would help")]
+    /// Too many tuples were visited.
+    #[error("more than {most} tuples were visited: reduce the number of groups or grants involved")]
     VisitedExceeded {
         /// The limit.
         most: u64,
     },
-    /// Expressions lie too deep within each other.
-    #[error("more than {most} expressions lie within each other on one way: simplify the permissions of the schema")]
+    /// Expressions are nested too deeply.
+    #[error("expressions are nested more than {most} levels deep: simplify the permissions in the schema")]
     NestingExceeded {
         /// The limit.
         most: u32,
     },
-    /// The answer depends on its own negation.
+    /// The result depends on its own negation.
     #[error("the answer depends on a cycle through an exclusion: delete a relationship of the cycle")]
     ExclusionCycle,
-    /// The schema knows no such permission, and no role names it.
+    /// The permission is not in the schema, and no role lists it.
     #[error("`{object_type}#{permission}` is neither in the schema nor named by a role: correct the name, or add it")]
     PermissionUnknown {
         /// The type of the resource.
         object_type: TypeName,
-        /// What was asked for.
+        /// The requested permission.
         permission: PermissionName,
     },
-    /// A relationship carries a caveat that the schema does not have.
+    /// A relationship refers to a caveat that is not in the schema.
     #[error("a relationship carries the caveat `{caveat}`, which the schema does not have: write a schema that has it")]
     CaveatMissing {
-        /// Its name.
+        /// The name of the caveat.
         caveat: CaveatName,
     },
-    /// A condition cannot be evaluated with what it was given.
+    /// A caveat cannot be evaluated with the given context.
     #[error("the caveat `{caveat}` cannot be evaluated")]
     Caveat {
-        /// Its name.
+        /// The name of the caveat.
         caveat: CaveatName,
-        /// Why not.
+        /// The cause.
         #[source]
         source: Arc<portcullis_caveat::Error>,
     },
-    /// The deadline has come.
-    #[error("the deadline has come: ask again with a later one")]
+    /// The deadline has passed.
+    #[error("the deadline was exceeded: retry with a later deadline")]
     DeadlineExceeded,
 }
 
-/// Counts what an evaluation has cost so far.
+/// Tracks the cost of an evaluation against its budget.
 pub(crate) struct Meter<'a> {
     budget: &'a Budget<'a>,
     pub(crate) visited: u64,

@@ -1,4 +1,4 @@
-//! Deciding one question.
+//! Evaluates a single permission check.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,23 +12,23 @@ use crate::snapshot::Snapshot;
 use crate::value::Value;
 use crate::walk::Scratch;
 
-/// May `subject` do `permission` with `resource`?
+/// A check request: does `subject` have `permission` on `resource`?
 #[derive(Clone, Copy, Debug)]
 pub struct Query<'a> {
-    /// Who.
+    /// The subject requesting access.
     pub subject: &'a Subject,
-    /// What.
+    /// The permission to check.
     pub permission: &'a PermissionName,
-    /// With what.
+    /// The resource being accessed.
     pub resource: &'a Object,
 }
 
-/// When a question is asked, and what is known for its conditions. A clock alone is circumstances too.
+/// The evaluation context: the current time and the caveat context. Can be created from a clock alone.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Circumstances<'a> {
-    /// The time. Without it nothing that ends by itself is allowed for certain.
+    /// The current time. Without it, access that expires is never certain.
     pub clock: Option<Clock>,
-    /// What conditions are asked about.
+    /// The request context for caveats.
     pub context: Option<&'a Context>,
 }
 
@@ -38,21 +38,21 @@ impl From<Option<Clock>> for Circumstances<'_> {
     }
 }
 
-/// What was decided, and what it cost.
+/// The decision of a check and its cost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// What is certain, and what is possible.
+    /// The bounds on the decision.
     pub bounds: Bounds,
-    /// The parameters on which the answer depends, if that is the answer. Otherwise there are none.
+    /// The missing parameters if the decision is conditional, and otherwise empty.
     pub missing: BTreeSet<Arc<str>>,
-    /// The grant that the answer rests on, if it is a certain yes and the schema alone does not give it. Where several grants join the
-    /// two it is one of those that certainly do, and which is chance.
+    /// The grant that allowed the check, if it is a certain allow that the schema alone does not give. If several
+    /// grants certainly apply, this is an arbitrary one of them.
     pub grant: Option<GrantId>,
-    /// Whether a lock covers the subject or the resource, and takes away what the answer would be without it.
+    /// Whether a lock on the subject or the resource overrode access that would otherwise be possible.
     pub locked: bool,
-    /// How many tuples were visited.
+    /// The number of tuples visited.
     pub visited: u64,
-    /// Whether something was looked at that ends by itself.
+    /// Whether the evaluation examined a relationship or grant that expires.
     pub ends: bool,
 }
 
@@ -70,7 +70,7 @@ impl Outcome {
     }
 }
 
-/// Decides one question.
+/// Evaluates one check.
 pub fn check<'a, S: Snapshot>(
     snapshot: &'a S,
     query: Query<'a>,
@@ -80,7 +80,7 @@ pub fn check<'a, S: Snapshot>(
     check_with(&mut Scratch::default(), snapshot, query, circumstances, budget)
 }
 
-/// Like [`check`], in memory of the caller's: for batches, and for threads that check again and again.
+/// Like [`check`], but reuses the caller's buffers. For batches and for threads that run many checks.
 pub fn check_with<'a, S: Snapshot>(
     scratch: &mut Scratch,
     snapshot: &'a S,

@@ -1,4 +1,4 @@
-//! Whether a relationship that is stored holds now.
+//! Evaluates the caveats and expiry of stored relationships.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,24 +13,24 @@ use crate::check::Circumstances;
 use crate::snapshot::{Edge, QualifierKey, Scored, Snapshot};
 use crate::value::Value;
 
-/// What conditions are asked about, and what they answered so far.
+/// The inputs to caveat evaluation, and a cache of its results.
 pub(crate) struct Conditions<'a> {
     subject: &'a Subject,
     circumstances: Circumstances<'a>,
-    /// Rows that lead to the same group from several sides are judged once. They are few.
+    /// Cached results, so that rows reaching the same group by several paths are evaluated once. There are few of them.
     known: Vec<(QualifierKey, Held)>,
-    /// Caveats that could not be evaluated, by what stands for them among the names of parameters.
+    /// Errors of failed caveats, keyed by the placeholder that represents each among the missing parameters.
     failures: BTreeMap<Arc<str>, Error>,
-    /// Whether something was judged that ends by itself.
+    /// Whether a relationship with an expiry was evaluated.
     pub(crate) ends: bool,
 }
 
 /// Whether a relationship holds.
 #[derive(Clone, Debug)]
 pub(crate) struct Held {
-    /// Whether it is there.
+    /// Whether the relationship exists and has not expired.
     pub(crate) is_there: Bounds,
-    /// What its caveat says.
+    /// The result of its caveat.
     pub(crate) caveat: Value,
 }
 
@@ -40,9 +40,9 @@ impl Held {
     }
 }
 
-/// How many judgements are kept: beyond it looking for one costs about as much as making it.
+/// The maximum number of cached results. Beyond this, a lookup costs about as much as an evaluation.
 const KNOWN_MAX: usize = 64;
-/// What the stand-ins of failures begin with, and no name of a parameter can.
+/// The prefix of failure placeholders. No parameter name can start with it.
 pub(crate) const FAILURE: char = '!';
 
 impl<'a> Conditions<'a> {
@@ -50,23 +50,23 @@ impl<'a> Conditions<'a> {
         Self { subject, circumstances, known: Vec::new(), failures: BTreeMap::new(), ends: false }
     }
 
-    /// What a caveat is asked about, beside what its relationship says; `None` if it may be something else in a moment.
+    /// Returns the request context for a caveat, or `None` if a pending write may change it.
     pub(crate) fn given<S: Snapshot>(&self, snapshot: &S, caveat: &Caveat) -> Option<Cow<'a, Context>> {
         let given = self.circumstances.context.map_or_else(|| Cow::Owned(Context::default()), Cow::Borrowed);
         if !caveat.parameters().iter().any(|(name, _)| **name == *SUBJECT_RISK) {
             return Some(given);
         }
-        // A set stands for people whose scores differ, so what the question says of one says nothing of all.
+        // The members of a set have different risk scores, so a score in the request cannot apply to all of them.
         let Subject::Object(subject) = self.subject else { return Some(Cow::Owned(given.without(SUBJECT_RISK))) };
         match snapshot.risk(subject) {
             None => Some(given),
-            // Whoever asks may not know better.
+            // The stored score overrides one supplied by the caller.
             Some(Scored::At(score)) => Some(Cow::Owned(given.with(SUBJECT_RISK, Said::Int(u32::from(score).into())))),
             Some(Scored::InDoubt) => None,
         }
     }
 
-    /// Whether a relationship holds.
+    /// Returns whether a relationship holds.
     #[inline]
     pub(crate) fn judge<S: Snapshot>(&mut self, snapshot: &S, edge: &Edge) -> Value {
         match edge.qualifier {
@@ -75,7 +75,7 @@ impl<'a> Conditions<'a> {
         }
     }
 
-    /// The same, with its caveat apart.
+    /// Like `judge`, but returns existence and the caveat result separately.
     pub(crate) fn held<S: Snapshot>(&mut self, snapshot: &S, edge: &Edge) -> Held {
         match edge.qualifier {
             None => Held { is_there: edge.certainty, caveat: Value::YES },
@@ -103,8 +103,8 @@ impl<'a> Conditions<'a> {
         held
     }
 
-    /// A caveat that cannot be evaluated is like one that lacks a parameter: an answer that does not depend on it stands, and
-    /// whether it was met first makes no difference.
+    /// A failed caveat is treated like one with a missing parameter, so a result that does not depend on it is
+    /// unaffected, whatever the evaluation order.
     fn caveat<S: Snapshot>(&mut self, snapshot: &S, name: &CaveatName, stored: &Context) -> Value {
         let error = match snapshot.program().and_then(|program| program.caveat(name)) {
             None => Error::CaveatMissing { caveat: name.clone() },
@@ -123,7 +123,7 @@ impl<'a> Conditions<'a> {
         Value::conditional([stand_in].into())
     }
 
-    /// The failure on which an answer depends, if there is one: the same on every node.
+    /// Returns the caveat error that `value` depends on, if any. Every node picks the same one.
     pub(crate) fn failure(&self, value: &Value) -> Option<Error> {
         let names = value.missing.iter().flat_map(|names| names.iter());
         names.filter(|name| name.starts_with(FAILURE)).find_map(|name| self.failures.get(name)).cloned()
@@ -134,7 +134,8 @@ fn failure_of(error: &Error) -> String {
     std::error::Error::source(error).map(ToString::to_string).unwrap_or_default()
 }
 
-/// Whether an end is still to come at the clock's time: near it, it may have come already.
+/// Returns whether the clock's time is before `end`. Once the clock's error bound reaches `end`, the result is
+/// uncertain.
 pub(crate) fn before(end: Option<Timestamp>, clock: Option<Clock>) -> Bounds {
     match (end, clock) {
         (None, _) => Bounds::YES,

@@ -1,4 +1,4 @@
-//! Whether somebody holds all that a role would give.
+//! Checks whether a subject holds every permission that a role would give.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use crate::snapshot::{RoleKey, Snapshot};
 use crate::value::Value;
 use crate::walk::Scratch;
 
-/// Whether `subject` holds, by grants, every permission of `role` on `scope` and everything below it. What somebody has by
-/// relationships does not count: it may be about the scope alone. A role that does not exist gives nothing. What a lock covers is held by
-/// nobody.
+/// Returns whether `subject` holds, through grants, every permission of `role` on `scope` and its descendants. Access
+/// through relationships is ignored, because it may apply to the scope alone. A role that does not exist has no
+/// permissions. Nothing is held if a lock covers the subject or the scope.
 pub fn covers<'a, S: Snapshot>(
     snapshot: &'a S,
     subject: &'a Subject,
@@ -47,7 +47,7 @@ pub fn covers<'a, S: Snapshot>(
     Ok(patterns(snapshot, role).iter().fold(free, |all, pattern| all.and(covers(pattern))))
 }
 
-/// What a role names, itself or by inheritance.
+/// Returns the permission patterns of a role, including inherited ones.
 fn patterns<S: Snapshot>(snapshot: &S, role: &RoleId) -> BTreeSet<PermissionPattern> {
     let (mut seen, mut waiting) = (BTreeSet::new(), vec![role.clone()]);
     let mut patterns = BTreeSet::new();

@@ -1,7 +1,8 @@
-//! For whom a key acts.
+//! API key bindings: the owner that a key acts for.
 //!
-//! A key is the subject of a grant, whose scope is whom the key acts for, and whose role bounds what the key may be used for: it
-//! allows what that role names and whom it acts for holds. So keys end, and are revoked, like all grants.
+//! A key is the subject of a grant. The grant's scope is the owner, and its role limits the use of the key: the key
+//! allows only permissions that the role lists and the owner holds. Keys therefore expire and are revoked like any
+//! other grant.
 
 use portcullis_model::{Clock, Object, Permission, Timestamp};
 
@@ -9,23 +10,23 @@ use crate::bounds::Bounds;
 use crate::conditions::before;
 use crate::snapshot::{NodeKey, Snapshot};
 
-/// For whom a key acts.
+/// The binding of an API key to its owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deputy {
-    /// Who that is.
+    /// The owner that the key acts for.
     pub of: Object,
-    /// Whether the key counts.
+    /// Whether the key is valid.
     pub counts: Bounds,
-    /// When it ends by itself, if it does.
+    /// The expiry time, if any.
     pub end: Option<Timestamp>,
-    /// Whether it may be used for what was asked about.
+    /// Whether the key's role includes the requested permission.
     pub serves: Bounds,
 }
 
-/// For whom `key` acts, and whether it may be used for `purpose`; `None` if it has no grant.
+/// Returns the owner of `key` and whether the key may be used for `purpose`, or `None` if the key has no grant.
 pub fn deputy<S: Snapshot>(snapshot: &S, key: &Object, purpose: &Permission, clock: Clock) -> Option<Deputy> {
     let key = NodeKey::object(snapshot.object(key)?);
-    // Each key has one grant. If there were more, the one whose scope comes first by its name would count.
+    // Each key has one grant. If there were more, the first by scope name would apply.
     let row = snapshot.grants_of(key).min_by_key(|row| snapshot.name(NodeKey::object(row.scope)))?;
     let locked = snapshot.locks([key, key]).fold(Bounds::NO, |locked, row| locked.or(row.certainty));
     Some(Deputy {

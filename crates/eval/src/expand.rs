@@ -1,7 +1,7 @@
-//! What a permission is made of, for one object.
+//! Expands a permission on one object into a tree.
 //!
-//! The expression of the permission, with the subjects of its relations filled in. Usersets among these are named and not
-//! followed; what they are made of is a question of its own.
+//! The tree is the permission's expression with the subjects of each relation filled in. Usersets among those subjects
+//! are listed but not followed; expanding one takes a separate request.
 
 use std::sync::Arc;
 
@@ -14,32 +14,32 @@ use crate::members::UNKNOWN;
 use crate::program::{Expr, ItemKey, Kind, Program};
 use crate::snapshot::{NodeKey, ObjectKey, RelationKey, Snapshot};
 
-/// What a relation, a permission or a part of one is made of.
+/// The expansion of a relation, a permission or a subexpression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expanded {
     /// The object.
     pub object: Arc<str>,
-    /// Its relation or permission.
+    /// The relation or permission.
     pub relation: Arc<str>,
-    /// Its parts.
+    /// The children.
     pub parts: Parts,
 }
 
-/// What something is made of.
+/// The children of a node in an expansion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Parts {
-    /// These subjects, in order, whatever they hold under.
+    /// The direct subjects, sorted, regardless of their caveats and expiry.
     Subjects(Vec<Arc<str>>),
-    /// Whoever is in one of these.
+    /// Subjects in any child.
     Union(Vec<Expanded>),
-    /// Whoever is in all of these.
+    /// Subjects in every child.
     Intersection(Vec<Expanded>),
-    /// Whoever is in the first and not in the second.
+    /// Subjects in the first child but not in the second.
     Exclusion(Box<[Expanded; 2]>),
 }
 
-/// Expands a permission of the schema; `None` for one that only roles name. A loop in the data ends where it repeats, with
-/// nobody.
+/// Expands a schema permission. Returns `None` for a permission that only roles list. A cycle in the data ends with an
+/// empty subject list where it repeats.
 pub fn expand<S: Snapshot>(
     snapshot: &S,
     resource: &Object,
@@ -62,7 +62,7 @@ struct Expansion<'a, 'b, S> {
     snapshot: &'a S,
     program: &'a Program,
     meter: Meter<'b>,
-    /// What is being expanded, from the outside inwards.
+    /// The stack of items being expanded, outermost first.
     path: Vec<(ObjectKey, ItemKey)>,
 }
 
@@ -83,7 +83,7 @@ impl<S: Snapshot> Expansion<'_, '_, S> {
             Kind::Group | Kind::Relation(_) => {
                 Parts::Subjects(self.subjects(NodeKey { relation: item.name, object: object.0 })?)
             }
-            // A permission that is another is told as a choice of one, so that both are named.
+            // An alias of another permission becomes a union of one, so that both names appear.
             Kind::Permission(expr @ (Expr::Computed(_) | Expr::Arrow(_) | Expr::Nil | Expr::Itself)) => {
                 Parts::Union(vec![self.expr(object, &relation, expr)?])
             }

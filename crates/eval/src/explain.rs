@@ -1,7 +1,7 @@
-//! Why an answer is what it is.
+//! Explains the decision of a check.
 //!
-//! An explanation is the same at every node for the same contents: rows have no order of their own, so they are taken
-//! by name here, which a check need not do.
+//! Every node gives the same explanation for the same data. Rows have no inherent order, so they are sorted by name
+//! here, which a check does not need to do.
 
 use std::iter;
 use std::sync::Arc;
@@ -17,40 +17,40 @@ use crate::snapshot::{GrantRow, LockRow, NodeKey, RelationKey, Snapshot};
 use crate::value::Value;
 use crate::walk::{self, Reached, Scratch};
 
-/// How many steps an explanation has at most: enough for three chains as long as the default budget lets them be.
+/// The maximum number of steps in an explanation: enough for three chains at the default depth limit.
 const STEPS_MAX: usize = 200;
-/// How many names one step lists at most.
+/// The maximum number of names listed in one step.
 const NAMES_MAX: usize = 50;
 
-/// An answer and the steps that led to it.
+/// A decision and the steps that led to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explanation {
-    /// The answer, the same that [`check`](crate::check) gives.
+    /// The decision, which is the same as that of [`check`](crate::check).
     pub outcome: Outcome,
-    /// For an allow by a grant, how the subject comes to it.
+    /// For an allow through a grant, the path from the subject to the resource.
     pub path: Option<Path>,
-    /// In words: for an allow the same path, from the subject to the resource; for a deny the locks that cover either, and what was tried if
-    /// it would be one without them.
+    /// Human-readable steps. For an allow, the path from the subject to the resource. For a deny, the locks that cover
+    /// either, and the paths that were tried if the check would be denied even without the locks.
     pub steps: Vec<String>,
-    /// Whether steps, or names within a step, were left out.
+    /// Whether steps, or names within a step, were omitted.
     pub truncated: bool,
 }
 
-/// How a subject comes to a permission. No chain is longer than the budget's depth.
+/// How a subject obtains a permission through a grant. No chain is longer than the budget's depth.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Path {
-    /// From the subject, or the wildcard of its type, each in the next, to the subject of the grant.
+    /// The membership chain from the subject, or the wildcard of its type, to the subject of the grant.
     pub subjects: Vec<Arc<str>>,
     /// The grant.
     pub grant: GrantId,
-    /// From the role of the grant, each inheriting the next, to the one that names the permission.
+    /// The inheritance chain from the role of the grant to the role that lists the permission.
     pub roles: Vec<RoleId>,
-    /// From the scope of the grant, each the parent of the next, to the resource.
+    /// The parent chain from the scope of the grant down to the resource.
     pub scopes: Vec<Arc<str>>,
 }
 
-/// Decides one question and says why. It looks at every grant, so it may exceed a budget within which
-/// [`check`](crate::check) finds an allow first.
+/// Evaluates a check and explains the decision. It examines every grant, so it may exceed a budget within which
+/// [`check`](crate::check) finds an allow and stops early.
 pub fn explain<'a, S: Snapshot>(
     snapshot: &'a S,
     query: Query<'a>,
@@ -82,11 +82,11 @@ pub fn explain<'a, S: Snapshot>(
             let steps = won(&path, describe(snapshot, &winner.row));
             (Some(path), steps, false)
         }
-        // What would be allowed but for a lock needs no other reason.
+        // If only a lock prevents the allow, no other reason is needed.
         _ if !locked.is_no() && !value.is_no() => (None, Vec::new(), false),
         _ => {
             let told = joined.reasons(query.permission, STEPS_MAX)?;
-            // Where there is a schema, grants are told of only if there are any.
+            // With a schema, grants are mentioned only if there are any.
             let is_told = by_schema.is_yes() || (told.is_some() && rows.is_empty());
             let (steps, truncated) = if is_told { (Vec::new(), false) } else { lost(snapshot, query, &scratch, &rows) };
             (None, told.into_iter().flatten().chain(steps).collect(), truncated)
@@ -101,7 +101,8 @@ pub fn explain<'a, S: Snapshot>(
     Ok(Explanation { outcome, path, steps, truncated })
 }
 
-/// Whether locks cover the subject or the resource, and which, in the order of their ids, each with the way there.
+/// Returns whether locks cover the subject or the resource, and the steps that describe each lock and its path, in
+/// order of lock ID.
 fn locks<S: Snapshot>(joined: &mut Joined<'_, '_, S>, snapshot: &S) -> Result<(Value, Vec<String>), Error> {
     let mut scratch = Scratch::default();
     let (mut locked, mut told) = (Value::NO, Vec::new());
@@ -111,7 +112,7 @@ fn locks<S: Snapshot>(joined: &mut Joined<'_, '_, S>, snapshot: &S) -> Result<(V
         false
     })?;
     for (row, covers) in found.drain(..) {
-        // An object is locked itself, and so are its usersets.
+        // A lock on an object covers the object and its usersets directly, so there is no path.
         let is_group = row.target.relation != RelationKey::NONE;
         let way = if is_group { joined.way_to(&scratch, row.target) } else { Vec::new() };
         let way = way.windows(2).map(|pair| format!("{} is in {}", snapshot.name(pair[0]), snapshot.name(pair[1])));
@@ -139,7 +140,7 @@ fn describe_lock<S: Snapshot>(snapshot: &S, row: &LockRow, covers: &Value) -> St
     let certainly = match covers {
         _ if covers.is_yes() => "",
         _ if covers.is_conditional() => ", which depends on a condition",
-        _ => ", which is being changed",
+        _ => ", which has a pending change",
     };
     let Some(lock) = snapshot.lock(row.handle) else {
         return format!("a lock on {}{certainly}", snapshot.name(row.target));
@@ -151,7 +152,7 @@ fn describe_lock<S: Snapshot>(snapshot: &S, row: &LockRow, covers: &Value) -> St
     format!("lock {} on {} {until}{because}{certainly}", lock.id, lock.target)
 }
 
-/// A grant that joins subject and resource, and what became of it.
+/// A grant that connects the subject to the resource, and the results of evaluating it.
 struct Judged {
     row: GrantRow,
     joined: Value,
@@ -183,7 +184,7 @@ fn path_over<S: Snapshot>(
     }
 }
 
-/// The shortest chain from a role to one that names the permission itself.
+/// Returns the shortest inheritance chain from `role` to a role that lists the permission directly.
 fn inheritance<S: Snapshot>(snapshot: &S, query: Query<'_>, role: RoleId) -> Vec<RoleId> {
     let names_it = |pattern: &PermissionPattern| match pattern {
         PermissionPattern::One(one) => one.object_type == query.resource.object_type && one.name == *query.permission,
@@ -225,7 +226,7 @@ fn won(path: &Path, grant: String) -> Vec<String> {
 
 fn lost<S: Snapshot>(snapshot: &S, query: Query<'_>, scratch: &Scratch, rows: &[Judged]) -> (Vec<String>, bool) {
     let mut truncated = false;
-    // What the question itself names is listed in any case: whether a snapshot still knows a name is chance.
+    // Always list the names from the request, because a snapshot may or may not still have them interned.
     let mut names = |reached: &Reached, own: Vec<String>| {
         let others = reached.nodes.iter().map(|node| snapshot.name(*node).to_string());
         let mut others: Vec<String> = others.filter(|name| !own.contains(name)).take(NAMES_MAX + 1).collect();
@@ -243,14 +244,14 @@ fn lost<S: Snapshot>(snapshot: &S, query: Query<'_>, scratch: &Scratch, rows: &[
     if rows.is_empty() {
         steps.push("no grant joins the two".to_owned());
     }
-    // One step over the limit is enough to know that there are too many.
+    // One step over the limit is enough to detect truncation.
     steps.extend(rows.iter().take(STEPS_MAX).map(|judged| {
         let grant = describe(snapshot, &judged.row);
         let (object_type, permission) = (&query.resource.object_type, query.permission);
         match judged {
             Judged { held: Bounds::NO, .. } => format!("{grant} does not hold {object_type}#{permission}"),
             Judged { now: Bounds::MAYBE, .. } => format!("{grant} may have ended"),
-            Judged { .. } => format!("{grant} depends on what is being changed"),
+            Judged { .. } => format!("{grant} depends on a pending change"),
         }
     }));
     (steps, truncated)

@@ -1,7 +1,7 @@
-//! How a subject comes to a resource: by the schema, and by grants.
+//! Evaluates a subject's access to a resource through the schema and through grants.
 //!
-//! A grant joins the two if its subject is the subject itself or contains it, and its scope is the resource or an
-//! ancestor of it. What a lock covers is joined to nothing.
+//! A grant connects the two if its subject is or contains the subject, and its scope is the resource or one of its
+//! ancestors. A lock on either overrides all access.
 
 mod locked;
 
@@ -21,7 +21,7 @@ use crate::walk::{self, Reached, Scratch};
 
 pub use locked::locked;
 
-/// One subject and one resource in one snapshot.
+/// The evaluator for one subject and one resource in one snapshot.
 pub(crate) struct Joined<'a, 'b, S> {
     snapshot: &'a S,
     subject: &'a Subject,
@@ -29,20 +29,20 @@ pub(crate) struct Joined<'a, 'b, S> {
     asked: Asked,
     circumstances: Circumstances<'a>,
     side: Side<'a, 'b, S>,
-    /// Whether a grant was looked at that ends by itself.
+    /// Whether a grant with an expiry was examined.
     ends: bool,
-    /// The grant that the last value rests on, if it is a yes by one.
+    /// The grant that allowed the last result, if any.
     grant: Option<GrantHandle>,
-    /// Whether a lock covers the subject, once that was asked for.
+    /// Whether a lock covers the subject, cached on first use.
     locked_subject: Option<Value>,
-    /// Whether a lock took something of the last value away.
+    /// Whether a lock reduced the last result.
     is_lessened: bool,
 }
 
-/// How it is found out whether a grant's subject contains the one that is asked about.
+/// The strategy for testing whether a grant's subject contains the subject being checked.
 #[expect(clippy::large_enum_variant, reason = "there is one for each evaluation, on the stack")]
 enum Side<'a, 'b, S> {
-    /// Without a schema every group is found from the subject upwards.
+    /// Without a schema, all groups are found by walking upwards from the subject.
     Plain(Asked, Meter<'b>),
     BySchema(Members<'a, 'b, S>),
 }
@@ -57,7 +57,7 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
         Self::in_memory(snapshot, (subject, resource), circumstances, budget, Memory::default())
     }
 
-    /// The same, in memory of an earlier evaluation.
+    /// Like `new`, but reuses the buffers of an earlier evaluation.
     pub(crate) fn in_memory(
         snapshot: &'a S,
         (subject, resource): (&'a Subject, &'a Object),
@@ -71,7 +71,7 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
         Self::asking(snapshot, (subject, asked, resource), circumstances, budget, memory)
     }
 
-    /// The same for whoever is of the type of `wildcard`, and is mentioned nowhere.
+    /// Like `new`, but for a subject of the type of `wildcard` that no stored data mentions.
     pub(crate) fn for_anyone(
         snapshot: &'a S,
         (wildcard, resource): (&'a Subject, &'a Object),
@@ -111,7 +111,7 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
         }
     }
 
-    /// Turns to another resource, for as much work as the first. What is known of the subject stays known.
+    /// Switches to another resource and resets the visit budget. Cached results for the subject are kept.
     pub(crate) fn turn_to(&mut self, resource: &'a Object) {
         self.resource = resource;
         match &mut self.side {
@@ -120,7 +120,7 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
         }
     }
 
-    /// Whether the subject has a permission on the resource.
+    /// Returns whether the subject has `permission` on the resource.
     pub(crate) fn value(&mut self, scratch: &mut Scratch, permission: &PermissionName) -> Result<Value, Error> {
         let mut value = self.by_schema(permission)?;
         (self.grant, self.is_lessened) = (None, false);
@@ -132,14 +132,14 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
                 ends |= row.end.is_some();
                 let held = snapshot.holds(row.role, &resource.object_type, permission);
                 let by_grant = joined.and(held.into()).and(before(row.end, clock).into());
-                // A yes comes from one that is certain, whatever was met before it.
+                // An allow always comes from a single certain grant, regardless of the grants visited before it.
                 grant = by_grant.is_yes().then_some(row.handle);
                 value = std::mem::take(&mut value).or(by_grant);
                 value.is_yes()
             })?;
             (self.ends, self.grant) = (self.ends | ends, grant);
         }
-        // What is denied anyhow no lock can take away.
+        // Locks cannot change a deny.
         if !value.is_no() && self.snapshot.has_locks() {
             let locked = self.locked(scratch)?;
             value = self.lessened(value, locked);
@@ -147,13 +147,13 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
         Ok(value)
     }
 
-    /// What locks leave of a value.
+    /// Applies locks to a result.
     pub(crate) fn lessened(&mut self, value: Value, locked: Value) -> Value {
         self.is_lessened = !value.is_no() && !locked.is_no();
         value.without(locked)
     }
 
-    /// The memory, for another evaluation.
+    /// Returns the buffers for reuse by another evaluation.
     pub(crate) fn into_memory(self) -> Memory {
         match self.side {
             Side::Plain(..) => Memory::default(),
@@ -161,7 +161,7 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
         }
     }
 
-    /// What the schema says, if there is one.
+    /// Evaluates the permission by the schema, if there is one.
     pub(crate) fn by_schema(&mut self, permission: &PermissionName) -> Result<Value, Error> {
         let (subject, resource) = (self.subject, self.resource);
         let Side::BySchema(members) = &mut self.side else { return Ok(Value::NO) };
@@ -171,7 +171,7 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
         };
         let object = self.snapshot.object(resource).unwrap_or(UNKNOWN);
         let itself = match subject {
-            // Something may hold of itself although nothing is stored about it.
+            // An object may have a permission on itself even if nothing is stored about it.
             Subject::Object(subject) if object == UNKNOWN && subject == resource => Some(RelationKey::NONE),
             Subject::Userset { object: of, relation } if object == UNKNOWN && of == resource => {
                 self.snapshot.relation(relation.as_str())
@@ -183,7 +183,8 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
         members.item(object, item)
     }
 
-    /// Why the schema says so, in at most `most` steps, and one more where there were more; `None` where it says nothing.
+    /// Explains the schema's result in at most `most` steps, plus one to signal truncation. Returns `None` if the
+    /// schema does not define the permission.
     pub(crate) fn reasons(&mut self, permission: &PermissionName, most: usize) -> Result<Option<Vec<String>>, Error> {
         let Side::BySchema(members) = &mut self.side else { return Ok(None) };
         let item = members.program.item_named(&self.resource.object_type, permission.as_str());
@@ -193,8 +194,8 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
         Reasons::tell(members, self.subject.to_string(), (object, name, item), most).map(Some)
     }
 
-    /// What the answer of the schema is put together from, in at most `most` steps, and whether there were more. For what the schema
-    /// does not have there is nothing below.
+    /// Traces the schema's result in at most `most` steps, and returns whether the trace was truncated. A permission
+    /// that is not in the schema has no child steps.
     pub(crate) fn traced(&mut self, permission: &PermissionName, most: usize) -> Result<(Step, bool), Error> {
         let object: Arc<str> = self.resource.to_string().into();
         let nothing = Step {
@@ -214,8 +215,8 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
         Tracer::trace(members, (key, object, item), most)
     }
 
-    /// Shows `visit` every grant that joins subject and resource, and how certainly it does if it holds, until it has seen
-    /// enough.
+    /// Calls `visit` with each grant that connects the subject to the resource, and the certainty of the connection,
+    /// until `visit` returns true.
     pub(crate) fn by_grants(
         &mut self,
         scratch: &mut Scratch,
@@ -251,12 +252,13 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
         }
     }
 
-    /// From the subject, or the wildcard of its type, each in the next, to the subject of a grant that joins the two.
+    /// Returns the membership chain from the subject, or the wildcard of its type, to the subject of a connecting
+    /// grant.
     pub(crate) fn way_to(&self, scratch: &Scratch, node: NodeKey) -> Vec<NodeKey> {
         match &self.side {
             Side::Plain(..) => scratch.subjects.way_to(node),
             Side::BySchema(members) => match members.way_to(node) {
-                // How it is in a permission is told apart.
+                // Membership through a permission is explained separately.
                 way if way.is_empty() => {
                     members.asked.subject.into_iter().filter(|own| *own != node).chain([node]).collect()
                 }
@@ -265,7 +267,7 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
         }
     }
 
-    /// The answer, or the failure on which it depends.
+    /// Returns the decision, or the caveat error that it depends on.
     pub(crate) fn outcome(&self, value: &Value) -> Result<Outcome, Error> {
         if let Some(failure) = self.failure(value) {
             return Err(failure);
@@ -274,7 +276,7 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
         Ok(Outcome::new(value, grant, self.is_lessened, (self.visited(), self.ends())))
     }
 
-    /// The failure of a caveat on which an answer depends.
+    /// Returns the caveat error that `value` depends on, if any.
     pub(crate) fn failure(&self, value: &Value) -> Option<Error> {
         match &self.side {
             Side::BySchema(members) if value.is_conditional() => members.conditions.failure(value),
@@ -282,7 +284,7 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
         }
     }
 
-    /// Whether something was looked at that ends by itself.
+    /// Returns whether a relationship or grant with an expiry was examined.
     fn ends(&self) -> bool {
         match &self.side {
             Side::BySchema(members) => self.ends || members.conditions.ends,
@@ -290,7 +292,7 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
         }
     }
 
-    /// How many tuples were visited.
+    /// Returns the number of tuples visited.
     pub(crate) fn visited(&self) -> u64 {
         match &self.side {
             Side::Plain(_, meter) => meter.visited,
@@ -299,7 +301,7 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
     }
 }
 
-/// Makes sure that somebody knows a permission that the schema does not have: roles may name it.
+/// Checks that some role lists a permission that is not in the schema.
 pub(crate) fn known_outside<S: Snapshot>(
     snapshot: &S,
     object_type: &TypeName,
@@ -311,12 +313,12 @@ pub(crate) fn known_outside<S: Snapshot>(
     Err(Error::PermissionUnknown { object_type: object_type.clone(), permission: permission.clone() })
 }
 
-/// In which order relationships are followed.
+/// The order in which relationships are followed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// As they come, which is chance.
+    /// Storage order, which is arbitrary.
     AsStored,
-    /// By the names at their other ends, for what people read.
+    /// Sorted by the name of the other end, for human-readable output.
     ByName,
 }
 
@@ -338,10 +340,11 @@ impl Order {
     }
 }
 
-/// Shows `visit` every grant whose subject and scope were both reached, and whether it certainly joins them, until it
-/// has seen enough.
+/// Calls `visit` with each grant for which both the subject and the scope were reached, and the certainty of the
+/// connection, until `visit` returns true.
 ///
-/// The one place where the side is chosen: the grants of the subjects, or those on the scopes, whichever are fewer.
+/// This is the only place that chooses the join side: it scans the grants of the subjects or the grants on the scopes,
+/// whichever are fewer.
 fn meet<S: Snapshot>(
     snapshot: &S,
     (subjects, scopes): (&Reached, &Reached),

@@ -1,4 +1,4 @@
-//! What was answered already within one evaluation.
+//! Memoizes subproblem results within one evaluation.
 
 use std::collections::HashMap;
 
@@ -11,15 +11,15 @@ use crate::value::Value;
 /// A relation or permission of an object.
 type Question = (ObjectKey, ItemKey);
 
-/// Up to this many answers a scan is quicker than a map.
+/// Up to this many entries, a linear scan is faster than a map.
 const SCAN_MAX: usize = 32;
 
-/// Answers by question.
+/// Results by subproblem.
 #[derive(Debug, Default)]
 pub(crate) struct Known {
     questions: Vec<Question>,
     answers: Vec<Value>,
-    /// The places of the questions, when there are too many to scan.
+    /// An index into `questions`, built once there are too many to scan.
     places: HashMap<Question, usize, FixedState>,
 }
 
@@ -33,7 +33,7 @@ impl Known {
         place.map(|place| &self.answers[place])
     }
 
-    /// Adds the answer to a question that has none.
+    /// Adds the result of a subproblem that is not cached yet.
     pub(crate) fn add(&mut self, question: Question, answer: Value) {
         self.questions.push(question);
         self.answers.push(answer);
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn few_answers_and_many_are_found_alike() {
+    fn lookups_work_below_and_above_the_scan_limit() {
         let mut known = Known::default();
         let question = |n: u32| (ObjectKey(n / 3), ItemKey(n % 3));
         for round in 0..2 {

@@ -1,18 +1,19 @@
-//! The evaluator: check, look up and explain over a [`Snapshot`] of one tenant.
+//! The evaluator: check, lookup and explain over a [`Snapshot`] of one tenant.
 //!
-//! A subject may do something with a resource by either of two ways. By the schema: the expression of the permission is
-//! followed downwards from the resource, and where it comes to a group, what the subject is in is collected upwards, once.
-//! By a grant that joins the two: its subject is the subject itself, a group that contains it or a wildcard, and its scope is
-//! the resource or an ancestor of it. Both sides are walked upwards and meet in the middle, because a subject is in few
-//! groups and a resource has few ancestors, while a group has many members and a folder many documents.
+//! A subject can have a permission on a resource in two ways. Through the schema, the permission's expression is
+//! evaluated downwards from the resource; on reaching a group, the subject's group memberships are collected upwards,
+//! once. Through a grant, the grant's subject is the subject itself, a group that contains it or a wildcard, and its
+//! scope is the resource or one of its ancestors. Both sides are walked upwards and meet in the middle, because a
+//! subject is in few groups and a resource has few ancestors, while a group has many members and a folder many
+//! documents.
 //!
-//! Whatever comes of these is denied where a lock covers the subject or the resource.
+//! In both cases, access is denied if a lock covers the subject or the resource.
 //!
-//! Answers are no, conditional or yes, and lie between two bounds. What is certain counts in both; what may be gone already,
-//! or may not have begun to hold, counts in the upper one only: a row that an entry not yet visible may add or remove, and
-//! what may have ended. Where the bounds agree the answer is final.
+//! A result is no, conditional or yes, and has a lower and an upper bound. Certain data contributes to both bounds.
+//! Uncertain data contributes only to the upper bound: a row that a log entry not yet visible may add or remove, and
+//! anything that may have expired. If the bounds agree, the result is final.
 //!
-//! The crate knows nothing of disks, threads, transport or clocks: the time and the deadline are arguments.
+//! The crate uses no disks, threads, transport or clocks: the time and the deadline are arguments.
 
 mod bounds;
 mod budget;

@@ -1,12 +1,11 @@
-//! On which resources, and by whom: the same questions as checks, asked the other way round.
+//! Reverse queries: the resources that a subject can access, and the subjects that can access a resource.
 //!
-//! A lookup is made in two steps. First all that may be an answer is collected: from the subject upwards to the resources
-//! that it may reach, or from the resource downwards to the subjects that may reach it. What subtracts, intersects or has a
-//! condition is passed over there, so nothing is missed and too much is found. Then each is checked, as any check is. So a
-//! lookup and checks cannot disagree, and its answers come one by one, in the order of their ids.
+//! A lookup has two phases. The first collects candidates, walking upwards from the subject to the resources it may
+//! reach, or downwards from the resource to the subjects that may reach it. It ignores exclusions, intersections and
+//! caveats, so the candidates are a superset of the results. The second runs an ordinary check on each candidate.
+//! Lookups and checks therefore cannot disagree, and results are produced one at a time in ID order.
 //!
-//! What is not certain is left out: an answer that a change which is not visible yet, or an end that may have come, could
-//! take away.
+//! Uncertain results are omitted: those that a change not yet visible, or a possible expiry, could remove.
 
 mod basis;
 mod climb;
@@ -32,9 +31,9 @@ pub use descent::subject_candidates;
 /// On which resources of a type does `subject` have `permission`?
 #[derive(Clone, Copy, Debug)]
 pub struct ResourceQuery<'a> {
-    /// Who.
+    /// The subject requesting access.
     pub subject: &'a Subject,
-    /// What.
+    /// The permission to check.
     pub permission: &'a PermissionName,
     /// The type of the resources.
     pub object_type: &'a TypeName,
@@ -43,38 +42,38 @@ pub struct ResourceQuery<'a> {
 /// Which subjects have `permission` on `resource`?
 #[derive(Clone, Copy, Debug)]
 pub struct SubjectQuery<'a> {
-    /// What.
+    /// The permission to check.
     pub permission: &'a PermissionName,
-    /// With what.
+    /// The resource being accessed.
     pub resource: &'a Object,
     /// The type of the subjects.
     pub subject_type: &'a TypeName,
-    /// For usersets, such as `group:eng#member`, their relation.
+    /// The relation, to look up usersets such as `group:eng#member`.
     pub subject_relation: Option<&'a RelationName>,
 }
 
-/// What a lookup says of one candidate.
+/// The result of checking one lookup candidate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is an answer.
+    /// The candidate is a result.
     Yes,
-    /// It is one depending on these parameters.
+    /// Whether the candidate is a result depends on these missing parameters.
     Conditional(BTreeSet<Arc<str>>),
-    /// It is none, or not for certain.
+    /// The candidate is not a result, or is uncertain.
     No,
 }
 
-/// The subjects that may be an answer.
+/// The candidates of a subject lookup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SubjectCandidates {
-    /// Their ids, in order, each once.
+    /// The candidate IDs, sorted and without duplicates.
     pub ids: Vec<ObjectId>,
-    /// Whether a wildcard of their type may be among them.
+    /// Whether the wildcard of the subject type is also a candidate.
     pub wildcard: bool,
 }
 
 impl SubjectQuery<'_> {
-    /// The subject of an id.
+    /// Returns the subject for a candidate ID.
     pub fn subject(&self, id: &ObjectId) -> Subject {
         let object = Object { object_type: self.subject_type.clone(), key: id.clone() };
         match self.subject_relation {
@@ -84,8 +83,8 @@ impl SubjectQuery<'_> {
     }
 }
 
-/// Checks candidates one after the other, each within the budget of a check; what was found out about the subject serves
-/// them all.
+/// Checks each candidate in turn, each with the full budget of a check. Cached results for the subject are shared
+/// between them.
 pub fn check_resources<S: Snapshot>(
     snapshot: &S,
     query: ResourceQuery<'_>,
@@ -106,7 +105,7 @@ pub fn check_resources<S: Snapshot>(
     resources.iter().map(verdict).collect()
 }
 
-/// Checks candidates one after the other, each within the budget of a check.
+/// Checks each candidate in turn, each with the full budget of a check.
 pub fn check_subjects<S: Snapshot>(
     snapshot: &S,
     query: SubjectQuery<'_>,
@@ -124,7 +123,8 @@ pub fn check_subjects<S: Snapshot>(
     candidates.iter().map(verdict).collect()
 }
 
-/// Checks whether a subject of the type has the permission that is mentioned nowhere, as whoever a wildcard stands for.
+/// Checks the permission for a subject of the type that no stored data mentions, which is the case that a wildcard
+/// represents.
 pub fn check_anyone<S: Snapshot>(
     snapshot: &S,
     query: SubjectQuery<'_>,
@@ -148,7 +148,7 @@ fn verdict<S: Snapshot>(joined: &Joined<'_, '_, S>, value: &Value) -> Result<Ver
     })
 }
 
-/// The id of an object, from its whole name; `None` for a wildcard.
+/// Extracts the ID from the full name of an object. Returns `None` for a wildcard.
 fn id_of(name: &str) -> Option<ObjectId> {
     let (_, id) = name.split_once(':')?;
     ObjectId::new(id).ok()

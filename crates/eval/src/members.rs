@@ -1,15 +1,16 @@
-//! Who is a member of a relation or permission, by a schema.
+//! Evaluates membership in a relation or permission according to the schema.
 //!
-//! Expressions are followed downwards from the object that is asked about. Where they come to a group, its members are
-//! not: what the subject is in is collected once, from the subject upwards, and the two meet. Only relations whose members
-//! are those of their relationships alone can be collected so; the others are followed downwards too.
+//! Expressions are evaluated downwards from the resource. The members of a group are not enumerated: the subject's
+//! groups are collected once, upwards from the subject, and the two searches meet. This works only for relations whose
+//! membership comes from relationships alone; the others are also evaluated downwards.
 //!
-//! A loop in the data ends where it repeats: what is asked while it is being answered is no. Among answers that only add
-//! to each other that makes no difference, since a shortest reason never repeats. An answer that was found on the way and
-//! depends on such a no belongs to that way, and is not remembered.
+//! A cycle in the data ends where it repeats: a subproblem that is already being evaluated is treated as no. For
+//! monotone expressions this does not change the result, because a shortest proof never repeats. An intermediate result
+//! that depends on such a no is valid only for the current path and is not cached.
 //!
-//! A cycle through an exclusion, as with `view = viewer - parent->view` in a loop of folders, has no consistent answer, so
-//! meeting one is an error. Answers that may be part of such a cycle are never cached, because a cached answer would hide it.
+//! A cycle through an exclusion, as with `view = viewer - parent->view` in a loop of folders, has no consistent result,
+//! so encountering one is an error. Results that may be part of such a cycle are never cached, because a cached result
+//! would hide it.
 
 use portcullis_schema::Mode;
 
@@ -21,15 +22,15 @@ use crate::snapshot::{Edge, NodeKey, ObjectKey, RelationKey, Snapshot};
 use crate::value::Value;
 use crate::walk::Reached;
 
-/// How many expressions may lie within each other on one way downwards, so that the stack has an end.
+/// The maximum nesting of expressions on one path, which bounds stack usage.
 const FRAMES_MAX: u32 = 500;
-/// Beyond so many groups of a subject the expressions are followed downwards instead.
+/// If a subject is in more groups than this, groups are evaluated downwards instead.
 pub(crate) const GROUPS_MAX: usize = 1_000;
 
-/// An object that no relationship mentions.
+/// The key for an object that no relationship mentions.
 pub(crate) const UNKNOWN: ObjectKey = ObjectKey(u32::MAX);
 
-/// Who is asked about: the subject, and the wildcard of its type; each `None` if nothing mentions it.
+/// The subject being checked and the wildcard of its type. Each is `None` if no stored data mentions it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Asked {
     pub(crate) subject: Option<NodeKey>,
@@ -42,7 +43,7 @@ impl Asked {
     }
 }
 
-/// One evaluation for one subject.
+/// The state of one evaluation for one subject.
 pub(crate) struct Members<'a, 'b, S> {
     pub(crate) snapshot: &'a S,
     pub(crate) program: &'a Program,
@@ -51,16 +52,16 @@ pub(crate) struct Members<'a, 'b, S> {
     pub(crate) meter: Meter<'b>,
     groups: Groups,
     memory: Memory,
-    /// The first place on the path that what is being answered depends on.
+    /// The lowest index in the path that the current result depends on.
     depends_on: usize,
     /// The length of the path at the innermost exclusion whose excluded side is being evaluated.
     excluded_at: usize,
-    /// How many steps from object to object have been taken.
+    /// The number of hops from object to object on the current path.
     depth: u32,
     frames: u32,
 }
 
-/// Whether `reached` of the memory is what the subject is in.
+/// Whether `Memory::reached` contains the subject's groups.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Groups {
     NotCollected,
@@ -68,12 +69,12 @@ enum Groups {
     TooMany,
 }
 
-/// What an evaluation keeps at hand, in memory that the next one uses again.
+/// The working buffers of an evaluation, reused by the next one.
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     reached: Reached,
     known: Known,
-    /// What is being answered, from the outside inwards.
+    /// The stack of subproblems being evaluated, outermost first.
     path: Vec<(ObjectKey, ItemKey)>,
 }
 
@@ -100,7 +101,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         }
     }
 
-    /// Turns to another subject, or to one by another key.
+    /// Switches to another subject, or to the same subject under another key.
     pub(crate) fn ask_about(&mut self, asked: Asked) {
         if self.asked != asked {
             self.asked = asked;
@@ -109,7 +110,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         }
     }
 
-    /// Before anything is asked: the same in memory of an earlier evaluation.
+    /// Reuses the buffers of an earlier evaluation. Must be called before evaluating anything.
     pub(crate) fn in_memory(mut self, mut memory: Memory) -> Self {
         memory.known.clear();
         memory.path.clear();
@@ -117,12 +118,12 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         self
     }
 
-    /// The memory, for another evaluation.
+    /// Returns the buffers for reuse by another evaluation.
     pub(crate) fn into_memory(self) -> Memory {
         self.memory
     }
 
-    /// Whether a subject that a relationship or a grant names is the one that is asked about, or contains it.
+    /// Returns whether `node`, the subject of a relationship or grant, is or contains the subject being checked.
     pub(crate) fn is_in(&mut self, node: NodeKey) -> Result<Value, Error> {
         if self.asked.nodes().any(|asked| asked == node) {
             return Ok(Value::YES);
@@ -136,7 +137,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         }
     }
 
-    /// Whether the subject is a member of a relation or permission of an object.
+    /// Returns whether the subject is a member of a relation or permission of an object.
     pub(crate) fn item(&mut self, object: ObjectKey, key: ItemKey) -> Result<Value, Error> {
         let item = self.program.item(key);
         let node = NodeKey { relation: item.name, object };
@@ -145,7 +146,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         }
         match item.kind {
             Kind::Group if self.collected()? => return Ok(self.memory.reached.value(node)),
-            // What leads nowhere else is looked up again as quickly as it is remembered, and cannot lead back here.
+            // These relations are as cheap to look up again as to cache, and cannot lead back here.
             Kind::Relation(leads @ (Leads::Nowhere | Leads::ToGroups)) => return self.relation(node, leads),
             Kind::Group | Kind::Relation(Leads::ToUsersets) | Kind::Permission(_) => {}
         }
@@ -180,33 +181,34 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         Ok(value)
     }
 
-    /// Whether a relation or permission of an object is what is being answered already, so that asking for it there is no.
+    /// Returns whether a subproblem is already being evaluated, in which case it evaluates to no.
     pub(crate) fn is_being_answered(&self, question: (ObjectKey, ItemKey)) -> bool {
         self.memory.path.contains(&question)
     }
 
-    /// Lets what is asked next be asked by a question, until [`Members::leave`].
+    /// Pushes a subproblem onto the path until the matching [`Members::leave`].
     pub(crate) fn enter(&mut self, question: (ObjectKey, ItemKey)) {
         self.memory.path.push(question);
     }
 
-    /// Ends what the last [`Members::enter`] began.
+    /// Pops the subproblem pushed by the last [`Members::enter`].
     pub(crate) fn leave(&mut self) {
         self.memory.path.pop();
     }
 
-    /// The value of a part of a permission.
+    /// Evaluates a subexpression of a permission.
     pub(crate) fn expr_value(&mut self, object: ObjectKey, expr: &Expr) -> Result<Value, Error> {
         self.expr(object, expr)
     }
 
-    /// From the subject, or the wildcard of its type, each in the next, to a group; empty where groups are not collected.
+    /// Returns the membership chain from the subject, or the wildcard of its type, to a group. Empty if groups were not
+    /// collected.
     pub(crate) fn way_to(&self, node: NodeKey) -> Vec<NodeKey> {
         let reached = &self.memory.reached;
         if self.groups == Groups::Collected && !reached.value(node).is_no() { reached.way_to(node) } else { Vec::new() }
     }
 
-    /// Whether the subject is among the subjects of a relation, or in one of them.
+    /// Returns whether the subject is a direct subject of a relation, or a member of one of its usersets.
     fn relation(&mut self, node: NodeKey, leads: Leads) -> Result<Value, Error> {
         let mut value = Value::NO;
         for subject in self.asked.nodes() {
@@ -221,7 +223,8 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         let is_collected = leads == Leads::ToGroups && self.collected()?;
         let groups = if is_collected { self.memory.reached.nodes.len() } else { usize::MAX };
         for (nth, edge) in self.snapshot.usersets_in(node).enumerate() {
-            // A list that is longer than what the subject is in is walked no further: it is asked for each of these.
+            // If the list is longer than the subject's list of groups, stop scanning it and probe for each group
+            // instead.
             if nth == groups {
                 return self.among_groups(node, value);
             }
@@ -237,7 +240,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         Ok(value)
     }
 
-    /// Whether what the subject is in is among the subjects of a relation, which lead to groups alone.
+    /// Returns whether one of the subject's groups is a subject of a relation that leads only to groups.
     fn among_groups(&mut self, node: NodeKey, mut value: Value) -> Result<Value, Error> {
         for position in 0..self.memory.reached.nodes.len() {
             let group = self.memory.reached.nodes[position];
@@ -303,7 +306,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         }
     }
 
-    /// Whether the rest of an arrow, from its `nth` step, holds on the objects that the step leads to.
+    /// Evaluates an arrow from its `nth` step on, over the objects that the step leads to.
     fn arrow(&mut self, object: ObjectKey, arrow: &Arrow, nth: usize) -> Result<Value, Error> {
         let Some((relation, mode)) = arrow.steps.get(nth) else {
             let item = self.program.item_of(self.snapshot.type_of(object), arrow.target);
@@ -327,8 +330,9 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
                 Ok(value)
             }
             Mode::All => {
-                // It takes an object that is there; those that may be there count against it only. What leads there under a
-                // condition has to lead there: the condition and the rest are asked for on every object.
+                // At least one object must exist, and an object that only possibly exists can only weaken the result. A
+                // caveat on the relationship must hold: both the caveat and the rest of the arrow are required for
+                // every object.
                 let (mut all, mut some) = (Value::YES, Value::NO);
                 for edge in edges {
                     let (Held { is_there, caveat }, rest) = self.follow(&edge, arrow, nth)?;
@@ -341,7 +345,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         }
     }
 
-    /// Whether a relationship holds, and if so, whether the rest of an arrow holds on its subject.
+    /// Evaluates a relationship and, unless it fails, the rest of the arrow on its subject.
     fn follow(&mut self, edge: &Edge, arrow: &Arrow, nth: usize) -> Result<(Held, Value), Error> {
         self.meter.visit()?;
         let held = self.conditions.held(self.snapshot, edge);
@@ -351,7 +355,8 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         Ok((held, self.beyond(edge, arrow, nth)?))
     }
 
-    /// Whether the rest of an arrow holds on the subject of a relationship. What leads to a userset leads to its object.
+    /// Evaluates the rest of an arrow on the subject of a relationship. For a userset, the arrow continues from its
+    /// object.
     fn beyond(&mut self, edge: &Edge, arrow: &Arrow, nth: usize) -> Result<Value, Error> {
         self.deeper(|members| members.arrow(edge.node.object, arrow, nth + 1))
     }
@@ -364,7 +369,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         Ok(value)
     }
 
-    /// Whether what the subject is in is collected; it is when it is first asked for, unless it is too much.
+    /// Collects the subject's groups on first use. Returns false if there are too many.
     fn collected(&mut self) -> Result<bool, Error> {
         if self.groups == Groups::NotCollected {
             let (snapshot, conditions) = (self.snapshot, &mut self.conditions);

@@ -1,4 +1,5 @@
-//! A snapshot in plain ordered maps, built from facts: for tests, and to compare other implementations with.
+//! A simple snapshot backed by ordered maps and built from facts, for tests and as a reference for other
+//! implementations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
@@ -18,20 +19,20 @@ use crate::snapshot::{
     Snapshot, TypeKey,
 };
 
-/// One thing that is so.
+/// One item of tenant data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fact {
-    /// A role exists.
+    /// A role.
     Role(Role),
-    /// A grant was made; only one that is active counts.
+    /// A grant. It is ignored unless it is active.
     Grant(Box<Grant>),
-    /// A relationship is stored.
+    /// A relationship.
     Tuple(Tuple),
-    /// There is a schema.
+    /// A schema.
     Schema(Schema),
-    /// There is a lock.
+    /// A lock.
     Lock(Box<Lock>),
-    /// It is said how risky a subject is.
+    /// The risk score of a subject.
     Risk(Risk),
 }
 
@@ -53,7 +54,7 @@ pub struct Memory {
     roles: BTreeMap<RoleId, (Arc<Role>, Bounds)>,
 }
 
-/// The other ends of a node's relationships. One that is being replaced is there twice.
+/// The other ends of a node's relationships. A relationship that is being replaced appears twice.
 type Rows = BTreeMap<(NodeKey, Option<QualifierKey>), Bounds>;
 
 /// The names of types, relations and permissions.
@@ -73,7 +74,7 @@ impl Keys for SchemaNames {
     }
 }
 
-/// Names, interned.
+/// Interned names.
 #[derive(Clone, Debug, Default)]
 struct Names {
     names: Vec<Arc<str>>,
@@ -121,12 +122,12 @@ impl Default for Memory {
 }
 
 impl Memory {
-    /// Adds a fact. Each role and grant is added once.
+    /// Adds a fact. Each role and grant must be added only once.
     pub fn put(&mut self, fact: &Fact) {
         self.add(fact, Bounds::YES);
     }
 
-    /// Adds a fact that may be about to be added, or to be removed.
+    /// Adds a fact that a pending write may add or remove.
     pub fn doubt(&mut self, fact: &Fact) {
         self.add(fact, Bounds::MAYBE);
     }
@@ -209,7 +210,7 @@ impl Memory {
         ObjectKey(key)
     }
 
-    /// Whether a role or one that it inherits names a pattern that matches.
+    /// Returns whether a role, or a role that it inherits, has a matching pattern.
     fn any_pattern(&self, role: RoleKey, matches: impl Fn(&PermissionPattern) -> bool) -> Bounds {
         let among = |is_counted: fn(Bounds) -> bool| {
             let mut family = vec![&self.role_ids[role.0 as usize]];

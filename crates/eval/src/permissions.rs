@@ -1,4 +1,4 @@
-//! What a subject may do with a resource.
+//! Lists the permissions that a subject has on a resource.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,21 +14,21 @@ use crate::snapshot::{RoleKey, Snapshot};
 use crate::value::Value;
 use crate::walk::Scratch;
 
-/// What a subject may do with a resource.
+/// The permissions that a subject has on a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// The permissions of the schema, and those that roles name for the type, that are held for certain or possibly, in
-    /// order.
+    /// The permissions that are certainly or possibly held, sorted. Covers those in the schema and those that roles
+    /// list for the type.
     pub permissions: Vec<(PermissionName, Bounds)>,
-    /// Those that depend on parameters, and on which, in order.
+    /// The conditional permissions and their missing parameters, sorted.
     pub conditional: Vec<(PermissionName, BTreeSet<Arc<str>>)>,
-    /// Whether every permission of the type is held, also those that are named nowhere.
+    /// Whether every permission of the type is held, including those that are not listed anywhere.
     pub all: Bounds,
-    /// How many tuples were visited.
+    /// The number of tuples visited.
     pub visited: u64,
 }
 
-/// Lists what a subject may do with a resource.
+/// Lists the permissions that `subject` has on `resource`.
 pub fn permissions<'a, S: Snapshot>(
     snapshot: &'a S,
     subject: &'a Subject,
@@ -40,7 +40,7 @@ pub fn permissions<'a, S: Snapshot>(
     let mut joined = Joined::new(snapshot, (subject, resource), circumstances, budget);
     let mut scratch = Scratch::default();
     let locked = joined.locked(&mut scratch)?;
-    // Grants are many and roles are few, so each role is asked once for what it holds.
+    // There are many grants but few roles, so the grants are merged by role first.
     let mut roles: Vec<(RoleKey, Value)> = Vec::new();
     joined.by_grants(&mut scratch, Order::AsStored, |row, joined| {
         let has = joined.and(before(row.end, circumstances.clock).into());

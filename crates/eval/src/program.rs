@@ -1,4 +1,4 @@
-//! A schema in the form in which it is evaluated: by numbers instead of names.
+//! A schema compiled for evaluation, with numeric keys in place of names.
 
 use std::collections::HashMap;
 
@@ -8,11 +8,11 @@ use portcullis_schema::{Expression, Member, Mode, Schema, SubjectKind};
 
 use crate::snapshot::{RelationKey, TypeKey};
 
-/// Gives names their numbers. A name keeps its number as long as there are snapshots that know it.
+/// Interns names as numeric keys. A name keeps its key as long as any snapshot refers to it.
 pub trait Keys {
-    /// The number of a type.
+    /// Returns the key of a type.
     fn type_key(&mut self, name: &TypeName) -> TypeKey;
-    /// The number of a relation or permission.
+    /// Returns the key of a relation or permission.
     fn relation_key(&mut self, name: &str) -> RelationKey;
 }
 
@@ -23,15 +23,15 @@ pub struct Program {
     items: Vec<Item>,
     types: HashMap<TypeName, TypeKey, FixedState>,
     names: HashMap<Box<str>, RelationKey, FixedState>,
-    /// The items of each type, by the number of the type.
+    /// The items of each type, indexed by type key.
     by_type: Vec<Vec<(RelationKey, ItemKey)>>,
     groups: Vec<RelationKey>,
-    /// For each item the usersets that its relationships may lead to.
+    /// For each item, the usersets that its relationships may lead to.
     leads_to: Vec<Vec<ItemKey>>,
     caveats: HashMap<CaveatName, portcullis_caveat::Program, FixedState>,
 }
 
-/// A relation or permission of a definition, by its place in the program.
+/// The index of a relation or permission in the program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ItemKey(pub(crate) u32);
 
@@ -41,25 +41,25 @@ pub(crate) struct Item {
     pub(crate) object_type: TypeKey,
     pub(crate) name: RelationKey,
     pub(crate) kind: Kind,
-    /// Whether its answer depends on where it is asked from: see `members`.
+    /// Whether its result can depend on the evaluation path and so must not be cached. See `members`.
     pub(crate) wavers: bool,
 }
 
-/// Where the relationships of a relation may lead, beyond subjects themselves.
+/// The kinds of userset that a relation allows as subjects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Leads {
     Nowhere,
-    /// To usersets that are groups, and no others.
+    /// Only usersets that are groups.
     ToGroups,
     ToUsersets,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum Kind {
-    /// Its members are those of its relationships alone, however far away, so all that a subject is in can be collected
-    /// from the subject upwards; and it is one of those that others refer to as a group.
+    /// A relation that is used as a userset and whose membership comes, transitively, from relationships alone. A
+    /// subject's groups can therefore be collected by walking upwards from the subject.
     Group,
-    /// Any other relation, and where its relationships may lead.
+    /// Any other relation, with the kinds of userset that it allows.
     Relation(Leads),
     Permission(Expr),
 }
@@ -70,12 +70,12 @@ impl Kind {
     }
 }
 
-/// An expression by numbers.
+/// An expression with numeric keys in place of names.
 #[derive(Clone, Debug)]
 pub(crate) enum Expr {
     Nil,
     Itself,
-    /// Of the same object.
+    /// A relation or permission of the same object.
     Computed(ItemKey),
     Arrow(Arrow),
     Union(Vec<Expr>),
@@ -83,7 +83,7 @@ pub(crate) enum Expr {
     Exclusion(Box<[Expr; 2]>),
 }
 
-/// From an object over relations to others.
+/// An arrow: follows relations to other objects and evaluates `target` on them.
 #[derive(Clone, Debug)]
 pub(crate) struct Arrow {
     pub(crate) steps: Vec<(RelationKey, Mode)>,
@@ -134,7 +134,7 @@ impl Program {
         program
     }
 
-    /// The schema that was compiled.
+    /// Returns the source schema.
     pub fn schema(&self) -> &Schema {
         &self.schema
     }
@@ -143,34 +143,34 @@ impl Program {
         &self.items[key.0 as usize]
     }
 
-    /// The relation or permission of a type.
+    /// Looks up a relation or permission of a type by key.
     pub(crate) fn item_of(&self, object_type: TypeKey, name: RelationKey) -> Option<ItemKey> {
         let items = self.by_type.get(object_type.0 as usize)?;
         items.iter().find(|(known, _)| *known == name).map(|(_, item)| *item)
     }
 
-    /// The same by names.
+    /// Looks up a relation or permission of a type by name.
     pub(crate) fn item_named(&self, object_type: &TypeName, name: &str) -> Option<ItemKey> {
         self.item_of(*self.types.get(object_type)?, *self.names.get(name)?)
     }
 
-    /// The names of the relations and permissions of a type.
+    /// Returns the name keys of a type's relations and permissions.
     pub(crate) fn names_of(&self, object_type: TypeKey) -> impl Iterator<Item = RelationKey> {
         let items = self.by_type.get(object_type.0 as usize);
         items.into_iter().flatten().map(|(name, _)| *name)
     }
 
-    /// All relations and permissions.
+    /// Returns all relations and permissions.
     pub(crate) fn items(&self) -> impl Iterator<Item = (ItemKey, &Item)> {
         (0..).map(ItemKey).zip(&self.items)
     }
 
-    /// The usersets that relationships of a relation may lead to; none for a permission.
+    /// Returns the usersets that a relation's relationships may lead to. Empty for a permission.
     pub(crate) fn leads_to(&self, relation: ItemKey) -> &[ItemKey] {
         &self.leads_to[relation.0 as usize]
     }
 
-    /// The relations over which subjects are followed upwards.
+    /// Returns the relations over which subjects are followed upwards.
     pub(crate) fn groups(&self) -> &[RelationKey] {
         &self.groups
     }
@@ -213,10 +213,9 @@ impl Program {
         }
     }
 
-    /// Finds the relations that are groups: those that relationships refer to, and whose members are those of their
-    /// relationships alone.
+    /// Finds the groups: relations that are used as usersets and whose membership comes from relationships alone.
     fn find_groups(&mut self, keys: &mut impl Keys) {
-        // For each relation the usersets that its relationships may lead to, and the other way round.
+        // For each relation, the usersets that its relationships may lead to, and the reverse edges.
         let mut leads_to: Vec<Vec<ItemKey>> = vec![Vec::new(); self.items.len()];
         let mut led_from: Vec<Vec<usize>> = vec![Vec::new(); self.items.len()];
         for definition in self.schema.definitions() {
@@ -257,7 +256,7 @@ impl Program {
         self.groups.dedup();
     }
 
-    /// The place of a relation or permission that a sound schema refers to.
+    /// Returns the key of a relation or permission that a valid schema refers to.
     fn place(&self, object_type: TypeKey, name: RelationKey) -> ItemKey {
         self.item_of(object_type, name).expect("INVARIANT: a schema names only what it defines")
     }

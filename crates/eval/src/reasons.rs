@@ -1,7 +1,8 @@
-//! Why a schema gives the answer that it gives, in words.
+//! Explains a schema's result in words.
 //!
-//! Told from the object downwards, each relation and permission with its answer, and indented below what it is for: where
-//! something holds, only what makes it hold; where nothing does, all that was tried. Each is told once.
+//! The explanation goes downwards from the resource. Each relation and permission appears with its result, indented
+//! below its parent. For a result that holds, only the contributing branches are shown; for one that does not, every
+//! branch tried is shown. Each item is expanded once.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +13,10 @@ use crate::program::{Arrow, Expr, ItemKey, Kind};
 use crate::snapshot::{Edge, NodeKey, ObjectKey, RelationKey, Snapshot};
 use crate::value::Value;
 
-/// A telling that is under way.
+/// An explanation being built.
 pub(crate) struct Reasons<'m, 'a, 'b, S> {
     members: &'m mut Members<'a, 'b, S>,
-    /// How the subject is called.
+    /// The name of the subject.
     subject: String,
     most: usize,
     steps: Vec<String>,
@@ -23,7 +24,7 @@ pub(crate) struct Reasons<'m, 'a, 'b, S> {
 }
 
 impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
-    /// Tells at most `most` steps, and one more where there were more.
+    /// Returns at most `most` steps, plus one to signal truncation.
     pub(crate) fn tell(
         members: &'m mut Members<'a, 'b, S>,
         subject: String,
@@ -60,7 +61,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
 
     fn expr(&mut self, object: ObjectKey, name: &str, expr: &Expr, depth: usize) -> Result<(), Error> {
         match expr {
-            Expr::Nil => self.say(depth, "nil is nobody"),
+            Expr::Nil => self.say(depth, "nil has no subjects"),
             Expr::Itself => {
                 let itself = format!("self is {}", name.split('#').next().unwrap_or(name));
                 self.say(depth, &itself);
@@ -74,7 +75,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
             Expr::Union(operands) => {
                 let holds = self.members.expr_value(object, expr)?;
                 for operand in operands {
-                    // Where one is enough, the others say nothing.
+                    // If the union holds, omit the operands that do not.
                     if holds.is_no() || !self.members.expr_value(object, operand)?.is_no() {
                         self.expr(object, name, operand, depth)?;
                     }
@@ -157,7 +158,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
         Ok(())
     }
 
-    /// The name of another relation of the object of a node.
+    /// Returns the name of the userset `object#relation`.
     fn name(&self, object: ObjectKey, name: &str, relation: RelationKey) -> String {
         let object_name = name.split('#').next().unwrap_or(name);
         if object == crate::members::UNKNOWN {
@@ -169,7 +170,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
     fn qualified(&self, edge: &Edge) -> String {
         let qualifier = edge.qualifier.map(|key| self.members.snapshot.qualifier(key));
         let qualifier = qualifier.map(ToString::to_string).unwrap_or_default();
-        if edge.certainty.lower { qualifier } else { format!("{qualifier}, which is being changed") }
+        if edge.certainty.lower { qualifier } else { format!("{qualifier}, which has a pending change") }
     }
 }
 
@@ -180,6 +181,6 @@ fn answer(value: &Value) -> String {
         _ if value.is_yes() => "holds".to_owned(),
         _ if value.is_no() => "does not hold".to_owned(),
         _ if value.is_conditional() => format!("depends on {}", names.join(", ")),
-        _ => "is being changed".to_owned(),
+        _ => "depends on a pending change".to_owned(),
     }
 }

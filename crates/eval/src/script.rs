@@ -1,10 +1,10 @@
-//! Scripts: worlds and questions as text, with the answers written in.
+//! Golden test scripts: fixtures and queries as text, with the expected output inline.
 //!
-//! The same scripts run wherever a world can be loaded. Playing one writes its answers anew, so a test compares the
-//! result with the script itself, and a script grows by adding questions and copying what was answered.
+//! The same scripts run against any implementation that can load a fixture. Running a script regenerates its output, so
+//! a test compares the result with the script itself. To extend a script, add queries and copy in the output.
 //!
 //! ```text
-//! # A comment. What is known grows from line to line.
+//! # A comment. Facts accumulate from line to line.
 //! role editor document#edit folder#* inherits viewer
 //! grant g1 group:eng#member editor folder:q3 until 2026-12-01T00:00:00Z
 //! grant g2 user:bob viewer folder:q3 revoked
@@ -29,9 +29,10 @@
 //!   document:plan#viewer is user:alice
 //! ```
 //!
-//! Lines that begin with `|` are a schema, in place of an earlier one. `context` is what conditions are asked about from
-//! there on. The number after the time is the error of the clock in milliseconds; `clock none` is a clock that is not trusted.
-//! Budgets are `depth`, `visited`, `late` and `default`. A `?` marks what is undecided, `*` every permission.
+//! Lines that begin with `|` are a schema, which replaces any earlier one. `context` sets the caveat context for later
+//! queries. The number after the time is the clock's error bound in milliseconds; `clock none` is an untrusted clock.
+//! Budgets are `depth`, `visited`, `late` and `default`. In the output, `?` marks an undecided permission and `*` means
+//! every permission.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -55,31 +56,31 @@ use crate::permissions::permissions;
 use crate::snapshot::Snapshot;
 use crate::trace::{CaveatStep, Step, StepAnswer, StepKind, trace};
 
-/// What separates a question from its answer.
+/// Separates a query from its output.
 const ARROW: &str = "->";
 
-/// Why a script cannot be played.
+/// The reason that a script cannot be run.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlayError {
-    /// A line is neither fact, setting nor question.
-    #[error("line {line} is nothing that a script can say: `{text}`; see `eval::script` for what it can")]
+    /// A line is not a fact, a setting or a query.
+    #[error("line {line} is not a valid script command: `{text}`; see `eval::script` for the syntax")]
     Unknown {
-        /// Its number, from one.
+        /// The line number, starting at 1.
         line: usize,
         /// The line.
         text: String,
     },
-    /// A word of a line is not what belongs there.
-    #[error("line {line} has a word that does not belong there: correct it")]
+    /// A line has an invalid argument.
+    #[error("line {line} has an invalid argument")]
     Word {
-        /// Its number, from one.
+        /// The line number, starting at 1.
         line: usize,
-        /// What is wrong with it.
+        /// The parse error.
         source: Misfit,
     },
 }
 
-/// What a word is not.
+/// The kind of argument that failed to parse.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Misfit {
     /// A name, a time or an object.
@@ -91,12 +92,12 @@ pub enum Misfit {
     /// A context.
     #[error(transparent)]
     Context(#[from] ContextError),
-    /// A schema; in words, since there may be many problems with it.
+    /// A schema. The problems are given as text, since there may be many.
     #[error("{0}")]
     Schema(String),
 }
 
-/// Plays a script over worlds made by `load` from all facts so far, and returns it with the answers that were given.
+/// Runs a script and returns it with the actual output filled in. `load` builds a snapshot from all facts so far.
 pub fn play<S: Snapshot>(script: &str, load: impl Fn(&[Fact]) -> S) -> Result<String, PlayError> {
     let mut stage =
         Stage { clock: None, context: None, limits: Limits::default(), facts: Vec::new(), world: load(&[]) };
@@ -116,7 +117,7 @@ pub fn play<S: Snapshot>(script: &str, load: impl Fn(&[Fact]) -> S) -> Result<St
             stage.facts.push(Fact::Schema(compiled));
             stage.world = load(&stage.facts);
         }
-        // Indented lines are steps of an earlier answer, which is written anew.
+        // Indented lines are the output of an earlier query, which is regenerated.
         if line.starts_with("  ") {
             continue;
         }
@@ -136,7 +137,7 @@ pub fn play<S: Snapshot>(script: &str, load: impl Fn(&[Fact]) -> S) -> Result<St
     Ok(played)
 }
 
-/// What the lines so far have set up.
+/// The state set up by the lines so far.
 struct Stage<S> {
     clock: Option<Clock>,
     context: Option<Context>,
@@ -145,7 +146,7 @@ struct Stage<S> {
     world: S,
 }
 
-/// The budget of the questions that follow.
+/// The budget for subsequent queries.
 #[derive(Clone, Copy, Default)]
 struct Limits {
     depth: Option<u32>,
@@ -153,9 +154,9 @@ struct Limits {
     late: bool,
 }
 
-/// Why a line is not taken.
+/// The reason that a line is rejected.
 enum Spoilt {
-    /// It is not understood as a whole.
+    /// The line matches no command.
     Unclear,
     Word(Misfit),
 }
@@ -167,7 +168,7 @@ impl<E: Into<Misfit>> From<E> for Spoilt {
 }
 
 impl<S: Snapshot> Stage<S> {
-    /// Takes a line; returns what is to be written after it.
+    /// Runs a line and returns the output to append to it.
     fn line(&mut self, line: &str) -> Result<String, Spoilt> {
         let words: Vec<&str> = line.split_whitespace().collect();
         match words.as_slice() {
@@ -272,7 +273,7 @@ impl<S: Snapshot> Stage<S> {
     }
 }
 
-/// What follows the first word of a line.
+/// Returns the rest of a line after its first word.
 fn after<'a>(line: &'a str, word: &str) -> &'a str {
     line.trim_start().strip_prefix(word).unwrap_or(line).trim()
 }
@@ -362,7 +363,7 @@ fn name(error: &Error) -> String {
     }
 }
 
-/// A role from its id, its permissions and, after `inherits`, the roles that it inherits.
+/// Builds a role from its ID, its permissions and, after `inherits`, the roles that it inherits.
 pub fn role(id: &str, words: &[&str]) -> Result<Role, NameError> {
     let split = words.iter().position(|word| *word == "inherits").unwrap_or(words.len());
     let (permissions, inherits) = words.split_at(split);
@@ -375,7 +376,7 @@ pub fn role(id: &str, words: &[&str]) -> Result<Role, NameError> {
     })
 }
 
-/// A lock from id, target and, where they are given, `until TIME` and `because REASON…`.
+/// Builds a lock from its ID, its target, and optionally `until TIME` and `because REASON…`.
 pub fn lock(id: &str, target: &str, words: &[&str]) -> Result<Lock, NameError> {
     let (end, words) = match words {
         ["until", time, words @ ..] => (Some(time.parse()?), words),
@@ -396,7 +397,7 @@ pub fn lock(id: &str, target: &str, words: &[&str]) -> Result<Lock, NameError> {
     })
 }
 
-/// A grant from id, subject, role and scope.
+/// Builds a grant from its ID, subject, role and scope.
 pub fn grant(
     [id, subject, role, scope]: [&str; 4],
     end: Option<Timestamp>,
@@ -446,13 +447,13 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_written_anew() {
+    fn output_is_regenerated() {
         let script = "# Nobody is known.\ncheck user:a view document:d -> ALLOW\n  a step that is gone\n";
         assert_eq!(played(script).unwrap(), "# Nobody is known.\ncheck user:a view document:d -> DENY\n");
     }
 
     #[test]
-    fn what_is_not_understood_is_refused() {
+    fn invalid_lines_are_rejected() {
         for bad in ["chek user:a view document:d", "check user:a", "grant g user:a r document:d soon", "budget 3"] {
             assert_eq!(played(bad), Err(PlayError::Unknown { line: 1, text: bad.to_owned() }));
         }

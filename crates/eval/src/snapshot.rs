@@ -1,15 +1,17 @@
-//! What an evaluation reads.
+//! The read interface that the evaluator uses.
 //!
-//! Objects, relations, roles and grants are small numbers here, so that rows are copied and compared without touching
-//! their names. Which number a name has is chance: it depends on the order in which an implementation met the names.
+//! Objects, relations, roles and grants are interned as small integers, so that rows are copied and compared without
+//! touching their names. The keys are arbitrary: they depend on the order in which an implementation first saw the
+//! names.
 //!
 //! A relationship `document:plan#viewer@group:eng#member` is an edge between two nodes, from the subject
-//! `group:eng#member` up to the userset `document:plan#viewer`. It is found from both of its ends.
+//! `group:eng#member` up to the userset `document:plan#viewer`. It can be looked up from either end.
 //!
-//! INVARIANT: no answer depends on the order of the numbers or of the rows. What people see is ordered by name.
+//! INVARIANT: no result depends on the order of the keys or of the rows. Human-readable output is sorted by name.
 //!
-//! Reading cannot fail. An implementation that reads from the disk remembers its first failure for whoever began the
-//! evaluation, who must then drop the answer; a `Result` for every row would cost each check what only few tenants need.
+//! Reads are infallible. An implementation that reads from disk records its first error, and the caller that started
+//! the evaluation must then discard the result. Returning a `Result` for every row would slow every check for the sake
+//! of a few tenants.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -20,30 +22,30 @@ use portcullis_model::{
 
 use crate::{Bounds, Program};
 
-/// An object, interned. The wildcard of a type is one too, `user:*`.
+/// An interned object. A wildcard such as `user:*` is interned as an object too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectKey(pub u32);
 
-/// The name of a type, interned.
+/// An interned type name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TypeKey(pub u32);
 
-/// The name of a relation or permission, interned. The first numbers are the same everywhere.
+/// An interned relation or permission name. The first few keys are fixed in every snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RelationKey(pub u32);
 
 impl RelationKey {
     /// No relation: the object itself.
     pub const NONE: Self = Self(0);
-    /// `parent`, by which an object lies below another.
+    /// `parent`, which places an object below another in the hierarchy.
     pub const PARENT: Self = Self(1);
-    /// `member`, by which groups have members where there is no schema.
+    /// `member`, the group membership relation in a tenant without a schema.
     pub const MEMBER: Self = Self(2);
-    /// The names of the relations whose numbers are the same everywhere, but for the first, which has no name.
+    /// The names of the relations with fixed keys, except `NONE`, which has no name.
     pub const FIXED: [&str; 2] = ["parent", "member"];
 }
 
-/// An object, or those who stand in a relation to it. Nodes of the same relation are next to each other in order.
+/// An object or a userset. Nodes with the same relation sort next to each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeKey {
     /// The `member` of `group:eng#member`.
@@ -53,38 +55,38 @@ pub struct NodeKey {
 }
 
 impl NodeKey {
-    /// The least key.
+    /// The smallest key.
     pub const FIRST: Self = Self { relation: RelationKey(0), object: ObjectKey(0) };
-    /// The greatest key.
+    /// The largest key.
     pub const LAST: Self = Self { relation: RelationKey(u32::MAX), object: ObjectKey(u32::MAX) };
 
-    /// All usersets, from the first to the last.
+    /// The inclusive key range of all usersets.
     pub const USERSETS: [Self; 2] = [Self { relation: RelationKey(1), ..Self::FIRST }, Self::LAST];
 
-    /// The nodes of a relation, from the first to the last.
+    /// Returns the inclusive key range of the nodes with `relation`.
     pub fn all_of(relation: RelationKey) -> [Self; 2] {
         [Self::FIRST, Self::LAST].map(|end| Self { relation, object: end.object })
     }
 
-    /// The object itself.
+    /// Returns the node for the object itself.
     pub fn object(object: ObjectKey) -> Self {
         Self { relation: RelationKey::NONE, object }
     }
 }
 
-/// What a relationship holds under, by a number that no other relationship of the same snapshot has.
+/// Identifies the qualifier (caveat and expiry) of a relationship within a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QualifierKey(pub NonZeroU32);
 
-/// A role, interned.
+/// An interned role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RoleKey(pub u32);
 
-/// A grant, by a number that no other grant of the same snapshot has.
+/// Identifies a grant within a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GrantHandle(pub u32);
 
-/// A lock, by a number that no other lock of the same snapshot has.
+/// Identifies a lock within a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LockHandle(pub u32);
 
@@ -93,63 +95,63 @@ pub struct LockHandle(pub u32);
 pub struct Edge {
     /// The other end.
     pub node: NodeKey,
-    /// [`Bounds::YES`], or [`Bounds::MAYBE`] while it may be added or removed.
+    /// [`Bounds::YES`], or [`Bounds::MAYBE`] while a pending write may add or remove the relationship.
     pub certainty: Bounds,
-    /// What it holds under, if it does not hold always.
+    /// The caveat and expiry, if any.
     pub qualifier: Option<QualifierKey>,
 }
 
-/// A grant that holds, as far as checks see it.
+/// The fields of an active grant that checks need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GrantRow {
     /// The grant.
     pub handle: GrantHandle,
-    /// Who.
+    /// The subject that has the role.
     pub subject: NodeKey,
-    /// On what.
+    /// The object that the role is granted on.
     pub scope: ObjectKey,
     /// The role.
     pub role: RoleKey,
-    /// When it ends by itself.
+    /// The expiry time, if any.
     pub end: Option<Timestamp>,
-    /// [`Bounds::YES`], or [`Bounds::MAYBE`] while it may be added or removed.
+    /// [`Bounds::YES`], or [`Bounds::MAYBE`] while a pending write may add or remove the grant.
     pub certainty: Bounds,
 }
 
-/// A lock, as far as checks see it. When it ends by itself is none of their affair: its end gives access, so it counts until that
-/// is visible.
+/// The fields of a lock that checks need. The expiry time is omitted: removing a lock restores access, so a lock
+/// applies until its removal is visible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LockRow {
-    /// Whom or what it is on: an object, or a userset.
+    /// The locked object or userset.
     pub target: NodeKey,
     /// The lock.
     pub handle: LockHandle,
-    /// [`Bounds::YES`], or [`Bounds::MAYBE`] while it may be added or removed.
+    /// [`Bounds::YES`], or [`Bounds::MAYBE`] while a pending write may add or remove the lock.
     pub certainty: Bounds,
 }
 
-/// What is known of how risky a subject is.
+/// The risk score of a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scored {
-    /// This much.
+    /// The current score.
     At(RiskScore),
-    /// It may change, or be said for the first time.
+    /// A pending write may set or change the score.
     InDoubt,
 }
 
-/// One tenant at one revision.
+/// A view of one tenant at one revision.
 pub trait Snapshot {
-    /// The key of an object; `None` if nothing stored mentions it, as far as that is known.
+    /// Returns the key of an object, or `None` if the snapshot knows that no stored data mentions it.
     fn object(&self, object: &Object) -> Option<ObjectKey>;
-    /// The key of the wildcard of a type; `None` if nothing stored mentions it.
+    /// Returns the key of a type's wildcard, or `None` if no stored data mentions it.
     fn wildcard(&self, object_type: &TypeName) -> Option<ObjectKey>;
-    /// The key of a relation or permission; `None` if nothing stored mentions it.
+    /// Returns the key of a relation or permission, or `None` if no stored data mentions it.
     fn relation(&self, relation: &str) -> Option<RelationKey>;
-    /// The type of an object or a wildcard.
+    /// Returns the type of an object or a wildcard.
     fn type_of(&self, object: ObjectKey) -> TypeKey;
-    /// The schema, if there is one.
+    /// Returns the compiled schema, if there is one.
     fn program(&self) -> Option<&Program>;
-    /// The key of a subject; `None` if nothing stored mentions it.
+    /// Returns the key of a subject, or `None` if no stored data mentions it.
     fn subject(&self, subject: &Subject) -> Option<NodeKey> {
         match subject {
             Subject::Object(object) => self.object(object).map(NodeKey::object),
@@ -159,55 +161,55 @@ pub trait Snapshot {
             Subject::Wildcard(object_type) => self.wildcard(object_type).map(NodeKey::object),
         }
     }
-    /// The usersets of a relation that contain a subject directly, each once.
+    /// Returns the usersets with `relation` that directly contain `subject`, without duplicates.
     fn usersets_of(&self, subject: NodeKey, relation: RelationKey) -> impl Iterator<Item = Edge>;
-    /// The subjects that a userset contains directly, each once.
+    /// Returns the direct subjects of a userset, without duplicates.
     fn subjects_of(&self, userset: NodeKey) -> impl Iterator<Item = Edge>;
-    /// Those of the subjects of a userset that are usersets themselves.
+    /// Returns the direct subjects of a userset that are themselves usersets.
     fn usersets_in(&self, userset: NodeKey) -> impl Iterator<Item = Edge> {
         self.subjects_of(userset).filter(|edge| edge.node.relation != RelationKey::NONE)
     }
-    /// The relationship between a userset and a subject, if there is one; one that is being replaced comes twice.
+    /// Returns the relationship between a userset and a subject, if any. One that is being replaced appears twice.
     fn between(&self, userset: NodeKey, subject: NodeKey) -> impl Iterator<Item = Edge>;
-    /// What a relationship holds under.
+    /// Returns the caveat and expiry of a relationship.
     fn qualifier(&self, qualifier: QualifierKey) -> &Qualifier;
-    /// Whether there may be grants at all.
+    /// Returns whether the tenant may have any grants.
     fn has_grants(&self) -> bool;
-    /// The grants on an object itself.
+    /// Returns the grants directly on an object.
     fn grants_on(&self, scope: ObjectKey) -> impl Iterator<Item = GrantRow>;
-    /// How many grants there are on an object itself.
+    /// Returns the number of grants directly on an object.
     fn grants_on_count(&self, scope: ObjectKey) -> usize;
-    /// The grants of a subject itself.
+    /// Returns the grants made directly to a subject.
     fn grants_of(&self, subject: NodeKey) -> impl Iterator<Item = GrantRow>;
-    /// How many grants a subject itself has.
+    /// Returns the number of grants made directly to a subject.
     fn grants_of_count(&self, subject: NodeKey) -> usize;
-    /// The types and relations of the usersets that have grants, each once. Lookups only.
+    /// Returns the distinct types and relations of the usersets that have grants. Used only by lookups.
     fn granted_usersets(&self) -> Vec<(TypeKey, RelationKey)>;
-    /// Whether there may be locks at all.
+    /// Returns whether the tenant may have any locks.
     fn has_locks(&self) -> bool;
-    /// How risky a subject is held to be; `None` if nobody has said it.
+    /// Returns the risk score of a subject, or `None` if none was set.
     fn risk(&self, subject: &Object) -> Option<Scored>;
-    /// The locks on the nodes between two, both included, in no order.
+    /// Returns the locks on the nodes in an inclusive key range, in arbitrary order.
     fn locks(&self, ends: [NodeKey; 2]) -> impl Iterator<Item = LockRow>;
-    /// Whether a role holds a permission, by itself or by inheritance.
+    /// Returns whether a role has a permission, directly or by inheritance.
     fn holds(&self, role: RoleKey, object_type: &TypeName, permission: &PermissionName) -> Bounds;
-    /// Whether a role holds every permission of a type.
+    /// Returns whether a role has every permission of a type.
     fn holds_all(&self, role: RoleKey, object_type: &TypeName) -> Bounds;
-    /// Whether a role may hold every permission of a type.
+    /// Returns whether any role may have every permission of a type.
     fn names_all(&self, object_type: &TypeName) -> bool;
-    /// The permissions of a type that roles name, in order.
+    /// Returns the permissions of a type that roles list, sorted.
     fn named_permissions(&self, object_type: &TypeName) -> Vec<PermissionName>;
 
-    /// The name of a relation or permission. Explanations only.
+    /// Returns the name of a relation or permission. Used only by explanations.
     fn relation_name(&self, relation: RelationKey) -> Arc<str>;
-    /// What a node stands for, as text. Explanations only.
+    /// Returns the name of a node. Used only by explanations.
     fn name(&self, node: NodeKey) -> Arc<str>;
-    /// The id of a grant.
+    /// Returns the ID of a grant.
     fn grant_id(&self, grant: GrantHandle) -> GrantId;
-    /// A lock as it was made; `None` for one that is only about to be. Explanations only.
+    /// Returns the full lock, or `None` if its creation is still pending. Used only by explanations.
     fn lock(&self, lock: LockHandle) -> Option<Arc<Lock>>;
-    /// The id of a role. Explanations only.
+    /// Returns the ID of a role. Used only by explanations.
     fn role_id(&self, role: RoleKey) -> RoleId;
-    /// A role as it was written, if it exists. Explanations only.
+    /// Returns the definition of a role, if it exists. Used only by explanations.
     fn role(&self, role: &RoleId) -> Option<Arc<Role>>;
 }

@@ -1,4 +1,4 @@
-//! Cases that scripts and worlds made at random do not reach.
+//! Cases that the scripts and the random fixtures do not cover.
 
 mod basis;
 mod interval;
@@ -29,7 +29,7 @@ fn views_plan(id: &str, subject: &str) -> Fact {
     Fact::Grant(Box::new(grant(words, None, GrantState::Active).unwrap()))
 }
 
-/// Asks whether `user:u` may view `document:plan`.
+/// Runs `ask` with the query whether `user:u` may view `document:plan`.
 fn ask<T>(ask: impl FnOnce(Query<'_>) -> T) -> T {
     let (subject, permission) = ("user:u".parse().unwrap(), "view".parse().unwrap());
     let resource = "document:plan".parse().unwrap();
@@ -41,7 +41,7 @@ fn bounds(memory: &Memory) -> Bounds {
 }
 
 #[test]
-fn the_default_depth_is_the_limit_of_the_interface() {
+fn the_default_depth_is_the_api_limit() {
     let chain = |n: usize| is_in(&format!("group:g{}", n + 1), &format!("group:g{n}#member"));
     let groups = |count: usize| {
         let mut facts = vec![viewer(), is_in("group:g0", "user:u"), views_plan("g", "group:g0#member")];
@@ -54,13 +54,13 @@ fn the_default_depth_is_the_limit_of_the_interface() {
 }
 
 #[test]
-fn a_late_evaluation_ends() {
+fn an_evaluation_stops_at_its_deadline() {
     let memory = load(&(0..1_000).map(|n| is_in(&format!("group:g{n}"), "user:u")).collect::<Vec<_>>());
     let late = ask(|query| check(&memory, query, Some(CLOCK), &Budget::new(&|| true)));
     assert_eq!(late, Err(Error::DeadlineExceeded));
 }
 
-/// A subject in so many groups that they are no longer scanned, with the grant on the last.
+/// The subject is in more groups than the linear scan handles, and the grant is to the last one.
 #[test]
 fn many_groups_are_all_reached() {
     let mut facts: Vec<Fact> = (0..100).map(|n| is_in(&format!("group:g{n}"), "user:u")).collect();
@@ -70,7 +70,7 @@ fn many_groups_are_all_reached() {
 }
 
 #[test]
-fn the_side_with_fewer_grants_is_looked_at() {
+fn the_side_with_fewer_grants_is_scanned() {
     let mut facts = vec![viewer(), views_plan("mine", "user:u")];
     facts.extend((0..500).map(|n| views_plan(&format!("g{n}"), &format!("user:other{n}"))));
     let outcome = ask(|query| check(&load(&facts), query, Some(CLOCK), &Budget::new(&in_time))).unwrap();
@@ -85,13 +85,13 @@ fn scratch_carries_nothing_over() {
         let budget = Budget::new(&in_time);
         let outcome = ask(|query| check_with(&mut scratch, memory, query, Some(CLOCK), &budget)).unwrap();
         assert_eq!(outcome.bounds, expected);
-        // An evaluation that stops half way leaves nothing behind either.
+        // An aborted evaluation must not leave state behind either.
         let narrow = Budget { visited: 0, ..Budget::new(&in_time) };
         let _ = ask(|query| check_with(&mut scratch, memory, query, Some(CLOCK), &narrow));
     }
 }
 
-/// Neither do walks that are too long to scan, of which an index is kept.
+/// Walks too long for a linear scan build an index, which must not carry over either.
 #[test]
 fn scratch_carries_nothing_over_from_long_walks() {
     let groups = |subject: &str, kind: &str| -> Vec<Fact> {
@@ -108,9 +108,9 @@ fn scratch_carries_nothing_over_from_long_walks() {
     }
 }
 
-/// A group that is being left is certain no more, unless there is another, certain way into it, also a longer one.
+/// A membership with a pending change is uncertain unless another path, even a longer one, is certain.
 #[test]
-fn a_certain_way_beats_a_possible_one() {
+fn a_certain_path_beats_a_possible_one() {
     let mut memory = load(&[viewer(), views_plan("g", "group:target#member")]);
     memory.doubt(&is_in("group:target", "user:u"));
     assert_eq!(bounds(&memory), Bounds::MAYBE);
@@ -121,7 +121,7 @@ fn a_certain_way_beats_a_possible_one() {
 }
 
 #[test]
-fn explanations_are_bounded_and_say_so() {
+fn explanations_are_bounded_and_report_truncation() {
     let mut facts = vec![Fact::Role(role("viewer", &["folder#view"]).unwrap())];
     facts.extend((0..300).map(|n| views_plan(&format!("g{n:03}"), "user:u")));
     let explained = ask(|query| explain(&load(&facts), query, Some(CLOCK), &Budget::new(&in_time))).unwrap();
@@ -134,7 +134,7 @@ fn explanations_are_bounded_and_say_so() {
     assert!(explained.truncated && explained.steps.len() == 3);
 }
 
-/// The numbers that names have depend on the order of the facts; what people read must not.
+/// Interned keys depend on the order of the facts, but explanations must not.
 #[test]
 fn explanations_do_not_depend_on_the_order_of_facts() {
     let mut facts = vec![viewer(), views_plan("b", "group:b#member"), views_plan("a", "group:a#member")];
@@ -151,9 +151,9 @@ fn explanations_do_not_depend_on_the_order_of_facts() {
     assert_eq!(why(&denied), why(&turned));
 }
 
-/// Whichever way a question is decided, it is told on what the answer rests.
+/// Check, explain and trace all report the lock and the grant that determined the decision.
 #[test]
-fn it_is_told_whether_a_lock_takes_something_away_and_which_grant_gives() {
+fn outcome_reports_the_overriding_lock_and_the_allowing_grant() {
     let on = |target: &str| Fact::Lock(Box::new(lock("l", target, &[]).unwrap()));
     let (role, grant) = (viewer(), views_plan("g", "user:u"));
     for (facts, locked, by) in [

@@ -1,12 +1,12 @@
-//! What an answer was put together from: every relation and permission that was asked for on the way, each with its answer.
+//! Evaluation traces: every relation and permission evaluated for a check, each with its result.
 //!
-//! A trace is made by evaluating anew, downwards from the question. It stops where an evaluation does, at the first alternative
-//! that holds and at the first requirement that does not, and takes what it follows by name, so it is the same at every node for
-//! the same contents. Groups are followed upwards from the subject, so of those that a relation holds only the ones that the
-//! subject is in are told. What was told is not told again.
+//! A trace is built by evaluating the check again, top-down. It short-circuits like a check, at the first union operand
+//! that holds and the first intersection operand that does not. It follows edges in name order, so every node gives the
+//! same trace for the same data. Groups are collected upwards from the subject, so only those groups of a relation that
+//! contain the subject appear. A step that has already appeared is not expanded again.
 //!
-//! INVARIANT: the answer of a step is what the evaluation says of it there, with what it is being asked for by, and follows from
-//! the answers of the steps below it and from the relationships of its own object.
+//! INVARIANT: the result of a step is the evaluator's result at that point of the evaluation path, and follows from the
+//! results of its children and from the relationships of its own object.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,85 +24,84 @@ use crate::snapshot::{Edge, LockRow, NodeKey, ObjectKey, Snapshot};
 use crate::value::Value;
 use crate::walk::Scratch;
 
-/// How many steps a trace has at most.
+/// The maximum number of steps in a trace.
 const STEPS_MAX: usize = 1_000;
-/// How many steps of a trace lie within each other at most: what reads messages gives up on those that are nested a hundred deep,
-/// and a step is two.
+/// The maximum depth of a trace. Message decoders reject nesting of 100 levels, and each step takes two.
 const DEPTH_MAX: usize = 45;
 
-/// An answer, and what it was put together from.
+/// A decision and its trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Traced {
-    /// The answer, the same that [`check`](crate::check) gives.
+    /// The decision, which is the same as that of [`check`](crate::check).
     pub outcome: Outcome,
-    /// The question, and below it what was asked for.
+    /// The root step, which is the check itself.
     pub step: Step,
-    /// Whether steps were left out.
+    /// Whether steps were omitted.
     pub truncated: bool,
 }
 
-/// Something that was asked for.
+/// One subproblem in a trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
     /// The object.
     pub object: Arc<str>,
-    /// Its relation or permission, or the role of a grant on it.
+    /// The relation or permission, or the role of a grant on the object.
     pub name: Arc<str>,
-    /// What that is.
+    /// The kind of step.
     pub kind: StepKind,
-    /// The answer.
+    /// The result.
     pub answer: StepAnswer,
-    /// The caveats of the relationships of this object that were looked at.
+    /// The caveats evaluated on this object's relationships.
     pub caveats: Vec<CaveatStep>,
-    /// When the first of the relationships and grants ends that the answer comes from, if one does.
+    /// The earliest expiry among the relationships and grants that the result comes from, if any.
     pub expires: Option<Timestamp>,
-    /// Whether it was told before, or is what it is being asked for by, so that nothing is told below it.
+    /// Whether the step appeared earlier or is one of its own ancestors, in which case it has no children.
     pub repeated: bool,
-    /// What it was put together from.
+    /// The child steps.
     pub steps: Vec<Step>,
 }
 
-/// What was asked for.
+/// The kind of a trace step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StepKind {
     /// A relation.
     Relation,
-    /// A permission of the schema, or one that only roles name.
+    /// A permission of the schema, or one that only roles list.
     Permission,
-    /// A grant that joins subject and resource.
+    /// A grant that connects the subject to the resource.
     Grant(GrantId),
-    /// A lock that covers subject or resource, by its id, unless it is only about to be made.
+    /// A lock that covers the subject or the resource. The ID is `None` while its creation is pending.
     Lock(Option<LockId>),
 }
 
-/// What was answered.
+/// The result of a trace step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StepAnswer {
     /// No.
     No,
     /// Yes.
     Yes,
-    /// It depends on these parameters.
+    /// The result depends on these missing parameters.
     Conditional(BTreeSet<Arc<str>>),
-    /// It is being changed, or a caveat cannot be evaluated. The answer to the whole does not depend on it.
+    /// A write is pending, or a caveat failed. The overall decision does not depend on this step.
     Undecided,
 }
 
 /// A caveat that was evaluated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CaveatStep {
-    /// Its name.
+    /// The name of the caveat.
     pub name: CaveatName,
-    /// Its expression, if the schema has it.
+    /// The expression, if the schema has the caveat.
     pub expression: Option<String>,
-    /// What it was evaluated with.
+    /// The context that it was evaluated with.
     pub context: BTreeMap<Arc<str>, Said>,
-    /// What it says.
+    /// The result.
     pub answer: StepAnswer,
 }
 
-/// Decides one question and says what the answer was put together from. Like [`explain`](crate::explain), it may exceed a budget
-/// within which [`check`](crate::check) finds an allow first.
+/// Evaluates a check and returns its trace. Like [`explain`](crate::explain), it may exceed a budget within which
+/// [`check`](crate::check) finds an allow and stops early.
 pub fn trace<'a, S: Snapshot>(
     snapshot: &'a S,
     query: Query<'a>,
@@ -153,7 +152,8 @@ pub fn trace<'a, S: Snapshot>(
     Ok(Traced { outcome, step, truncated })
 }
 
-/// Adds the locks that cover subject or resource, up to one that certainly does, and returns whether any does.
+/// Adds a step for each lock that covers the subject or the resource, stopping after one that certainly does. Returns
+/// whether any does.
 fn locks<S: Snapshot>(joined: &mut Joined<'_, '_, S>, snapshot: &S, steps: &mut Vec<Step>) -> Result<Value, Error> {
     let (mut scratch, mut found) = (Scratch::default(), Vec::new());
     let mut visit = |row: LockRow, covers: Value| {
@@ -183,18 +183,18 @@ fn locks<S: Snapshot>(joined: &mut Joined<'_, '_, S>, snapshot: &S, steps: &mut 
     Ok(locked)
 }
 
-/// A trace that is under way.
+/// A trace being built.
 pub(crate) struct Tracer<'m, 'a, 'b, S> {
     members: &'m mut Members<'a, 'b, S>,
-    /// How many more steps are told.
+    /// The number of steps that may still be added.
     left: usize,
     depth: usize,
     truncated: bool,
-    /// What was told, and when the first of the relationships ends that it comes from.
+    /// The steps traced so far, each with its result and earliest expiry.
     known: BTreeMap<(ObjectKey, ItemKey), (Value, Option<Timestamp>)>,
 }
 
-/// What a step was put together from so far.
+/// The parts of a step collected so far.
 #[derive(Default)]
 struct Made {
     steps: Vec<Step>,
@@ -203,7 +203,8 @@ struct Made {
 }
 
 impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
-    /// Traces a relation or permission of an object in at most `most` steps; returns whether there were more, too.
+    /// Traces a relation or permission of an object in at most `most` steps, and returns whether the trace was
+    /// truncated.
     pub(crate) fn trace(
         members: &'m mut Members<'a, 'b, S>,
         (object, name, item): (ObjectKey, Arc<str>, ItemKey),
@@ -369,13 +370,13 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
         Ok(value)
     }
 
-    /// Looks whether a relationship holds.
+    /// Evaluates a relationship and counts the visit.
     fn look(&mut self, edge: &Edge) -> Result<Held, Error> {
         self.members.meter.visit()?;
         Ok(self.members.conditions.held(self.members.snapshot, edge))
     }
 
-    /// Notes on what a relationship depends, where that matters.
+    /// Records the caveat of a relationship, and its expiry if the relationship may hold.
     fn note(&self, edge: &Edge, held: &Held, so_far: &mut Made) {
         let snapshot = self.members.snapshot;
         let Some(qualifier) = edge.qualifier.map(|key| snapshot.qualifier(key)) else { return };
@@ -387,7 +388,7 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
             let is_used = |name: &Arc<str>| program.is_none_or(|program| program.referenced().any(|one| one == name));
             let given =
                 program.and_then(|program| self.members.conditions.given(snapshot, program)).unwrap_or_default();
-            // What the relationship says counts before what the question says.
+            // The relationship's context takes precedence over the request's.
             let context = given.fields().iter().chain(caveat.context.fields()).filter(|(name, _)| is_used(name));
             let context = context.map(|(name, value)| (Arc::clone(name), value.clone())).collect();
             let expression = program.map(|program| program.expression().trim().to_owned());

@@ -1,20 +1,20 @@
-//! Answers with conditions, between two bounds.
+//! Three-valued results with lower and upper bounds.
 //!
-//! A condition holds, fails, or lacks parameters. So there are three answers, in the order no, conditional, yes: what
-//! either of two alternatives gives is the greater answer, what both must give is the lesser, and what excludes is turned
-//! round. Each of these keeps the order, so bounds on what goes in give bounds on what comes out.
+//! A caveat holds, fails, or lacks parameters, so there are three results, ordered no < conditional < yes. A union
+//! takes the maximum, an intersection takes the minimum, and an exclusion negates the excluded side. Each operation is
+//! monotone in its operands (reversed for the excluded side), so bounds on the inputs give bounds on the output.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::bounds::Bounds;
 
-/// One of the three answers.
+/// A three-valued result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Truth {
     #[default]
     No,
-    /// It depends on parameters that are missing.
+    /// The result depends on missing parameters.
     Conditional,
     Yes,
 }
@@ -29,19 +29,19 @@ impl Truth {
     }
 }
 
-/// The names of parameters, shared because values are copied on the way up.
+/// Parameter names, shared because values are cloned as they propagate upwards.
 pub(crate) type Names = Option<Arc<BTreeSet<Arc<str>>>>;
 
-/// An answer between two bounds.
+/// A three-valued result with a lower and an upper bound.
 ///
-/// INVARIANT: the lower bound is not above the upper one. Names are there exactly if one of them is conditional.
+/// INVARIANT: `lower <= upper`, and `missing` is set if and only if one of the bounds is conditional.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Value {
     pub(crate) lower: Truth,
     pub(crate) upper: Truth,
-    /// The parameters on which it depends.
+    /// The missing parameters that the result depends on.
     pub(crate) missing: Names,
-    /// Whether these may become others although both bounds are conditional.
+    /// Whether the set of missing parameters may still change, even though both bounds are conditional.
     pub(crate) doubted: bool,
 }
 
@@ -49,7 +49,7 @@ impl Value {
     pub(crate) const YES: Self = Self { lower: Truth::Yes, upper: Truth::Yes, missing: None, doubted: false };
     pub(crate) const NO: Self = Self { lower: Truth::No, upper: Truth::No, missing: None, doubted: false };
 
-    /// Depends on parameters.
+    /// Creates a result that depends on missing parameters.
     pub(crate) fn conditional(missing: BTreeSet<Arc<str>>) -> Self {
         Self { lower: Truth::Conditional, upper: Truth::Conditional, missing: Some(Arc::new(missing)), doubted: false }
     }
@@ -66,38 +66,38 @@ impl Value {
         Self::of(lower, upper, [self, other])
     }
 
-    /// What is not taken away by another.
+    /// Returns `self && !other`.
     pub(crate) fn without(self, other: Self) -> Self {
         let (lower, upper) = (other.upper.turned(), other.lower.turned());
         self.and(Self { lower, upper, ..other })
     }
 
-    /// More cannot come of any alternative.
+    /// Returns whether the result is certainly yes, so that a union can stop.
     pub(crate) fn is_yes(&self) -> bool {
         self.lower == Truth::Yes
     }
 
-    /// Nothing can come of it.
+    /// Returns whether the result is certainly no.
     pub(crate) fn is_no(&self) -> bool {
         self.upper == Truth::No
     }
 
-    /// What is certain and what is possible, whatever the parameters turn out to be.
+    /// Returns boolean bounds that hold for any values of the missing parameters.
     pub(crate) fn bounds(&self) -> Bounds {
         Bounds { lower: self.lower == Truth::Yes, upper: self.upper != Truth::No }
     }
 
-    /// The same where a yes is needed: what depends on parameters is none.
+    /// Returns boolean bounds that treat conditional as no, for callers that need a definite yes.
     pub(crate) fn held(&self) -> Bounds {
         Bounds { lower: self.lower == Truth::Yes, upper: self.upper == Truth::Yes }
     }
 
-    /// Whether it depends on parameters for certain, so that it is an answer.
+    /// Returns whether the result is certainly conditional, which makes it final.
     pub(crate) fn is_conditional(&self) -> bool {
         self.lower == Truth::Conditional && self.upper == Truth::Conditional && !self.doubted
     }
 
-    /// What comes of two values.
+    /// Combines the missing parameters of two operands into a result with the given bounds.
     #[inline]
     fn of(lower: Truth, upper: Truth, parts: [Self; 2]) -> Self {
         if parts.iter().all(|part| part.missing.is_none()) {
@@ -106,7 +106,7 @@ impl Value {
         Self::of_conditional(lower, upper, parts)
     }
 
-    /// What comes of two values of which one depends on parameters.
+    /// The slow path of `of`, for when an operand has missing parameters.
     fn of_conditional(lower: Truth, upper: Truth, parts: [Self; 2]) -> Self {
         if lower != Truth::Conditional && upper != Truth::Conditional {
             return Self { lower, upper, missing: None, doubted: false };
@@ -149,7 +149,7 @@ mod tests {
         pairs.flat_map(|(lower, upper)| ["x", "y"].map(|name| between(lower, upper, name))).collect()
     }
 
-    /// The answers that lie within a value.
+    /// Returns the exact results that lie between the bounds of `value`.
     fn within(value: &Value) -> Vec<Value> {
         let inside = TRUTHS.into_iter().filter(|truth| value.lower <= *truth && *truth <= value.upper);
         let names = value.missing.clone();
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_goes_in_lies_between_the_bounds_that_come_out() {
+    fn operators_give_sound_and_tight_bounds() {
         let operators: [fn(Value, Value) -> Value; 3] = [Value::or, Value::and, Value::without];
         for (one, other) in all().iter().flat_map(|one| all().into_iter().map(move |other| (one.clone(), other))) {
             for operator in operators {
@@ -170,7 +170,7 @@ mod tests {
                 let answers: Vec<Value> = answers.map(|(a, b)| operator(a, b)).collect();
                 assert_eq!(answers.iter().map(|answer| answer.lower).min(), Some(bounds.lower));
                 assert_eq!(answers.iter().map(|answer| answer.upper).max(), Some(bounds.upper));
-                // Where the answer is that it depends, it depends on the same whatever comes.
+                // A final conditional result has the same missing parameters however the inputs resolve.
                 let is_same = |answer: &Value| answer.is_conditional() && answer.missing == bounds.missing;
                 assert!(!bounds.is_conditional() || answers.iter().all(is_same), "{one:?} {other:?}");
             }
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_those_that_matter() {
+    fn only_relevant_parameters_are_reported_missing() {
         let of = |names: &[&str]| Value::conditional(names.iter().map(|name| Arc::from(*name)).collect());
         assert_eq!(of(&["x"]).or(of(&["y"])), of(&["x", "y"]));
         assert_eq!(of(&["x"]).and(of(&["y"])), of(&["x", "y"]));

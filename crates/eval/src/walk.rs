@@ -1,8 +1,9 @@
-//! Walking upwards: from a subject through its groups, from a resource through its ancestors.
+//! Upward traversal: from a subject through its groups, and from a resource through its ancestors.
 //!
-//! What is certain is walked first, what is uncertain or conditional after it. So a node is certain exactly if it was
-//! reached in the first part, though an uncertain way to it may be shorter. In the second part a node may be reached
-//! again by a better way, and is left again then; a value can become better only a few times, so the walk ends.
+//! Certain edges are walked first, and uncertain or conditional ones second. A node is therefore certain if and only if
+//! it was reached in the first phase, even if an uncertain path to it is shorter. In the second phase a node may be
+//! reached again with a better value and is then expanded again. A value can improve only a few times, so the walk
+//! terminates.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,7 +14,7 @@ use crate::members::Memory;
 use crate::snapshot::{Edge, NodeKey, RelationKey, Snapshot};
 use crate::value::Value;
 
-/// Memory that evaluations use again, so that they need not ask for it each time. No answer depends on what is left in it.
+/// Buffers that evaluations reuse to avoid allocation. No result depends on their previous contents.
 #[derive(Debug, Default)]
 pub struct Scratch {
     pub(crate) subjects: Reached,
@@ -21,28 +22,28 @@ pub struct Scratch {
     pub(crate) members: Memory,
 }
 
-/// What was reached, in the order of its distance, and from where.
+/// The nodes reached by a walk, in order of distance, with their predecessors.
 #[derive(Debug, Default)]
 pub(crate) struct Reached {
-    /// The nodes, each once; a loop in the data ends where it repeats.
+    /// The nodes, without duplicates, so that a cycle in the data ends where it repeats.
     pub(crate) nodes: Vec<NodeKey>,
-    /// How many of the nodes, from the first, are certain.
+    /// The number of leading nodes that are certain.
     certain: usize,
-    /// What the others are.
+    /// The values of the remaining nodes.
     others: Vec<Value>,
-    /// For each node the one that led to it, by position, and the length of the way; a start leads to itself.
+    /// For each node, the position of its predecessor and the path length. A start node is its own predecessor.
     from: Vec<(usize, u32)>,
     /// The positions of the nodes, when there are too many to scan.
     positions: BTreeMap<NodeKey, usize>,
-    /// Steps that are not certain, from nodes that are.
+    /// Uncertain edges that leave certain nodes.
     uncertain: Vec<(usize, NodeKey, Value)>,
 }
 
-/// Up to this many nodes a scan is quicker than a sorted map.
+/// Up to this many nodes, a linear scan is faster than a sorted map.
 const SCAN_MAX: usize = 32;
 
 impl Reached {
-    /// Whether a node was reached.
+    /// Returns whether a node was reached, and with what certainty.
     pub(crate) fn value(&self, node: NodeKey) -> Value {
         match self.position(node) {
             Some(position) => self.value_at(position),
@@ -57,9 +58,9 @@ impl Reached {
         }
     }
 
-    /// The way from a start to a node that was reached, both included.
+    /// Returns the path from a start node to a reached node, including both.
     pub(crate) fn way_to(&self, node: NodeKey) -> Vec<NodeKey> {
-        let mut position = self.position(node).expect("INVARIANT: only ways to nodes that were reached are asked for");
+        let mut position = self.position(node).expect("INVARIANT: paths are requested only for reached nodes");
         let mut way = vec![node];
         while self.from[position].0 != position {
             position = self.from[position].0;
@@ -69,7 +70,8 @@ impl Reached {
         way
     }
 
-    /// Reaches all that can be reached from `starts`, which are certain; returns whether it did, or came upon too many.
+    /// Visits every node reachable from `starts`, which are certain. Returns false if it stopped at more than `most`
+    /// nodes.
     pub(crate) fn walk<I: Iterator<Item = Edge>>(
         &mut self,
         starts: impl IntoIterator<Item = NodeKey>,
@@ -118,7 +120,7 @@ impl Reached {
         Ok(true)
     }
 
-    /// Takes an uncertain step; returns the position of the node if more is known of it now.
+    /// Follows an uncertain edge. Returns the position of the node if its value improved.
     fn improve(&mut self, from: usize, node: NodeKey, value: Value, meter: &Meter<'_>) -> Result<Option<usize>, Error> {
         self.step(from, node, meter)?;
         let position = self.position(node).expect("INVARIANT: a step reaches its node");
@@ -173,7 +175,7 @@ impl Reached {
     }
 }
 
-/// The type whose wildcard stands for a subject among others.
+/// Returns the type of the wildcard that matches `subject`.
 pub(crate) fn wildcard_of(subject: &Subject) -> Option<&TypeName> {
     match subject {
         Subject::Object(object) => Some(&object.object_type),
@@ -182,14 +184,14 @@ pub(crate) fn wildcard_of(subject: &Subject) -> Option<&TypeName> {
     }
 }
 
-/// The groups that contain a subject directly, where there is no schema.
+/// Returns the groups that directly contain a subject, in a tenant without a schema.
 pub(crate) fn groups_of<S: Snapshot>(snapshot: &S, subject: NodeKey) -> impl Iterator<Item = Edge> {
     snapshot.usersets_of(subject, RelationKey::MEMBER)
 }
 
-/// The parents of an object.
+/// Returns the parents of an object.
 pub(crate) fn parents_of<S: Snapshot>(snapshot: &S, object: NodeKey) -> impl Iterator<Item = Edge> {
     let parents = snapshot.subjects_of(NodeKey { relation: RelationKey::PARENT, object: object.object });
-    // Scopes are objects.
+    // Only objects can be scopes, not usersets.
     parents.filter(|edge| edge.node.relation == RelationKey::NONE)
 }

@@ -1,7 +1,8 @@
-//! Locks: what they cover is denied, whatever joins the two.
+//! Locks, which deny access regardless of relationships and grants.
 //!
-//! A lock covers a subject that is its target, a userset of it, or in it by the rules for the subject of a grant; and a resource
-//! that is its target, or lies below it as below the scope of a grant.
+//! A lock covers a subject that is its target, is a userset of its target, or is a member of its target by the same
+//! rules as for the subject of a grant. It covers a resource that is its target or a descendant of it, by the same
+//! rules as for the scope of a grant.
 
 use portcullis_model::{Object, Subject};
 
@@ -14,7 +15,7 @@ use crate::snapshot::{Edge, LockRow, NodeKey, RelationKey, Snapshot};
 use crate::value::Value;
 use crate::walk::{self, Scratch};
 
-/// Whether a lock covers a subject or a resource, so that the one may do nothing with the other.
+/// Returns whether a lock covers the subject or the resource, which denies the subject all access to the resource.
 pub fn locked<'a, S: Snapshot>(
     snapshot: &'a S,
     (subject, resource): (&'a Subject, &'a Object),
@@ -29,7 +30,7 @@ pub fn locked<'a, S: Snapshot>(
 }
 
 impl<S: Snapshot> Joined<'_, '_, S> {
-    /// Whether a lock covers the subject or the resource.
+    /// Returns whether a lock covers the subject or the resource.
     pub(crate) fn locked(&mut self, scratch: &mut Scratch) -> Result<Value, Error> {
         if !self.snapshot.has_locks() {
             return Ok(Value::NO);
@@ -53,7 +54,8 @@ impl<S: Snapshot> Joined<'_, '_, S> {
         Ok(locked)
     }
 
-    /// Shows `visit` every lock that covers the subject, and how certainly it does, until it has seen enough.
+    /// Calls `visit` with each lock that covers the subject, and the certainty that it does, until `visit` returns
+    /// true.
     pub(crate) fn subject_locks(
         &mut self,
         scratch: &mut Scratch,
@@ -97,7 +99,7 @@ impl<S: Snapshot> Joined<'_, '_, S> {
         Ok(())
     }
 
-    /// The same for the locks that cover the resource.
+    /// Like `subject_locks`, for the locks that cover the resource.
     pub(crate) fn resource_locks(
         &mut self,
         scratch: &mut Scratch,

@@ -1,8 +1,8 @@
-//! What an answer about a resource may depend on, whoever asks and whatever for.
+//! The dependency set of a resource: the data that a check on it may depend on, for any subject and permission.
 //!
-//! Whoever wants to know when the answers have changed need not ask again after every change: from the resource over the
-//! subjects of its relationships and grants, and from what is locked, only so many objects are reached. What is said of any
-//! other object matters to no answer, and cannot make it matter.
+//! A caller that tracks changes in access need not re-evaluate after every write. Only a limited set of objects is
+//! reachable from the resource and from lock targets, through the subjects of relationships and grants. A write about
+//! any other object affects no result and cannot add that object to the set.
 
 use std::collections::{BTreeSet, HashSet};
 use std::hash::BuildHasher;
@@ -14,41 +14,41 @@ use portcullis_model::{Object, Subject, Timestamp, TypeName};
 use crate::budget::{Budget, Error, Meter};
 use crate::snapshot::{NodeKey, ObjectKey, RelationKey, Snapshot};
 
-/// What answers about one resource may depend on.
+/// The data that checks on one resource may depend on.
 #[derive(Clone, Debug, Default)]
 pub struct Basis {
-    /// The hashes of the names of the objects: there may be very many, and to count one too many does no harm.
+    /// Hashes of the object names. There may be very many objects, and a false positive is harmless.
     objects: HashSet<u64, FixedState>,
     types: BTreeSet<TypeName>,
     ends: BTreeSet<Timestamp>,
 }
 
 impl Basis {
-    /// Collects it. The budget is that of a lookup.
+    /// Collects the dependency set of `resource`. `budget` is that of a lookup.
     pub fn of<S: Snapshot>(snapshot: &S, resource: &Object, budget: &Budget<'_>) -> Result<Self, Error> {
         let mut basis = Self::default();
-        // Nothing may be stored about it yet.
+        // The resource may have no stored data yet.
         basis.add(&resource.to_string());
         basis.below(snapshot, snapshot.object(resource), budget)?;
         Ok(basis)
     }
 
-    /// Whether an answer may depend on the relationships of an object, or on the grants on it.
+    /// Returns whether a result may depend on the relationships of `object` or on the grants on it.
     pub fn holds(&self, object: &Object) -> bool {
         self.objects.contains(&hash(&object.to_string()))
     }
 
-    /// Whether an answer may be about a subject, and depend on what is known of it.
+    /// Returns whether a result may concern `subject`, and so depend on its attributes.
     pub fn is_about(&self, subject: &Object) -> bool {
         self.holds(subject) || self.objects.contains(&hash(&Subject::Wildcard(subject.object_type.clone()).to_string()))
     }
 
-    /// The types of all whom an answer may be about.
+    /// Returns the types of all subjects that a result may concern.
     pub fn types(&self) -> &BTreeSet<TypeName> {
         &self.types
     }
 
-    /// When the next relationship or grant behind a time ends by itself.
+    /// Returns the earliest expiry of a relationship or grant after the time `behind`.
     pub fn next_end(&self, behind: Timestamp) -> Option<Timestamp> {
         self.ends.range((Bound::Excluded(behind), Bound::Unbounded)).next().copied()
     }
@@ -101,7 +101,7 @@ fn hash(name: &str) -> u64 {
     FixedState::default().hash_one(name)
 }
 
-/// The relations that an object may have subjects in.
+/// Returns the relations in which an object may have subjects.
 fn relations<S: Snapshot>(snapshot: &S, object: ObjectKey) -> impl Iterator<Item = RelationKey> {
     let program = snapshot.program();
     let plain = program.is_none().then_some([RelationKey::PARENT, RelationKey::MEMBER]);

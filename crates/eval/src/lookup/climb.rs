@@ -1,4 +1,4 @@
-//! From a subject upwards to the resources on which it may have a permission.
+//! Walks upwards from a subject to the resources on which it may have a permission.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -12,7 +12,7 @@ use crate::joined::known_outside;
 use crate::snapshot::{NodeKey, ObjectKey, RelationKey, Snapshot};
 use crate::walk;
 
-/// Collects the ids of the resources that may be an answer, in order, each once. The budget is that of the whole.
+/// Collects the IDs of the candidate resources, sorted and without duplicates. `budget` applies to the whole traversal.
 pub fn resource_candidates<S: Snapshot>(
     snapshot: &S,
     query: ResourceQuery<'_>,
@@ -43,7 +43,7 @@ pub fn resource_candidates<S: Snapshot>(
         found.extend(objects.filter_map(|object| id_of(&snapshot.name(NodeKey::object(object)))));
     }
     found.extend(climb.by_grants(query)?);
-    // Something may hold of itself although nothing is stored about it.
+    // An object may have a permission on itself even if nothing is stored about it.
     match query.subject {
         Subject::Object(object) | Subject::Userset { object, .. } if object.object_type == *query.object_type => {
             found.insert(object.key.clone());
@@ -56,7 +56,7 @@ pub fn resource_candidates<S: Snapshot>(
 struct Climb<'a, 'b, S> {
     snapshot: &'a S,
     meter: Meter<'b>,
-    /// The subject, and what it may be in.
+    /// The subject and the usersets that may contain it.
     reached: HashSet<NodeKey, FixedState>,
     waiting: Vec<NodeKey>,
 }
@@ -68,7 +68,7 @@ impl<S: Snapshot> Climb<'_, '_, S> {
         }
     }
 
-    /// Where there is no schema: the groups, and theirs.
+    /// Collects groups transitively, for a tenant without a schema.
     fn groups(&mut self) -> Result<(), Error> {
         let snapshot = self.snapshot;
         while let Some(node) = self.waiting.pop() {
@@ -98,7 +98,7 @@ impl<S: Snapshot> Climb<'_, '_, S> {
         Ok(())
     }
 
-    /// The resources on and below the scopes of grants to what was reached.
+    /// Returns the resources at or below the scopes of grants to the reached nodes.
     fn by_grants(&mut self, query: ResourceQuery<'_>) -> Result<Vec<ObjectId>, Error> {
         let snapshot = self.snapshot;
         let mut scopes: HashSet<ObjectKey, FixedState> = HashSet::default();

@@ -1,4 +1,4 @@
-//! From a resource downwards to the subjects that may have a permission on it.
+//! Walks downwards from a resource to the subjects that may have a permission on it.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -12,8 +12,8 @@ use crate::program::{Expr, Kind, Program};
 use crate::snapshot::{NodeKey, ObjectKey, RelationKey, Snapshot};
 use crate::walk;
 
-/// Collects the subjects that may be an answer, and those that a wildcard may have to exclude. The budget is that of the
-/// whole.
+/// Collects the candidate subjects, including those that may have to be excluded from a wildcard. `budget` applies to
+/// the whole traversal.
 pub fn subject_candidates<S: Snapshot>(
     snapshot: &S,
     query: SubjectQuery<'_>,
@@ -36,12 +36,12 @@ pub fn subject_candidates<S: Snapshot>(
     descent.all()?;
     let mut found = descent.matching(query);
     if found.1 && snapshot.has_locks() {
-        // Whoever is locked is none of those that a wildcard stands for.
+        // Locked subjects must be excluded from the wildcard.
         snapshot.locks([NodeKey::FIRST, NodeKey::LAST]).for_each(|row| descent.arrive(row.target));
         descent.all()?;
         found = descent.matching(query);
     }
-    // Something may hold of itself although nothing is stored about it.
+    // An object may have a permission on itself even if nothing is stored about it.
     if query.resource.object_type == *query.subject_type {
         found.0.insert(query.resource.key.clone());
     }
@@ -64,7 +64,7 @@ impl<S: Snapshot> Descent<'_, '_, S> {
         }
     }
 
-    /// The subjects of grants on the resource and its ancestors.
+    /// Adds the subjects of grants on the resource and its ancestors.
     fn by_grants(&mut self, query: SubjectQuery<'_>, resource: Option<ObjectKey>) -> Result<(), Error> {
         let snapshot = self.snapshot;
         let mut scopes: HashSet<ObjectKey, FixedState> = resource.into_iter().collect();
@@ -128,7 +128,7 @@ impl<S: Snapshot> Descent<'_, '_, S> {
                     self.arrive(NodeKey { relation: arrow.target, object });
                 }
             }
-            // What subtracts counts too: it is what a wildcard excludes.
+            // The excluded side is followed too, because it gives the exceptions to a wildcard.
             Expr::Union(operands) | Expr::Intersection(operands) => {
                 for operand in operands {
                     self.expr(program, object, operand)?;
@@ -143,7 +143,7 @@ impl<S: Snapshot> Descent<'_, '_, S> {
         Ok(())
     }
 
-    /// The ids of those that were reached and are what is asked for, and whether a wildcard is among them.
+    /// Returns the IDs of the reached nodes that match the query, and whether a wildcard was reached.
     fn matching(&self, query: SubjectQuery<'_>) -> (BTreeSet<ObjectId>, bool) {
         let snapshot = self.snapshot;
         let wildcard = snapshot.wildcard(query.subject_type).map(NodeKey::object);

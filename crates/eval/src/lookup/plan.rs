@@ -1,4 +1,5 @@
-//! What may make a subject have a permission, by a schema: which relations and permissions lead up to it.
+//! The plan of a resource lookup: the relations and permissions in the schema that can lead to the requested
+//! permission.
 
 use std::collections::{HashMap, HashSet};
 
@@ -8,27 +9,27 @@ use portcullis_schema::Mode;
 use crate::program::{Expr, ItemKey, Kind, Program};
 use crate::snapshot::{NodeKey, RelationKey, Snapshot};
 
-/// From an object over relations to others.
+/// The relations that an arrow follows.
 type Steps<'a> = &'a [(RelationKey, Mode)];
 
-/// What leads up to some items, and how.
+/// The reverse dependency edges that lead to a set of items.
 ///
-/// Of what has to hold together one part is enough to follow, since an answer needs them all.
+/// Following one operand of an intersection is enough, because a result must satisfy all of them.
 pub(super) struct Plan<'a> {
     program: &'a Program,
     relevant: HashSet<ItemKey, FixedState>,
-    /// The names of the relations that matter.
+    /// The names of the relevant relations.
     relations: Vec<RelationKey>,
-    /// The permissions that hold where an item of the same object does.
+    /// For each item, the permissions on the same object that are computed from it.
     computed: HashMap<ItemKey, Vec<ItemKey>, FixedState>,
-    /// The permissions that hold where an item of this name does on the object at the end of an arrow.
+    /// For each name, the permissions with an arrow that targets it.
     arrows: HashMap<RelationKey, Vec<(ItemKey, Steps<'a>)>, FixedState>,
     /// The permissions that an object has on itself.
     itself: Vec<ItemKey>,
 }
 
 impl<'a> Plan<'a> {
-    /// What leads up to `items`.
+    /// Builds the plan for `items`.
     pub(super) fn new(program: &'a Program, items: Vec<ItemKey>) -> Self {
         let mut plan = Self {
             program,
@@ -75,18 +76,18 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// The relations over which subjects are followed upwards.
+    /// Returns the relations over which subjects are followed upwards.
     pub(super) fn relations(&self) -> &[RelationKey] {
         &self.relations
     }
 
-    /// Whether a node is one that leads to what is asked for.
+    /// Returns whether `node` can lead to a requested item.
     pub(super) fn is_relevant<S: Snapshot>(&self, snapshot: &S, node: NodeKey) -> bool {
         let item = self.program.item_of(snapshot.type_of(node.object), node.relation);
         item.is_some_and(|item| self.relevant.contains(&item))
     }
 
-    /// The nodes that may hold for a subject because another does; each visit of a row is told to `visit`.
+    /// Returns the nodes that may contain a subject because `node` does. Calls `visit` for each row visited.
     pub(super) fn above<S: Snapshot, E>(
         &self,
         snapshot: &S,
@@ -126,7 +127,8 @@ impl<'a> Plan<'a> {
         Ok(above)
     }
 
-    /// What the subjects of a relation that an arrow follows may be of their objects: these themselves, or usersets of them.
+    /// Returns the subject relations allowed on a relation that an arrow follows: none (plain objects), and each
+    /// userset relation.
     fn ends_of(&self, relation: RelationKey) -> Vec<RelationKey> {
         let followed = self.program.items().filter(|(_, item)| item.name == relation);
         let usersets = followed.flat_map(|(key, _)| self.program.leads_to(key));

@@ -1,4 +1,4 @@
-//! What is said of something outside the basis of an answer changes no answer.
+//! Writes outside a resource's dependency set change no decision.
 
 use std::cell::Cell;
 
@@ -21,7 +21,7 @@ fn granted(subject: &str, scope: &str, end: Option<Timestamp>) -> Fact {
 }
 
 #[test]
-fn what_lies_outside_changes_nothing() {
+fn writes_outside_the_basis_change_nothing() {
     let (counts, outside, inside) = (Counts::default(), Cell::new(0), Cell::new(0));
     let more = prop_oneof![
         3 => tuple().prop_map(|tuple| (tuple.relationship.resource.clone(), Fact::Tuple(tuple))),
@@ -59,11 +59,11 @@ fn what_lies_outside_changes_nothing() {
     });
     tested.unwrap();
     println!("{} outside, {} inside", outside.get(), inside.get());
-    assert!(outside.get() > 1_000 && inside.get() > 1_000, "the worlds are too small, or too large");
+    assert!(outside.get() > 1_000 && inside.get() > 1_000, "the fixtures are too small or too large");
 }
 
 #[test]
-fn the_next_end_is_that_of_what_matters() {
+fn next_end_considers_only_the_basis() {
     let tuples = [
         "group:a#member@user:u[expiration:1970-01-01T00:00:05Z]",
         "group:b#member@user:v",
@@ -81,7 +81,7 @@ fn the_next_end_is_that_of_what_matters() {
     assert!(holds("document:d") && holds("folder:f") && holds("group:a") && !holds("group:b") && !holds("folder:g"));
 }
 
-/// Without a schema, too.
+/// The same property for a tenant without a schema.
 #[test]
 fn a_grant_outside_changes_nothing() {
     let tested = runner(300).run(&world(), |facts| {

@@ -1,4 +1,4 @@
-//! Bounds: whichever of the pending changes are shown, the answer lies between them, and they are no wider than that.
+//! Bounds are sound and tight: whichever pending changes become visible, the decision lies between them.
 
 use std::cell::Cell;
 
@@ -10,7 +10,7 @@ use super::worlds::{CLOCK, in_time, load, questions, runner, world};
 use crate::memory::Fact;
 use crate::{Bounds, Budget, Query, check, explain, permissions};
 
-/// Every subset of what is pending, the empty one first and the whole one last, on top of what is certain.
+/// Returns the certain facts combined with each subset of the pending ones, from the empty subset to the full one.
 fn prefixes(certain: &[Fact], pending: &[Fact]) -> Vec<Vec<Fact>> {
     let subsets = 0..1_usize << pending.len();
     let shown = |subset: usize| {
@@ -53,7 +53,7 @@ fn every_order_of_pending_changes_lies_between_the_bounds() {
             for answer in &answers {
                 prop_assert!(bounds.lower <= answer.lower && answer.upper <= bounds.upper, "{bounds:?} {answer:?}");
             }
-            // Where nothing takes away, the extremes are shown by none and by all of the changes.
+            // Without locks, the extremes are reached by applying none and all of the changes.
             prop_assert!(takes_away || bounds.lower == answers.first().unwrap().lower);
             prop_assert!(takes_away || bounds.upper == answers.last().unwrap().upper);
             let settled = answers.iter().all(|answer| answer.decided().is_some());
@@ -68,5 +68,5 @@ fn every_order_of_pending_changes_lies_between_the_bounds() {
     tested.unwrap();
     let (decided, by_pending, by_time) = (decided.get(), by_pending.get(), by_time.get());
     println!("{decided} decided, {by_pending} undecided by pending changes, {by_time} by time too");
-    assert!(by_pending * 100 / (decided + by_pending + by_time) >= 3, "what is pending hardly matters");
+    assert!(by_pending * 100 / (decided + by_pending + by_time) >= 3, "pending changes affect too few checks");
 }

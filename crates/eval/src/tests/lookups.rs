@@ -1,4 +1,4 @@
-//! Lookups find what checks allow, all of it and nothing else.
+//! Lookups return exactly what checks allow.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,7 @@ use crate::{
 
 const NOW: Circumstances<'_> = Circumstances { clock: Some(CLOCK), context: None };
 
-/// The objects of the worlds, and some that nothing mentions.
+/// The objects in the fixtures, plus some that no data mentions.
 const OBJECTS: [(&str, &[&str]); 5] = [
     ("user", &["u0", "u1", "u2", "stranger"]),
     ("team", &["t0", "t1", "none"]),
@@ -41,7 +41,7 @@ pub(super) const PERMISSIONS: [(&str, &str); 7] = [
     ("team", "member"),
 ];
 
-/// The kinds of subjects that are asked about.
+/// The kinds of subject to look up.
 pub(super) const SUBJECTS: [(&str, Option<&str>); 7] = [
     ("user", None),
     ("team", Some("member")),
@@ -74,7 +74,7 @@ fn grants() -> impl Strategy<Value = Vec<Fact>> {
 const LOCKED: [&str; 8] =
     ["user:u0", "user:u2", "group:g0#member", "group:g1#all", "team:t1#member", "group:g0", "folder:0", "document:1"];
 
-/// Locks, and whether they are in doubt.
+/// Generates locks, each with a flag for whether it is pending.
 fn locks() -> impl Strategy<Value = Vec<(Fact, bool)>> {
     let some = prop::collection::vec((prop::sample::select(&LOCKED[..]), any::<bool>()), 1..3);
     prop_oneof![2 => Just(Vec::new()), 1 => some].prop_map(|targets| {
@@ -85,7 +85,7 @@ fn locks() -> impl Strategy<Value = Vec<(Fact, bool)>> {
     })
 }
 
-/// A world in which some relationships carry a condition that lacks a parameter, and some may be in doubt.
+/// A fixture in which some relationships have a caveat with a missing parameter, and some may be pending.
 pub(super) struct World {
     schema: String,
     rows: Vec<String>,
@@ -115,7 +115,7 @@ pub(super) fn worlds() -> impl Strategy<Value = World> {
             let allowed = "relation viewer: user | user with tied | user:* with tied |";
             let schema = schema.replace("relation viewer: user |", allowed);
             let schema = format!("caveat tied(x int) {{ x == 1 }} {schema}");
-            // Of each relationship there is one.
+            // Deduplicate by relationship.
             let tuples = tuples.into_iter().chain(conditional).map(|tuple| (tuple.relationship.clone(), tuple));
             let tuples: BTreeMap<_, _> = tuples.collect();
             let doubted: BTreeSet<usize> = doubted.into_iter().map(|index| index.index(tuples.len())).collect();
@@ -141,8 +141,8 @@ pub(super) fn worlds() -> impl Strategy<Value = World> {
 }
 
 impl World {
-    /// Whether a lookup may say so where a check says something else: what it knows of one candidate makes it less certain of
-    /// another, where anything is in doubt.
+    /// Returns whether a lookup result is acceptable given the check result. With pending writes, state cached for one
+    /// candidate can make a lookup less certain about another.
     fn may_say(&self, found: &Verdict, checked: &Verdict) -> bool {
         found == checked || self.is_doubted && *found == Verdict::No && matches!(checked, Verdict::Conditional(_))
     }
@@ -174,7 +174,7 @@ impl Counts {
         counter.set(counter.get() + 1);
     }
 
-    /// Fails where the worlds are too thin to mean anything.
+    /// Fails if the fixtures are too sparse to be meaningful.
     fn finish(&self) {
         let (yes, conditional, no) = (self.yes.get(), self.conditional.get(), self.no.get());
         println!("{yes} yes, {conditional} conditional, {no} no");
@@ -182,9 +182,9 @@ impl Counts {
     }
 }
 
-/// What a lookup says of all that exist, those that are no candidates included.
+/// Returns the lookup's verdict for every ID, including those that are not candidates.
 fn verdicts(ids: &[ObjectId], candidates: &[ObjectId], found: Vec<Verdict>) -> BTreeMap<ObjectId, Verdict> {
-    assert!(candidates.is_sorted_by(|one, next| one < next), "each once, in order: {candidates:?}");
+    assert!(candidates.is_sorted_by(|one, next| one < next), "candidates must be sorted and distinct: {candidates:?}");
     let mut verdicts: BTreeMap<_, _> = ids.iter().map(|id| (id.clone(), Verdict::No)).collect();
     verdicts.extend(candidates.iter().cloned().zip(found));
     verdicts
@@ -257,7 +257,7 @@ fn subjects_found_are_those_that_checks_allow() {
                         Verdict::No
                     };
                     anyone.count(&others);
-                    // Whoever is not listed is as anyone.
+                    // Unlisted subjects get the wildcard's verdict.
                     let mut all: BTreeMap<_, _> = ids(subject_type).map(|id| (id, others.clone())).collect();
                     all.extend(verdicts(&[], &candidates.ids, found));
                     for (id, found) in all {
@@ -276,12 +276,12 @@ fn subjects_found_are_those_that_checks_allow() {
     });
     tested.unwrap();
     counts.finish();
-    assert!(anyone.yes.get() > 100, "wildcards hardly matter: {}", anyone.yes.get());
+    assert!(anyone.yes.get() > 100, "too few wildcard results: {}", anyone.yes.get());
 }
 
-/// A wildcard stands for people whose scores differ, so what the question says of one says nothing of all.
+/// A wildcard represents subjects with different risk scores, so a score in the request cannot apply to all of them.
 #[test]
-fn a_question_says_of_nobody_that_everybody_is_safe() {
+fn a_risk_score_in_the_request_does_not_apply_to_a_wildcard() {
     let schema = "caveat safe(subject_risk int) { subject_risk < 50 } definition user {}
         definition document { relation reader: user:* with safe permission view = reader }";
     let mut world = Memory::default();

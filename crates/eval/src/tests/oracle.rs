@@ -1,4 +1,4 @@
-//! The evaluator against a naive one.
+//! Compares the evaluator with a naive reference implementation.
 
 use std::cell::Cell;
 
@@ -26,7 +26,7 @@ pub(super) fn locks(facts: &[Fact]) -> impl Iterator<Item = &Lock> {
     facts.iter().filter_map(|fact| if let Fact::Lock(lock) = fact { Some(&**lock) } else { None })
 }
 
-/// The definition of the answer, written down as directly as possible: expand everything forwards.
+/// The reference semantics, written as directly as possible: expands everything top-down.
 pub(super) fn oracle(facts: &[Fact], subject: &Subject, permission: &PermissionName, resource: &Object) -> Bounds {
     let mut bounds = Bounds::NO;
     if locks(facts).any(|lock| covers(facts, lock.target.as_subject(), subject, resource)) {
@@ -94,7 +94,7 @@ fn names(role: &Role, resource: &Object, permission: &PermissionName) -> bool {
     role.permissions.iter().any(|pattern| pattern.to_string() == one || pattern.to_string() == all)
 }
 
-/// Whether every step of a path is a fact, and the path leads from the subject to the resource.
+/// Returns whether every step of a path is a stored fact and the path leads from the subject to the resource.
 fn is_true(facts: &[Fact], path: &Path, subject: &Subject, permission: &PermissionName, resource: &Object) -> bool {
     let starts_right = match subject {
         Subject::Object(object) => [subject.to_string(), format!("{}:*", object.object_type)],
@@ -129,7 +129,7 @@ fn agrees_with_the_oracle() {
             let expected = oracle(&facts, subject, permission, resource);
             let checked = check(&memory, query, Some(CLOCK), &budget).unwrap();
             prop_assert_eq!(checked.bounds, expected, "{} {} {}", subject, permission, resource);
-            // The grant that is named would do alone.
+            // The reported grant must be sufficient on its own.
             let others =
                 |fact: &&Fact| !matches!(fact, Fact::Grant(grant) if Some(&grant.id) != checked.grant.as_ref());
             let alone: Vec<Fact> = facts.iter().filter(others).cloned().collect();
@@ -139,10 +139,10 @@ fn agrees_with_the_oracle() {
             prop_assert_eq!(explained.outcome.bounds, expected);
             prop_assert_eq!(explained.path.is_some(), expected.lower);
             let is_true = explained.path.iter().all(|path| is_true(&facts, path, subject, permission, resource));
-            prop_assert!(is_true, "{:?} is not how it is", explained.path);
+            prop_assert!(is_true, "{:?} does not match the facts", explained.path);
             let held = permissions(&memory, subject, resource, Some(CLOCK), &budget).unwrap();
             let listed = held.permissions.iter().find(|(listed, _)| listed == permission);
-            // A permission that no role names is held where all are.
+            // A permission that no role lists is held only if all permissions are.
             let pattern = format!("{}#{permission}", resource.object_type);
             let is_named = roles(&facts).any(|role| role.permissions.iter().any(|known| known.to_string() == pattern));
             let unlisted = if is_named { Bounds::NO } else { held.all };
@@ -163,7 +163,7 @@ fn agrees_with_the_oracle() {
     let (allows, denies, undecided) = (allows.get(), denies.get(), undecided.get());
     let all = allows + denies + undecided;
     println!("{allows} allows, {denies} denies, {undecided} undecided of {all}");
-    assert!(allows * 100 / all >= 20 && denies * 100 / all >= 20, "the worlds are too thin to mean anything");
-    assert!(undecided * 100 / all >= 3, "ends of grants are not tested");
-    assert!(locked.get() * 100 / all >= 3, "locks hardly matter: {locked:?}");
+    assert!(allows * 100 / all >= 20 && denies * 100 / all >= 20, "the fixtures are too sparse to be meaningful");
+    assert!(undecided * 100 / all >= 3, "grant expiry is not tested");
+    assert!(locked.get() * 100 / all >= 3, "locks affect too few checks: {locked:?}");
 }

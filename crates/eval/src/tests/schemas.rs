@@ -1,4 +1,4 @@
-//! The schema layer against a naive evaluator, on dense worlds under schemas made at random.
+//! Compares schema evaluation with a naive reference implementation, on dense fixtures and random schemas.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ use crate::memory::Fact;
 use crate::script::lock;
 use crate::{Bounds, Budget, Error, Query, check, explain};
 
-/// The definition of the answer, written down as directly as possible.
+/// The reference semantics, written as directly as possible.
 struct Oracle<'a> {
     schema: &'a Schema,
     relationships: &'a [&'a Relationship],
@@ -47,7 +47,7 @@ impl Oracle<'_> {
         holds
     }
 
-    /// Whether a lock covers the subject, or a resource.
+    /// Returns whether a lock on `target` covers the subject or the resource.
     fn is_locked(&self, facts: &[Fact], target: &Subject, resource: &Object) -> bool {
         match target {
             Subject::Userset { object, relation } => self.holds(object, relation.as_str(), &mut Vec::new()),
@@ -77,7 +77,7 @@ impl Oracle<'_> {
         let [step, rest @ ..] = steps else { return self.holds(object, target, path) };
         let mut objects = self.subjects(object, step.relation.as_str()).into_iter().map(|subject| match subject {
             Subject::Object(object) | Subject::Userset { object, .. } => object,
-            Subject::Wildcard(_) => unreachable!("no arrow leads over wildcards"),
+            Subject::Wildcard(_) => unreachable!("arrows do not follow wildcards"),
         });
         match step.mode {
             Mode::Any => objects.any(|object| self.arrow(object, rest, target, path)),
@@ -94,7 +94,7 @@ impl Oracle<'_> {
     }
 }
 
-/// What expressions are made of, on folders and on documents.
+/// The leaves of generated expressions, valid on both folders and documents.
 const LEAVES: [&str; 12] = [
     "viewer",
     "viewer",
@@ -253,12 +253,12 @@ fn schemas_agree_with_the_oracle() {
     println!("{allows} allows, {denies} denies");
     assert!(
         allows.min(denies) * 5 > allows + denies,
-        "the worlds are too thin to mean anything: {allows} and {denies}"
+        "the fixtures are too sparse to be meaningful: {allows} and {denies}"
     );
 }
 
 #[test]
-fn a_cycle_through_an_exclusion_is_an_error_and_other_answers_agree_with_the_oracle() {
+fn exclusion_cycles_are_errors_and_other_checks_agree_with_the_oracle() {
     let (errors, answers) = (Cell::new(0_u32), Cell::new(0_u32));
     let worlds = (any_schema(), prop::collection::btree_set(tuple(), 30..60));
     let tested = runner(500).run(&worlds, |(schema, tuples)| {
@@ -285,7 +285,7 @@ fn a_cycle_through_an_exclusion_is_an_error_and_other_answers_agree_with_the_ora
     assert!(errors.get() > 10 && answers.get() > 10, "{errors:?} errors and {answers:?} answers");
 }
 
-/// A relation that leads to many groups is met from the side of the few that the subject is in.
+/// A relation with many groups is probed with the few groups that the subject is in.
 #[test]
 fn long_lists_of_groups_agree_with_the_oracle() {
     let schema = "definition user {} definition group { relation member: user | group#member }
@@ -324,9 +324,9 @@ fn long_lists_of_groups_agree_with_the_oracle() {
     assert!(allows.min(denies) * 5 > allows + denies, "{allows} and {denies}");
 }
 
-/// Whichever of the pending changes are shown, the answer lies between the bounds.
+/// Whichever pending changes become visible, the decision lies between the bounds.
 #[test]
-fn what_is_pending_lies_between_the_bounds() {
+fn pending_changes_stay_between_the_bounds() {
     let (decided, undecided, changed) = (Cell::new(0_u32), Cell::new(0_u32), Cell::new(0_u32));
     let count = |counter: &Cell<u32>| counter.set(counter.get() + 1);
     let some = prop::collection::vec(any::<Index>(), 3..7);
@@ -368,13 +368,13 @@ fn what_is_pending_lies_between_the_bounds() {
     tested.unwrap();
     let (decided, undecided, changed) = (decided.get(), undecided.get(), changed.get());
     println!("{decided} decided; undecided: {changed} did change, {undecided} did not");
-    assert!(changed > 500 && undecided * 4 < changed, "the bounds say too little, or what is pending hardly matters");
+    assert!(changed > 500 && undecided * 4 < changed, "the bounds are too wide, or pending changes matter too rarely");
 }
 
-/// One more object on which the rest does not hold ends an `.all`, so it is no union of what it leads to: an object that may
-/// be added takes certainty away, and one that may be removed may be the only one that stands in the way, or the only one.
+/// `.all` is not monotone, because one more object that fails the target makes it false. An object that may be added
+/// removes certainty, and one that may be removed may be the only failing object, or the only object.
 #[test]
-fn all_of_what_is_pending_is_no_union() {
+fn all_arrow_is_not_monotone_in_pending_changes() {
     let schema = "definition user {}
         definition folder { relation viewer: user }
         definition document { relation parent: folder permission view = parent.all(viewer) }";
@@ -402,9 +402,9 @@ fn all_of_what_is_pending_is_no_union() {
     }
 }
 
-/// Expressions that lie within each other have an end before the stack has, on the threads that checks run on.
+/// The nesting limit is reached before the stack overflows, with the stack size of the threads that run checks.
 #[test]
-fn permissions_that_lie_deep_within_each_other_end_with_an_error() {
+fn deeply_nested_permissions_fail_with_an_error() {
     let mut schema =
         "definition user {} definition document { relation viewer: user permission p0 = viewer ".to_owned();
     schema.extend((1..3_000).map(|n| format!("permission p{n} = p{} ", n - 1)));

@@ -1,4 +1,4 @@
-//! The scripts of `testscripts/`, over worlds in plain maps.
+//! Runs the scripts in `testscripts/` against the in-memory snapshot.
 
 use std::fs;
 
@@ -6,7 +6,7 @@ use super::worlds::load;
 use crate::script::play;
 
 #[test]
-fn scripts_play_as_written() {
+fn scripts_match_their_expected_output() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/testscripts");
     let mut paths: Vec<_> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();

@@ -1,4 +1,4 @@
-//! Traces over worlds made at random. That the answer of each step follows from what is below it is asserted where it is made.
+//! Traces over random fixtures. The tracer itself asserts that the result of each step follows from its children.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ fn count(step: &Step) -> usize {
 }
 
 #[test]
-fn traces_say_what_checks_say() {
+fn traces_agree_with_checks() {
     let (steps, repeated, undecided) = (Cell::new(0), Cell::new(0), Cell::new(0));
     let worlds = (schema(), prop::collection::btree_set(tuple(), 30..60), prop::collection::vec(any::<Index>(), 0..4));
     let tested = runner(500).run(&worlds, |(schema, tuples, pending)| {
@@ -40,7 +40,7 @@ fn traces_say_what_checks_say() {
             prop_assert_eq!(traced.outcome.bounds, checked.bounds, "{:?}", query);
             prop_assert_eq!(&traced.outcome.missing, &checked.missing);
             prop_assert!(!traced.truncated);
-            // Numbers that names have depend on the order of the facts; what people read must not.
+            // Interned keys depend on the order of the facts, but traces must not.
             let again = trace(&turned, query, Some(CLOCK), &budget).unwrap();
             prop_assert_eq!(&again.step, &traced.step);
             steps.set(steps.get() + count(&traced.step));
@@ -51,10 +51,10 @@ fn traces_say_what_checks_say() {
     });
     tested.unwrap();
     println!("{steps:?} steps, {repeated:?} repeated, {undecided:?} undecided");
-    assert!(steps.get() > 50_000 && repeated.get() > 1_000 && undecided.get() > 100, "the worlds are too thin");
+    assert!(steps.get() > 50_000 && repeated.get() > 1_000 && undecided.get() > 100, "the fixtures are too sparse");
 }
 
-/// Asks for `pN` on an object whose permissions follow each other, on a stack such as threads have that checks run on.
+/// Traces `pN` in a chain of permissions, with the stack size of the threads that run checks.
 fn deep(permission: &'static str) -> Result<(usize, bool), Error> {
     let mut schema =
         "definition user {} definition document { relation viewer: user permission p0 = viewer ".to_owned();
@@ -72,7 +72,7 @@ fn deep(permission: &'static str) -> Result<(usize, bool), Error> {
 }
 
 #[test]
-fn traces_are_bounded_and_say_so() {
+fn traces_are_bounded_and_report_truncation() {
     assert_eq!(deep("p40"), Ok((42, false)));
     assert_eq!(deep("p490").map(|(_, truncated)| truncated), Ok(true));
     assert!(matches!(deep("p599"), Err(Error::NestingExceeded { .. })));

@@ -1,4 +1,4 @@
-//! Small dense worlds made at random, and the runner that makes them.
+//! Small, dense random fixtures and the runner that generates them.
 
 use portcullis_model::{Clock, Grant, GrantState, Object, PermissionName, Relationship, Subject, Timestamp};
 use proptest::prelude::*;
@@ -22,7 +22,7 @@ pub(super) fn load(facts: &[Fact]) -> Memory {
     memory
 }
 
-/// Every question that is asked of a world made at random.
+/// Returns the checks to run against each random fixture.
 pub(super) fn questions() -> Vec<(Subject, PermissionName, Object)> {
     let subjects = ["user:u0", "user:u1", "group:g0#member", "user:*", "user:stranger"];
     let resources = ["document:d0", "document:d1", "folder:f0"];
@@ -78,7 +78,7 @@ fn granted(id: usize) -> impl Strategy<Value = Grant> {
     })
 }
 
-/// Few, since each of them may cover much.
+/// Generates only a few locks, since each may cover much of the fixture.
 fn locks() -> impl Strategy<Value = Vec<Fact>> {
     let targets = ["user:u0", "user:u1", "group:g0#member", "group:g3#member", "group:g0", "document:d0", "folder:f0"];
     let some = prop::sample::subsequence(targets.to_vec(), 1..3);
@@ -89,7 +89,7 @@ fn locks() -> impl Strategy<Value = Vec<Fact>> {
     })
 }
 
-/// A world: four roles that inherit each other, groups and folders with loops, grants of every kind, and locks.
+/// Generates a fixture: four roles with inheritance, groups and folders with cycles, grants of every kind, and locks.
 pub(super) fn world() -> impl Strategy<Value = Vec<Fact>> {
     let roles = [
         role("r0", &["document#view"]),
@@ -109,7 +109,7 @@ pub(super) fn world() -> impl Strategy<Value = Vec<Fact>> {
     })
 }
 
-/// A runner that makes the same worlds every time. A failure prints the world; `PROPTEST_SEED` makes other ones.
+/// Returns a runner with a fixed seed, which `PROPTEST_SEED` overrides. A failure prints the fixture.
 pub(super) fn runner(cases: u32) -> TestRunner {
     let seed = std::env::var("PROPTEST_SEED").map_or(7, |seed| seed.parse().expect("a number"));
     println!("replay with PROPTEST_SEED={seed}");
