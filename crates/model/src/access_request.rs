@@ -1,144 +1,147 @@
-//! Requests for access, and what came of them.
+//! Access requests and their outcomes.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Actor, Context, EntitlementId, GrantId, Label, Object, Reason, Revision, RoleId, Subject, Timestamp};
 
-/// The id of a request within its tenant. The grant that comes of it has the same.
+/// The ID of a request within its tenant. The resulting grant has the same ID.
 pub type RequestId = GrantId;
 
-/// Somebody asks for a role, for somebody.
+/// A request to grant a role to a beneficiary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessRequest {
-    /// Its id, which is that of its grant.
+    /// The ID of the request, and of its grant.
     pub id: RequestId,
-    /// By which entitlement.
+    /// The entitlement that the request is made under.
     pub entitlement: EntitlementId,
-    /// Where that was last changed: a request is judged by what it was made under, or not at all.
+    /// The revision at which the entitlement was last changed. A request is reviewed only under the version that it was
+    /// made under.
     pub entitlement_version: Revision,
-    /// Who is to have the role.
+    /// The subject that will receive the role.
     pub beneficiary: Object,
     /// The role.
     pub role: RoleId,
-    /// On what.
+    /// The object that the role is requested on.
     pub scope: Object,
-    /// For how long, in milliseconds. A review may shorten it.
+    /// The duration of access, in milliseconds. A review may shorten it.
     pub duration_ms: u64,
-    /// From when on, if not at once.
+    /// The start time, or `None` to start immediately.
     pub start: Option<Timestamp>,
-    /// Why.
+    /// The justification.
     pub reason: Option<Reason>,
-    /// The ticket that says more.
+    /// A reference to a related ticket.
     pub ticket: Option<Reason>,
-    /// What the one who asked proved to be so, beside who it is.
+    /// The verified attributes of the requester's identity.
     pub identity: Context,
-    /// The session that its grant will belong to.
+    /// The session that the grant will belong to.
     pub session: Option<Label>,
-    /// Who asked.
+    /// The actor that made the request.
     pub requested_by: Actor,
-    /// When.
+    /// The time of the request.
     pub requested_at: Timestamp,
-    /// From when on it is too late for a review.
+    /// The deadline for reviews.
     pub expires: Timestamp,
-    /// What was said to it, in order.
+    /// The reviews, in order.
     pub reviews: Vec<Review>,
-    /// Where it stands.
+    /// The current state.
     pub state: RequestState,
-    /// Where it was created.
+    /// The revision at which the request was created.
     pub created: Revision,
-    /// Where it last changed.
+    /// The revision at which the request last changed.
     pub modified: Revision,
 }
 
-/// What one person said to a request.
+/// One reviewer's response to a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Review {
-    /// Who.
+    /// The reviewer.
     pub by: Actor,
-    /// When.
+    /// The time of the review.
     pub at: Timestamp,
-    /// What.
+    /// The reviewer's decision.
     pub verdict: Verdict,
-    /// Why.
+    /// The reason for the decision.
     pub reason: Option<Reason>,
-    /// At which step, from 0.
+    /// The zero-based index of the approval step.
     pub step: u32,
-    /// For which alternatives of the step it counts, from 0: in which the reviewer was then.
+    /// The zero-based indexes of the step's approval rules that the review satisfies, by the reviewer's memberships at
+    /// the time.
     pub counts_for: Vec<u32>,
-    /// Whether it allowed less time than was asked for.
+    /// Whether the review shortened the requested duration.
     pub shortened: bool,
 }
 
-/// What a reviewer says.
+/// A reviewer's decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
-    /// Yes.
+    /// Approves the request.
     Approve,
-    /// No.
+    /// Denies the request.
     Deny,
 }
 
-/// Where a request stands. All states but the first never leave.
+/// The state of a request. Every state except `Pending` is final.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[strum(serialize_all = "lowercase")]
 pub enum RequestState {
-    /// Somebody has to agree.
+    /// The request is waiting for approval.
     Pending,
-    /// Its grant was made, in the same commit.
+    /// The request was approved, and its grant was created in the same commit.
     Approved {
-        /// When.
+        /// The time of approval.
         at: Timestamp,
-        /// Whether its use has to be judged, was found right, or was not; `None` where it was reviewed before.
+        /// For emergency access, the retrospective review: `Some(None)` until there is a verdict. `None` if the request
+        /// was approved in advance.
         use_found: Option<Option<Verdict>>,
     },
-    /// Somebody refused, or a rule did.
+    /// A reviewer or a rule denied the request.
     Denied {
-        /// When.
+        /// The time of denial.
         at: Timestamp,
     },
-    /// Nobody decided in time.
+    /// The request was not decided before its deadline.
     Expired {
-        /// When that was noticed.
+        /// The time at which the expiry was recorded.
         at: Timestamp,
     },
-    /// Whoever asked took it back.
+    /// The requester withdrew the request.
     Withdrawn {
-        /// When.
+        /// The time of withdrawal.
         at: Timestamp,
     },
-    /// An administrator ended it.
+    /// An administrator cancelled the request.
     Cancelled {
-        /// When.
+        /// The time of cancellation.
         at: Timestamp,
-        /// Who.
+        /// The administrator.
         by: Actor,
-        /// Why.
+        /// The reason for cancelling.
         reason: Option<Reason>,
     },
 }
 
-/// How a request ends without a decision.
+/// A way to close a request without a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Close {
-    /// By whoever asked.
+    /// Withdrawal by the requester.
     Withdraw,
-    /// By an administrator.
+    /// Cancellation by an administrator.
     Cancel,
 }
 
-/// A predicate over requests: every part that is given must match.
+/// A filter on requests. Every field that is set must match.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestFilter {
-    /// By which entitlement.
+    /// The entitlement.
     pub entitlement: Option<EntitlementId>,
-    /// Who asked, or is to have the role.
+    /// The requester or the beneficiary.
     pub of: Option<Subject>,
-    /// Whether it waits for reviews, of itself or of its use.
+    /// If true, selects only requests that await approval or a retrospective review.
     pub open: bool,
 }
 
 impl RequestState {
-    /// Its name, for people.
+    /// Returns the human-readable name of the state.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Pending => "pending",
@@ -152,22 +155,22 @@ impl RequestState {
 }
 
 impl AccessRequest {
-    /// Whether it still waits for reviews, of itself or of its use.
+    /// Returns whether the request awaits approval or a retrospective review.
     pub fn is_open(&self) -> bool {
         self.state == RequestState::Pending || self.awaits_judgement()
     }
 
-    /// Whether its use still has to be judged.
+    /// Returns whether the request awaits a retrospective review of emergency access.
     pub fn awaits_judgement(&self) -> bool {
         matches!(self.state, RequestState::Approved { use_found: Some(None), .. })
     }
 
-    /// Whether access was taken in an emergency, before anybody had agreed.
+    /// Returns whether access was granted as an emergency, before any approval.
     pub fn is_emergency(&self) -> bool {
         matches!(self.state, RequestState::Approved { use_found: Some(_), .. })
     }
 
-    /// Whoever asked: itself, or the one for whom a service did.
+    /// Returns the requester: the caller, or the user that a service acted on behalf of.
     pub fn requester(&self) -> &Subject {
         self.requested_by.person()
     }

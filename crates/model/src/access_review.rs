@@ -1,4 +1,4 @@
-//! Access reviews: from time to time somebody says of each grant whether it is still needed.
+//! Access reviews: periodic certification that each grant is still needed.
 
 use std::collections::BTreeSet;
 
@@ -7,107 +7,107 @@ use serde::{Deserialize, Serialize};
 pub use crate::name::AccessReviewId;
 use crate::{Actor, GrantFilter, GrantId, Reason, Revision, Subject, Timestamp};
 
-/// Some people say, until a time, which of the grants that matched at its beginning stay.
+/// A campaign in which reviewers decide, by a due time, which of a set of grants to keep.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessReview {
-    /// Its id within the tenant.
+    /// The ID of the review within its tenant.
     pub id: AccessReviewId,
-    /// Which grants it is about: those that were live and matched when it was made.
+    /// Selects the grants under review: those that were live and matched when the review was created.
     pub filter: GrantFilter,
-    /// Who decides.
+    /// The subjects that may decide.
     pub reviewers: BTreeSet<Subject>,
-    /// From when on it is too late to decide.
+    /// The deadline for decisions.
     pub due: Timestamp,
-    /// What becomes of grants that nobody has decided on by then.
+    /// The outcome for grants that are undecided at the deadline.
     pub unanswered: Fate,
-    /// Why it was made.
+    /// The reason for the review.
     pub reason: Option<Reason>,
-    /// Who made it.
+    /// The actor that created the review.
     pub created_by: Actor,
-    /// When it was made, by the leader's clock.
+    /// The creation time, by the leader's clock.
     pub created_at: Timestamp,
-    /// How many grants it is about.
+    /// The number of grants under review.
     pub grants: u32,
-    /// How many of them were certified.
+    /// The number of grants that reviewers have certified.
     pub kept: u32,
-    /// How many of them its reviewers have revoked.
+    /// The number of grants that reviewers have revoked.
     pub revoked: u32,
-    /// Where it stands.
+    /// The current state.
     pub state: AccessReviewState,
-    /// Where it was made.
+    /// The revision at which the review was created.
     pub created: Revision,
-    /// Where it last changed.
+    /// The revision at which the review last changed.
     pub modified: Revision,
 }
 
-/// Where an access review stands. Only [`Open`](AccessReviewState::Open) ever leaves.
+/// The state of an access review. Every state except [`Open`](AccessReviewState::Open) is final.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessReviewState {
-    /// Its reviewers decide.
+    /// Reviewers can record decisions.
     Open,
-    /// It is over, and what nobody decided on was kept or revoked.
+    /// The review has ended, and the undecided grants were kept or revoked.
     Completed {
-        /// When.
+        /// The time of completion.
         at: Timestamp,
-        /// Who ended it: the node that led when it was due, or whoever did so before.
+        /// The actor that completed the review: the leader at the due time, or a caller that completed it early.
         by: Actor,
     },
-    /// It was given up: what was decided stays so, and nothing else changes.
+    /// The review was cancelled. Recorded decisions remain in effect, and nothing else changes.
     Cancelled {
-        /// When.
+        /// The time of cancellation.
         at: Timestamp,
-        /// Who gave it up.
+        /// The actor that cancelled the review.
         by: Actor,
     },
 }
 
-/// What becomes of a grant.
+/// The review outcome for a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fate {
-    /// It stays as it is.
+    /// The grant is kept unchanged.
     Keep,
-    /// It is revoked.
+    /// The grant is revoked.
     Revoke,
 }
 
-/// A grant that an access review is about.
+/// A grant under an access review.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReviewedGrant {
-    /// By which review.
+    /// The access review.
     pub review: AccessReviewId,
-    /// Which grant.
+    /// The grant.
     pub grant: GrantId,
-    /// What was decided, if anything.
+    /// The decision, if one was made.
     pub decision: Option<ReviewDecision>,
 }
 
-/// What a reviewer said of a grant.
+/// A reviewer's decision on a grant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReviewDecision {
-    /// What becomes of it.
+    /// The outcome for the grant.
     pub fate: Fate,
-    /// Who.
+    /// The reviewer.
     pub by: Actor,
-    /// When.
+    /// The time of the decision.
     pub at: Timestamp,
-    /// Why.
+    /// The reason for the decision.
     pub reason: Option<Reason>,
 }
 
 impl AccessReview {
-    /// Whether its reviewers can still be heard, as far as is noted: its due date may have come.
+    /// Returns whether the recorded state is open. The due time may already have passed.
     pub fn is_open(&self) -> bool {
         self.state == AccessReviewState::Open
     }
 
-    /// How many grants nobody has decided on.
+    /// Returns the number of undecided grants.
     pub fn undecided(&self) -> u32 {
         self.grants - self.kept - self.revoked
     }
 }
 
 impl AccessReviewState {
-    /// Its name, for people.
+    /// Returns the human-readable name of the state.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Open => "open",

@@ -1,4 +1,4 @@
-//! Who acts, and why.
+//! The identity that performs an operation.
 
 use std::fmt;
 
@@ -10,33 +10,34 @@ use crate::{KeyId, Subject};
 /// The identity that a call runs as.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Actor {
-    /// Who called.
+    /// The subject that made the call.
     pub caller: Subject,
-    /// For whom, where a trusted service acts for somebody else.
+    /// The subject that a trusted service is impersonating, if any.
     pub on_behalf_of: Option<Subject>,
-    /// How the caller's identity was established.
+    /// How the caller was authenticated.
     pub verified: Verified,
 }
 
 impl Actor {
-    /// Whose deed it is: the one for whom a service acts, or the caller.
+    /// Returns the subject that the action is attributed to: the impersonated subject if there is one, and otherwise
+    /// the caller.
     pub fn person(&self) -> &Subject {
         self.on_behalf_of.as_ref().unwrap_or(&self.caller)
     }
 }
 
-/// How an identity was established.
+/// How a caller was authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Verified {
-    /// The node itself acts: starts and ends of grants, membership.
+    /// The node itself acted, for example to start or end a grant or to change cluster membership.
     Internal,
-    /// The caller said so, on a listener that was started without authentication.
+    /// The caller asserted its identity on a listener that runs without authentication.
     Assumed,
-    /// The caller has shown an API key.
+    /// The caller presented an API key.
     ApiKey(KeyId),
-    /// The caller has shown a certificate.
+    /// The caller presented a client certificate.
     Certificate,
-    /// The caller has shown a token of an issuer that is trusted.
+    /// The caller presented a token from a trusted issuer.
     Token,
 }
 

@@ -1,4 +1,4 @@
-//! Alerts: what a rule has seen that somebody should look at.
+//! Alerts raised by detection rules.
 
 use std::fmt;
 
@@ -6,41 +6,41 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Object, Subject};
 
-/// A rule over what is done and decided. Its name is that of its setting.
+/// A detection rule over actions and decisions. Its name is also the name of its setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, strum::IntoStaticStr)]
 #[strum(serialize_all = "kebab-case")]
 pub enum AlertRule {
-    /// Somebody is denied again and again.
+    /// A subject is denied repeatedly.
     DenialBurst,
-    /// Somebody is denied one object after the other.
+    /// A subject is denied on one object after another.
     Probing,
-    /// Somebody revokes many grants.
+    /// A subject revokes many grants.
     MassRevocation,
-    /// Somebody gives themself more than they had.
+    /// A subject expands its own access.
     SelfExpansion,
-    /// Somebody has taken emergency access.
+    /// A subject has taken emergency access.
     BreakGlass,
-    /// Somebody elevates at a time when nobody should have to.
+    /// A subject elevates outside the expected hours.
     ElevationHours,
-    /// Somebody acts who has not for very long.
+    /// A subject acts after a long period of inactivity.
     Dormant,
 }
 
-/// What a rule has seen.
+/// An alert raised by a detection rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
-    /// Which rule.
+    /// The rule that fired.
     pub rule: AlertRule,
-    /// Whose doing it is.
+    /// The subject that triggered the rule.
     pub subject: Subject,
-    /// What it was done with, where that makes it another alert: `role:editor`, `grant:g-1`.
+    /// The object involved, if it distinguishes this alert from others: `role:editor`, `grant:g-1`.
     pub with: Option<Object>,
-    /// How many times it was seen by then.
+    /// The number of occurrences when the alert was raised.
     pub times: u64,
 }
 
 impl AlertRule {
-    /// All of them.
+    /// All rules.
     pub const ALL: [Self; 7] = [
         Self::DenialBurst,
         Self::Probing,
@@ -51,7 +51,7 @@ impl AlertRule {
         Self::Dormant,
     ];
 
-    /// Its name, as interfaces have it.
+    /// Returns the name used in the API.
     pub fn name(self) -> &'static str {
         self.into()
     }

@@ -8,29 +8,29 @@ use serde::{Deserialize, Serialize};
 use crate::NameError;
 pub use crate::name::RegionName as Region;
 
-/// A node of a cluster. Ids are never used again, neither after a removal nor after a wiped disk.
+/// The ID of a node in a cluster. IDs are never reused, even after a node is removed or its disk is wiped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub u64);
 
-/// A Raft group. Every key, message and metric carries it, though there is one group today.
+/// The ID of a Raft group. Every key, message and metric carries it, although there is only one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GroupId(pub u32);
 
 impl GroupId {
-    /// The only group there is today.
+    /// The only group.
     pub const FIRST: Self = Self(1);
 }
 
-/// The identity of a cluster, made once when it is initialised.
+/// The identity of a cluster, generated once when it is initialised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub [u8; 16]);
 
-/// Where a node of the cluster is found.
+/// A cluster member and its addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its id.
+    /// The node ID.
     pub id: NodeId,
-    /// Its region, if it was given one.
+    /// The node's region, if configured.
     pub region: Option<Region>,
     /// `host:port` of its peer listener.
     pub peer: String,

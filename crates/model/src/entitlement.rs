@@ -1,4 +1,4 @@
-//! Entitlements: who may ask for a role, for how long, and who has to agree.
+//! Entitlements: who may request a role, for how long, and who must approve.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,129 +9,131 @@ use serde::{Deserialize, Serialize};
 pub use crate::name::EntitlementId;
 use crate::{NameError, Object, Revision, RoleId, Schedule, Subject, limit};
 
-/// Somebody may ask for a role. It gives nothing by itself.
+/// Eligibility to request a role. An entitlement grants no access by itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entitlement {
-    /// Its id within the tenant.
+    /// The ID of the entitlement within its tenant.
     pub id: EntitlementId,
-    /// What may be asked for, and how.
+    /// The rules for requests.
     pub policy: Policy,
-    /// Where it was created.
+    /// The revision at which the entitlement was created.
     pub created: Revision,
-    /// Where it was last changed.
+    /// The revision at which the entitlement was last changed.
     pub modified: Revision,
 }
 
-/// What may be asked for, and how. All times are in milliseconds.
+/// The rules for requests under an entitlement. All durations are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
-    /// The role.
+    /// The role that may be requested.
     pub role: RoleId,
-    /// On what; a request may name something below it.
+    /// The object that the role may be requested on. A request may also name a descendant of it.
     pub scope: Object,
-    /// Who may ask, and for whom. Both the one who asks and the one who is to have the role have to be among them.
+    /// The eligible subjects. Both the requester and the beneficiary must be among them.
     pub who: BTreeSet<Subject>,
-    /// For how long at a time.
+    /// The limits on the duration of one request.
     pub duration: Span,
-    /// For how long in all, renewals included.
+    /// The maximum total duration, including renewals.
     pub total_ms: u64,
-    /// Who has to agree, one after the other. Without a step nobody has to.
+    /// The approval steps, in order. If there are none, no approval is needed.
     pub steps: Vec<Step>,
-    /// Whether the role is given at once, and the steps judge its use afterwards.
+    /// Whether the role is granted immediately, with the steps reviewing its use afterwards.
     pub emergency: bool,
-    /// A condition under which nobody has to agree.
+    /// A condition under which a request is approved automatically.
     pub approve_if: Option<String>,
-    /// A condition under which a request is denied, whoever would agree.
+    /// A condition under which a request is denied, regardless of approvals.
     pub deny_if: Option<String>,
-    /// A condition without which nobody may ask.
+    /// A condition that must hold for a request to be made.
     pub require: Option<String>,
-    /// What a request has to say.
+    /// The justification that a request must include.
     pub justification: Justification,
-    /// How long a request waits for its reviews.
+    /// How long a request waits for reviews before it expires.
     pub request_ttl_ms: u64,
-    /// How many may hold the role by it at a time.
+    /// The maximum number of subjects that hold the role through this entitlement at the same time.
     pub holders_max: Option<u32>,
-    /// How long somebody has to do without after having had the role.
+    /// How long a subject must wait after holding the role before it can hold it again.
     pub cool_down_ms: u64,
-    /// How often a grant may be used.
+    /// The maximum number of times that a grant may be used.
     pub uses_max: Option<u32>,
-    /// How long a grant lasts without a sign of life from its holder.
+    /// How long a grant lasts without a keep-alive from its holder.
     pub keep_alive_ms: Option<u64>,
-    /// When the role may be held.
+    /// The recurring windows in which the role may be held.
     pub schedule: Option<Schedule>,
-    /// What becomes of live grants that a change of the entitlement no longer covers.
+    /// The policy for live grants that the entitlement stops covering when it is changed.
     pub narrowed: Narrowed,
 }
 
-/// For how long a role is given at a time, in milliseconds.
+/// The limits on the duration of one request, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
-    /// At the least.
+    /// The minimum duration.
     pub least_ms: u64,
-    /// If nothing is said.
+    /// The default duration.
     pub usual_ms: u64,
-    /// At the most.
+    /// The maximum duration.
     pub most_ms: u64,
 }
 
-/// What a request has to say.
+/// The justification that a request must include.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Justification {
-    /// Nothing.
+    /// No justification.
     None,
-    /// Why.
+    /// A reason.
     Text,
-    /// Why, and a ticket that matches this pattern as a whole.
+    /// A reason, and a ticket that matches this pattern in full.
     Ticket(String),
 }
 
-/// What becomes of live grants that a change of their entitlement no longer covers.
+/// The narrowing policy: what happens to live grants that their entitlement stops covering when it is changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Narrowed {
-    /// They stay.
+    /// The grants are kept.
     Keep,
-    /// Those that are longer than they could be now end sooner; those that could not be made any more are revoked.
+    /// Grants that exceed the new duration limit are shortened, and grants that could not be made under the new policy
+    /// are revoked.
     Clamp,
-    /// They are revoked.
+    /// The grants are revoked.
     Revoke,
 }
 
-/// Some have to agree. Written `2 of group:leads#member or 1 of user:cto,user:ceo`.
+/// One approval step. Written `2 of group:leads#member or 1 of user:cto,user:ceo`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
-    /// Any one of these is enough.
+    /// The approval rules. Satisfying any one of them completes the step.
     pub alternatives: Vec<Alternative>,
 }
 
-/// So many of these have to agree, and so many can refuse. Written `2 of group:leads#member deny 2`.
+/// An approval rule: a set of reviewers with thresholds for approval and denial. Written `2 of group:leads#member deny
+/// 2`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alternative {
-    /// How many approvals are enough.
+    /// The number of approvals required.
     pub approvals: u32,
-    /// How many denials are enough to deny the request, whatever else was said.
+    /// The number of denials that deny the request, regardless of other reviews.
     pub denials: u32,
-    /// Who may speak.
+    /// The subjects that may review.
     pub reviewers: BTreeSet<Subject>,
 }
 
-/// Why a text is no step of a review.
+/// An error from parsing an approval step.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StepError {
-    /// It is not written as one.
+    /// The syntax is invalid.
     #[error(
         "`{0}` is not who has to agree: give a number from 1, `of` and subjects, for example `2 of group:leads#member` or \
          `1 of user:cto or 2 of group:leads#member deny 2`"
     )]
     Malformed(String),
-    /// A subject is none.
+    /// A subject is invalid.
     #[error(transparent)]
     Subject(#[from] NameError),
-    /// There is too much of it.
+    /// The step has too many approval rules or reviewers.
     #[error("{given} {what} given, the most is {most}: use a group")]
     TooMany {
-        /// What.
+        /// The kind of entry.
         what: &'static str,
-        /// How many.
+        /// The number given.
         given: usize,
         /// The limit.
         most: usize,
@@ -188,7 +190,7 @@ impl fmt::Display for Alternative {
 }
 
 impl Justification {
-    /// Its name, and the pattern of a ticket: `ticket:OPS-[0-9]+`.
+    /// Parses `none`, `text`, or `ticket:` followed by a pattern, as in `ticket:OPS-[0-9]+`.
     pub fn parse(text: &str) -> Option<Self> {
         match (text, text.strip_prefix("ticket:")) {
             ("none", _) => Some(Self::None),
@@ -214,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn steps_read_as_they_print() {
+    fn steps_round_trip() {
         for text in
             ["1 of user:cto", "2 of group:leads#member", "2 of group:leads#member deny 2 or 1 of user:ceo,user:cto"]
         {
@@ -229,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn justifications_read_as_they_print() {
+    fn justifications_round_trip() {
         for text in ["none", "text", "ticket:OPS-[0-9]+"] {
             assert_eq!(Justification::parse(text).unwrap().to_string(), text);
         }

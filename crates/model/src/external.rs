@@ -1,26 +1,26 @@
-//! Subjects from outside.
+//! External subjects, such as contractors.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Actor, Object, Reason, Revision, Timestamp};
 
-/// A subject from outside: the end of its contract caps every grant that it has itself.
+/// An external subject. No grant made directly to it can outlast its contract.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct External {
-    /// Who.
+    /// The external subject.
     pub subject: Object,
-    /// Who answers for it; nobody who is external.
+    /// The subject responsible for it, which must not be external itself.
     pub sponsor: Object,
-    /// When its contract ends.
+    /// The end of the contract.
     pub until: Timestamp,
-    /// Why it was registered.
+    /// The reason for the registration.
     pub reason: Option<Reason>,
-    /// Who registered it.
+    /// The actor that registered the subject.
     pub registered_by: Actor,
-    /// When it was registered, by the leader's clock.
+    /// The registration time, by the leader's clock.
     pub registered_at: Timestamp,
-    /// Where it was registered.
+    /// The revision at which the subject was registered.
     pub created: Revision,
-    /// Where it was last changed.
+    /// The revision at which the registration was last changed.
     pub modified: Revision,
 }

@@ -1,4 +1,4 @@
-//! Predicates over relationships, as far as the interfaces need them.
+//! Filters on relationships.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,55 +7,55 @@ use serde::{Deserialize, Serialize};
 
 use crate::{NameError, ObjectKey, RelationName, Relationship, RelationshipFilter, Subject, TypeName};
 
-/// What stands for any.
+/// The placeholder that matches anything.
 const ANY: &str = "…";
 
-/// A predicate over relationships: every part that is given must match.
+/// A filter on relationships. Every field that is set must match.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TupleFilter {
     /// The type of the resource.
     pub resource_type: Option<TypeName>,
-    /// The id of the resource within its type.
+    /// The ID of the resource within its type.
     pub resource_key: Option<ObjectKey>,
-    /// What the id of the resource begins with.
+    /// A prefix of the resource ID.
     pub resource_prefix: Option<Prefix>,
     /// The relation.
     pub relation: Option<RelationName>,
-    /// What the subject is.
+    /// A filter on the subject.
     pub subject: Option<SubjectFilter>,
 }
 
-/// A predicate over subjects.
+/// A filter on subjects.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SubjectFilter {
     /// The type.
     pub object_type: TypeName,
-    /// Which of the type; without it any, wildcards included.
+    /// The subject ID. `None` matches any ID, including the wildcard.
     pub which: Option<Which>,
-    /// The relation of usersets, or none for subjects that are no usersets; without it either.
+    /// The userset relation. `Some(None)` matches only subjects that are not usersets, and `None` matches any subject.
     pub relation: Option<Option<RelationName>>,
 }
 
-/// One subject of a type, or all at once.
+/// A subject ID selector: one ID, or the wildcard.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Which {
-    /// The one with this id.
+    /// The subject with this ID.
     One(ObjectKey),
     /// The wildcard.
     Wildcard,
 }
 
-/// What an id begins with: one or more characters of ids.
+/// A non-empty prefix of an object ID.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Prefix(ObjectKey);
 
 impl Prefix {
-    /// Parses the beginning of an id, which has the grammar of an id.
+    /// Parses a prefix, which has the same grammar as an ID.
     pub fn new(text: &str) -> Result<Self, NameError> {
         ObjectKey::new(text).map(Self)
     }
 
-    /// The characters.
+    /// Returns the prefix as a string.
     pub fn as_str(&self) -> &str {
         self.0.as_str()
     }
@@ -72,7 +72,7 @@ impl TupleFilter {
             && self.subject.as_ref().is_none_or(|wanted| wanted.matches(&relationship.subject))
     }
 
-    /// The same as a filter of the older kind, where that can say it.
+    /// Converts the filter to the simpler [`RelationshipFilter`], if that type can express it.
     pub fn simple(&self) -> Option<RelationshipFilter> {
         if self.resource_prefix.is_some() {
             return None;
@@ -107,7 +107,7 @@ impl SubjectFilter {
             && self.relation.as_ref().is_none_or(|wanted| wanted.as_ref() == relation)
     }
 
-    /// The one subject that is selected, where it can be no other.
+    /// Returns the subject that the filter selects, if it selects exactly one.
     pub fn whole(&self) -> Option<Subject> {
         let object_type = self.object_type.clone();
         match (self.which.as_ref()?, self.relation.as_ref()?) {
@@ -151,8 +151,8 @@ impl From<RelationshipFilter> for TupleFilter {
     }
 }
 
-/// As filters are written, `type[:id][#relation][@subject]`, with `…` after the beginning of an id and in place of what a
-/// subject may have any of.
+/// Formats the filter as `type[:id][#relation][@subject]`. A `…` follows an ID prefix, and replaces any part of the
+/// subject that is unconstrained.
 impl fmt::Display for TupleFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.resource_type {
@@ -220,8 +220,8 @@ impl FromStr for TupleFilter {
     }
 }
 
-/// The resource with its relation, and the subject. Ids may hold an `@`: it is part of the resource's where a relation follows,
-/// and after that a subject. Elsewhere the first begins the subject.
+/// Splits a filter into the resource with its relation, and the subject. IDs may contain `@`, so if a relation is
+/// followed by an `@`, the split is at the first `@` after the relation. Otherwise it is at the first `@`.
 pub(crate) fn halves(text: &str) -> (&str, Option<&str>) {
     let relation = text.find('#').filter(|&at| text[at..].contains('@')).unwrap_or(0);
     match text[relation..].find('@') {
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_selected_by_their_beginning() {
+    fn ids_are_selected_by_prefix() {
         let prefix = Prefix::new("pl").unwrap();
         let filter = TupleFilter { resource_prefix: Some(prefix), ..TupleFilter::default() };
         assert!(filter.matches(&"document:plan#viewer@user:a".parse().unwrap()));
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_of_the_older_kind_stay_what_they_are() {
+    fn relationship_filters_round_trip_through_tuple_filters() {
         for text in
             ["*", "group", "group:eng#member", "*@user:alice", "group@user:*", "document#viewer@group:eng#member"]
         {

@@ -5,77 +5,78 @@ use serde::{Deserialize, Serialize};
 pub use crate::name::GrantKey as GrantId;
 use crate::{Actor, Object, Reason, Revision, RoleId, Subject, Timestamp, Window};
 
-/// A subject has a role on an object and on everything below it.
+/// A role assignment: a subject has a role on an object and all its descendants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// Its id within the tenant.
+    /// The ID of the grant within its tenant.
     pub id: GrantId,
-    /// Who has the role.
+    /// The subject that has the role.
     pub subject: Subject,
     /// The role.
     pub role: RoleId,
-    /// The object on which, and below which, it holds.
+    /// The object that the grant applies to, together with its descendants.
     pub scope: Object,
-    /// When it holds.
+    /// The validity period.
     pub window: Window,
-    /// Why it was made.
+    /// The reason for the grant.
     pub reason: Option<Reason>,
-    /// Who made it.
+    /// The actor that created the grant.
     pub granted_by: Actor,
-    /// When it was made, by the leader's clock.
+    /// The creation time, by the leader's clock.
     pub granted_at: Timestamp,
-    /// Where it was made.
+    /// The revision at which the grant was created.
     pub created: Revision,
-    /// Where it last changed state.
+    /// The revision at which the grant last changed state.
     pub modified: Revision,
-    /// Where it stands.
+    /// The current state.
     pub state: GrantState,
 }
 
-/// Where a grant stands. [`Scheduled`](GrantState::Scheduled), [`Active`](GrantState::Active) and [`Dormant`](GrantState::Dormant) are
-/// live; the other states never leave.
+/// The state of a grant. [`Scheduled`](GrantState::Scheduled), [`Active`](GrantState::Active) and
+/// [`Dormant`](GrantState::Dormant) are live; the other states are final.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[strum(serialize_all = "lowercase")]
 pub enum GrantState {
-    /// Its start has not come.
+    /// The grant has not started yet.
     Scheduled,
-    /// It holds.
+    /// The grant is in effect.
     Active,
-    /// Its end has come.
+    /// The grant has expired.
     Ended {
-        /// When, by the leader's clock.
+        /// The time of expiry, by the leader's clock.
         at: Timestamp,
     },
-    /// Somebody revoked it.
+    /// The grant was revoked.
     Revoked {
-        /// When, by the leader's clock.
+        /// The time of revocation, by the leader's clock.
         at: Timestamp,
-        /// Who.
+        /// The actor that revoked the grant.
         by: Actor,
-        /// Why.
+        /// The reason for revoking it.
         reason: Option<Reason>,
     },
-    /// Whoever had it gave it back.
+    /// The holder relinquished the grant.
     Relinquished {
-        /// When, by the leader's clock.
+        /// The time at which it was relinquished, by the leader's clock.
         at: Timestamp,
     },
-    /// Whoever had it gave no sign of life in time.
+    /// The holder did not send a keep-alive in time.
     Lapsed {
-        /// When, by the leader's clock.
+        /// The time at which it lapsed, by the leader's clock.
         at: Timestamp,
     },
-    /// It was used as often as it may be.
+    /// The grant reached its maximum number of uses.
     Consumed {
-        /// When, by the leader's clock.
+        /// The time at which it was used up, by the leader's clock.
         at: Timestamp,
     },
-    /// Its role counts only where it was asked for, and this grant was not: it gives nothing as long as that is so.
+    /// The role is effective only when obtained through an access request, and this grant was not. It gives no access
+    /// while that restriction is in place.
     Dormant,
 }
 
 impl GrantState {
-    /// When it ended, by the leader's clock; `None` as long as it is live.
+    /// Returns the time at which the grant ended, by the leader's clock, or `None` while it is live.
     pub fn ended_at(&self) -> Option<Timestamp> {
         match self {
             Self::Scheduled | Self::Active | Self::Dormant => None,
@@ -92,7 +93,7 @@ impl GrantState {
         *self == Self::Dormant || self.gives()
     }
 
-    /// Returns whether somebody has something by the grant, or will.
+    /// Returns whether the grant gives access now or is scheduled to.
     pub fn gives(&self) -> bool {
         match self {
             Self::Scheduled | Self::Active => true,
@@ -106,14 +107,14 @@ impl GrantState {
     }
 }
 
-/// A predicate over grants: every part that is given must match.
+/// A filter on grants. Every field that is set must match.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GrantFilter {
-    /// The subject, whole.
+    /// The exact subject.
     pub subject: Option<Subject>,
     /// The role.
     pub role: Option<RoleId>,
-    /// The scope itself, not what lies above or below it.
+    /// The exact scope. Its ancestors and descendants do not match.
     pub scope: Option<Object>,
 }
 
@@ -125,7 +126,7 @@ impl GrantFilter {
             && self.scope.as_ref().is_none_or(|wanted| *wanted == grant.scope)
     }
 
-    /// Returns whether no part is given, so that every grant is selected.
+    /// Returns whether no field is set, so that every grant is selected.
     pub fn is_everything(&self) -> bool {
         self.subject.is_none() && self.role.is_none() && self.scope.is_none()
     }

@@ -7,34 +7,34 @@ use serde::{Deserialize, Serialize};
 
 const ALPHABET: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
 
-/// The public part of an API key: 80 random bits, written in the lower-case base32 of RFC 4648. It tells keys apart and opens
-/// nothing.
+/// The public part of an API key: 80 random bits, encoded in lower-case RFC 4648 base32. It identifies a key but is not
+/// a credential.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct KeyId([u8; Self::BYTES]);
 
-/// Why a text is no id of a key.
+/// An error from parsing an API key ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this is no id of an API key: give the 16 characters of `a-z` and `2-7` that follow on `pcl_`")]
 pub struct KeyIdError;
 
 impl KeyId {
-    /// How many bytes it has.
+    /// The length in bytes.
     pub const BYTES: usize = 10;
-    /// How many letters it is written with.
+    /// The length of the encoded form, in characters.
     pub const LETTERS: usize = 16;
 
-    /// An id of random bytes.
+    /// Creates an ID from random bytes.
     pub fn from_bytes(bytes: [u8; Self::BYTES]) -> Self {
         Self(bytes)
     }
 
-    /// Its bytes.
+    /// Returns the raw bytes.
     pub fn to_bytes(self) -> [u8; Self::BYTES] {
         self.0
     }
 
-    /// Reads what [`Display`](fmt::Display) writes; `None` for anything else.
+    /// Parses the form that [`Display`](fmt::Display) writes. Returns `None` for any other input.
     pub fn of_letters(letters: &[u8]) -> Option<Self> {
         let letters: &[u8; Self::LETTERS] = letters.try_into().ok()?;
         let mut number: u128 = 0;
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_reads_as_it_is_written() {
+    fn key_ids_round_trip() {
         for bytes in [[0; KeyId::BYTES], [255; KeyId::BYTES], [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]] {
             let id = KeyId::from_bytes(bytes);
             assert_eq!(id.to_string().parse(), Ok(id));

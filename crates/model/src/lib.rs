@@ -1,8 +1,8 @@
-//! The nouns of Portcullis, parsed once and valid by construction.
+//! The domain types of Portcullis, parsed once and valid by construction.
 //!
-//! A value of a type from this crate never needs checking again: every string was matched against its grammar and
-//! length when it was made, also when it was read from disk or from the network (`serde` goes through the same
-//! constructors). The crate knows nothing of clocks, disks, threads or transport.
+//! A value of a type from this crate never needs to be validated again: every string is checked against its grammar and
+//! length limit on construction, including when it is read from disk or the network (`serde` uses the same
+//! constructors). The crate uses no clocks, disks, threads or transport.
 
 pub mod limit;
 

@@ -1,119 +1,120 @@
-//! Every limit of the interfaces, by name and unit. The table in `docs/limits.md` repeats these values.
+//! The limits and defaults of the API. The table in `docs/limits.md` repeats these values.
 
 use std::num::NonZeroUsize;
 
-/// Longest type name, in bytes.
+/// Maximum length of a type name, in bytes.
 pub const TYPE_BYTES_MAX: usize = 128;
-/// Longest relation or permission name, in bytes.
+/// Maximum length of a relation or permission name, in bytes.
 pub const RELATION_BYTES_MAX: usize = 64;
-/// Longest role or tenant id, in bytes.
+/// Maximum length of a role or tenant ID, in bytes.
 pub const ROLE_BYTES_MAX: usize = 128;
-/// Longest id of an object, a grant or a lock, in bytes.
+/// Maximum length of an object, grant or lock ID, in bytes.
 pub const ID_BYTES_MAX: usize = 1_024;
-/// Longest reason or ticket, in bytes.
+/// Maximum length of a reason or ticket, in bytes.
 pub const REASON_BYTES_MAX: usize = 4 * 1_024;
-/// Most that a question or a relationship says for its conditions, in bytes as JSON.
+/// Maximum size of the caveat context of a check or a relationship, in bytes of JSON.
 pub const CONTEXT_BYTES_MAX: usize = 64 * 1_024;
-/// Longest idempotency key, in bytes.
+/// Maximum length of an idempotency key, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
-/// Most updates in one write.
+/// Maximum number of updates in one write.
 pub const UPDATES_MAX: usize = 1_000;
-/// Most checks in one batch.
+/// Maximum number of checks in one batch.
 pub const BATCH_CHECKS_MAX: usize = 10_000;
-/// Deepest chain of groups, scopes or inherited roles that one check follows.
+/// Maximum length of a chain of groups, scopes or inherited roles that one check follows.
 pub const DEPTH_MAX: u32 = 50;
-/// Most tuples that one check visits.
+/// Maximum number of tuples that one check visits.
 pub const VISITED_MAX: u64 = 100_000;
-/// Most tuples that one lookup visits to find out what may be an answer. Each of these is a check of its own then.
+/// Maximum number of tuples that one lookup visits to collect candidates. Each candidate is then checked separately.
 pub const LOOKUP_VISITED_MAX: u64 = 10_000_000;
-/// Most moments at which a lookup over a stretch of the past looks again, each of which is a lookup of its own.
+/// Maximum number of points in time at which a lookup over a past interval is re-evaluated. Each is a separate lookup.
 pub const LOOKS_MAX: usize = 10_000;
-/// Most permissions that one role names, and most roles that it inherits.
+/// Maximum number of permissions that a role lists, and of roles that it inherits.
 pub const ROLE_ENTRIES_MAX: usize = 1_000;
-/// Most grants or relationships that one call ends by filter; beyond it the filter has to be narrowed.
+/// Maximum number of grants or relationships that one call revokes or deletes by filter. Beyond this, the filter must
+/// be narrowed.
 pub const ENDED_BY_FILTER_MAX: usize = 100_000;
-/// Most locks of one tenant at a time: a check looks at all of them that are on usersets.
+/// Maximum number of concurrent locks in a tenant. A check examines every lock on a userset.
 pub const LOCKS_MAX: usize = 1_000;
-/// Page of a list when the caller names none, in items.
+/// Default page size of a list, in items.
 pub const PAGE_DEFAULT: usize = 1_000;
-/// Largest page of a list, in items.
+/// Maximum page size of a list, in items.
 pub const PAGE_MAX: usize = 10_000;
-/// Largest message on any listener, in bytes.
+/// Maximum size of a message on any listener, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 4 * 1_024 * 1_024;
-/// How long the outcome of a write is remembered under its idempotency key, in milliseconds (24 hours).
+/// How long the outcome of a write is retained under its idempotency key, in milliseconds (24 hours).
 pub const IDEMPOTENCY_RETENTION_MS: i64 = 24 * 60 * 60 * 1_000;
-/// Most idempotency keys remembered for one tenant; the oldest is forgotten first.
+/// Maximum number of idempotency keys retained for a tenant. The oldest is evicted first.
 pub const IDEMPOTENCY_KEYS_MAX: u64 = 1_000_000;
-/// How long the state can be read as it was unless configured otherwise, in seconds (24 hours).
+/// Default retention of history for reads at past revisions, in seconds (24 hours).
 pub const HISTORY_RETENTION_S: u64 = 24 * 60 * 60;
-/// Deadline of a check whose caller gave none, in milliseconds.
+/// Default deadline of a check, in milliseconds.
 pub const CHECK_DEADLINE_MS: u64 = 5_000;
-/// Deadline of a lookup, or another stream that comes to an end, whose caller gave none, in milliseconds.
+/// Default deadline of a lookup or another finite stream, in milliseconds.
 pub const STREAM_DEADLINE_MS: u64 = 60_000;
-/// Bound on the error of a node's wall clock unless configured otherwise, in milliseconds.
+/// Default bound on the error of a node's wall clock, in milliseconds.
 pub const CLOCK_ERROR_MS: u64 = 250;
-/// Open connections of clients from one address to one node, unless configured otherwise. A tenth of what a node has in all, and many
+/// Default limit on open client connections from one address to one node. It is a tenth of the node's total, and many
 /// programs may share an address.
 pub const SOURCE_CONNECTIONS: NonZeroUsize = NonZeroUsize::new(1_000).unwrap();
-/// Watchers of one node unless configured otherwise.
+/// Default limit on the number of watchers on one node.
 pub const WATCHERS_MAX: usize = 10_000;
-/// How long a watcher may leave a change untaken before it is disconnected unless configured otherwise, in seconds.
+/// Default time that a watcher may leave a change unread before it is disconnected, in seconds.
 pub const WATCHER_PATIENCE_S: u64 = 30;
-/// Time between two checkpoints of a watch unless asked for otherwise, in milliseconds.
+/// Default interval between checkpoints of a watch, in milliseconds.
 pub const CHECKPOINT_MS: u64 = 1_000;
-/// Shortest time between two checkpoints of a watch, in milliseconds.
+/// Minimum interval between checkpoints of a watch, in milliseconds.
 pub const CHECKPOINT_MS_MIN: u64 = 100;
-/// Longest time between two checkpoints of a watch, in milliseconds.
+/// Maximum interval between checkpoints of a watch, in milliseconds.
 pub const CHECKPOINT_MS_MAX: u64 = 60_000;
-/// Most types, and most filters over relationships, that one watch asks for.
+/// Maximum number of types, and of relationship filters, in one watch.
 pub const WATCH_FILTERS_MAX: usize = 100;
-/// Largest message of a watch, in bytes: a change is told as a whole, however much one filter has ended.
+/// Maximum size of a watch message, in bytes. A change is sent as one message, however many rows its filter removed.
 pub const EVENT_BYTES_MAX: usize = 256 * 1_024 * 1_024;
-/// Most authorities whose signatures count at a time: the one that signs, and the one before it.
+/// Maximum number of certificate authorities trusted at the same time: the current one and its predecessor.
 pub const AUTHORITIES_MAX: usize = 2;
-/// Most keys that heads of the change log were ever signed with: those before stay listed for ever.
+/// Maximum number of keys that have ever signed audit log heads. Retired keys stay listed permanently.
 pub const SIGNING_KEYS_MAX: usize = 1_000;
 /// The highest risk score.
 pub const RISK_SCORE_MAX: u32 = 100;
-/// Most other change logs of which a cluster keeps the last head.
+/// Maximum number of other audit logs for which a cluster witnesses the latest head.
 pub const WITNESSED_LOGS_MAX: usize = 100;
-/// Longest name of a change log, in bytes.
+/// Maximum length of an audit log name, in bytes.
 pub const LOG_NAME_BYTES_MAX: usize = 256;
-/// Most join tokens that may wait to be used.
+/// Maximum number of outstanding join tokens.
 pub const JOIN_TOKENS_MAX: usize = 100;
-/// Longest time for which a join token is made, in milliseconds (7 days).
+/// Maximum lifetime of a join token, in milliseconds (7 days).
 pub const JOIN_TOKEN_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1_000;
-/// Most subjects, reviewers or alternatives that one part of an entitlement names.
+/// Maximum number of subjects, reviewers or approval rules in one part of an entitlement.
 pub const ENTITLEMENT_ENTRIES_MAX: usize = 100;
-/// Most steps of a review.
+/// Maximum number of approval steps.
 pub const REVIEW_STEPS_MAX: usize = 10;
-/// Longest time for which a role is held by one request, renewals included, in milliseconds (366 days).
+/// Maximum time that one request holds a role, including renewals, in milliseconds (366 days).
 pub const ELEVATION_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1_000;
-/// Longest time for which a role is held without a review before, in an emergency, in milliseconds (4 hours).
+/// Maximum duration of emergency access, which has no prior review, in milliseconds (4 hours).
 pub const EMERGENCY_MS_MAX: u64 = 4 * 60 * 60 * 1_000;
-/// Most groups, one within the other or side by side, that somebody is in for requests and reviews to find out.
+/// Maximum number of direct and nested group memberships resolved for one subject in requests and reviews.
 pub const MEMBERSHIPS_MAX: usize = 10_000;
-/// Most tags of a grant.
+/// Maximum number of tags on a grant.
 pub const TAGS_MAX: usize = 20;
-/// Most separations of duty of a tenant.
+/// Maximum number of separation-of-duty rules in a tenant.
 pub const SEPARATIONS_MAX: usize = 100;
-/// Most roles that one of them keeps apart.
+/// Maximum number of roles in one separation-of-duty rule.
 pub const SEPARATED_ROLES_MAX: usize = 100;
-/// Most access reviews of a tenant that are open at a time.
+/// Maximum number of open access reviews in a tenant.
 pub const OPEN_ACCESS_REVIEWS_MAX: usize = 100;
-/// Most grants that one access review is about; beyond it the review has to be narrowed.
+/// Maximum number of grants in one access review. Beyond this, the review's filter must be narrowed.
 pub const REVIEWED_GRANTS_MAX: usize = 10_000;
-/// Longest time that an access review is open, in milliseconds (366 days).
+/// Maximum time that an access review stays open, in milliseconds (366 days).
 pub const ACCESS_REVIEW_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1_000;
-/// Most rows out of which one command takes the name of somebody who is erased.
+/// Maximum number of rows from which one command removes the name of an erased subject.
 pub const ERASED_ROWS_MAX: usize = 1_000;
-/// Most webhooks of one tenant.
+/// Maximum number of webhooks in a tenant.
 pub const WEBHOOKS_MAX: usize = 50;
-/// Longest URL of a webhook, in bytes.
+/// Maximum length of a webhook URL, in bytes.
 pub const WEBHOOK_URL_BYTES_MAX: usize = 2 * 1_024;
-/// Most events that are kept for one webhook after they were given up; the oldest is forgotten first.
+/// Maximum number of dead letters retained for a webhook. The oldest is evicted first.
 pub const DEAD_LETTERS_MAX: usize = 1_000;
-/// Largest body that a webhook sends, in bytes. An event whose object would make it larger is told without the object.
+/// Maximum size of a webhook request body, in bytes. An event that would be larger is delivered without its object.
 pub const WEBHOOK_BODY_BYTES_MAX: usize = 256 * 1_024;
-/// How often it is tried to tell an event before it is given up, unless configured otherwise.
+/// Default number of delivery attempts before an event becomes a dead letter.
 pub const WEBHOOK_ATTEMPTS: u32 = 12;

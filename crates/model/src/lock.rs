@@ -8,35 +8,38 @@ use serde::{Deserialize, Serialize};
 pub use crate::name::LockKey as LockId;
 use crate::{Actor, NameError, Reason, RelationName, Revision, Subject, Timestamp};
 
-/// Whom or what it covers is denied everything, whatever the schema, grants and wildcards say.
+/// A lock, which denies all access for the subjects and resources that it covers, regardless of the schema, grants and
+/// wildcards.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lock {
-    /// Its id within the tenant.
+    /// The ID of the lock within its tenant.
     pub id: LockId,
-    /// Whom or what it is on.
+    /// The locked object or userset.
     pub target: LockTarget,
-    /// When it ends by itself; `None` is never.
+    /// The expiry time, or `None` if the lock does not expire.
     pub end: Option<Timestamp>,
-    /// Why it was made.
+    /// The reason for the lock.
     pub reason: Option<Reason>,
-    /// Who made it.
+    /// The actor that created the lock.
     pub locked_by: Actor,
-    /// When it was made, by the leader's clock.
+    /// The creation time, by the leader's clock.
     pub locked_at: Timestamp,
-    /// Where it was made.
+    /// The revision at which the lock was created.
     pub created: Revision,
 }
 
-/// What a lock is on: an object, `user:eve`, or the members of a userset, `group:eng#member`. All of a type are too many.
+/// The target of a lock: an object such as `user:eve`, or the members of a userset such as `group:eng#member`.
+/// Wildcards are not allowed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Subject", into = "Subject")]
 pub struct LockTarget(Subject);
 
-/// The relation by which an object lies below another.
+/// The relation that places an object below another.
 const PARENT: &str = "parent";
 
 impl Lock {
-    /// Whether a relationship of this relation may bring more under the lock: a member, or something below the target.
+    /// Returns whether a relationship with `relation` could extend the lock, by adding a member or a descendant of the
+    /// target.
     pub fn widens_by(&self, relation: &RelationName) -> bool {
         match &self.target.0 {
             Subject::Userset { .. } => true,
@@ -46,7 +49,7 @@ impl Lock {
 }
 
 impl LockTarget {
-    /// The target as a subject, which is no wildcard.
+    /// Returns the target as a subject, which is never a wildcard.
     pub fn as_subject(&self) -> &Subject {
         &self.0
     }
@@ -83,7 +86,7 @@ impl FromStr for LockTarget {
     fn from_str(text: &str) -> Result<Self, NameError> {
         match text.parse::<Subject>() {
             Ok(subject) => subject.try_into(),
-            // What a subject may be is more than what a lock may be on.
+            // The error for subjects suggests wildcards, which a lock cannot target.
             Err(NameError::Malformed { kind: "subject", .. }) => Err(Self::malformed(text.to_owned())),
             Err(error) => Err(error),
         }
@@ -101,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn targets_read_as_they_print_and_are_no_wildcards() {
+    fn targets_round_trip_and_reject_wildcards() {
         for text in ["user:eve", "group:eng#member", "document:plan"] {
             assert_eq!(text.parse::<LockTarget>().unwrap().to_string(), text);
         }

@@ -1,4 +1,4 @@
-//! Names and ids: one grammar and one length each.
+//! Names and IDs, each with a grammar and a length limit.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,21 +8,21 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::limit;
 
-/// Why a string is not a name of the kind asked for. Nothing was changed; correct the value and call again.
+/// An error from parsing a name. Nothing was changed; correct the value and retry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
-    /// The string has no characters.
+    /// The string is empty.
     #[error("{kind} is empty: give {expected}")]
     Empty {
-        /// What the string was to be.
+        /// The kind of name being parsed.
         kind: &'static str,
-        /// The grammar in words.
+        /// A description of the grammar.
         expected: &'static str,
     },
     /// The string is longer than its limit.
     #[error("{kind} `{}…` is {length} bytes long: the most is {most}", shortened(value))]
     TooLong {
-        /// What the string was to be.
+        /// The kind of name being parsed.
         kind: &'static str,
         /// The whole offending value.
         value: String,
@@ -34,16 +34,16 @@ pub enum NameError {
     /// The string does not match its grammar.
     #[error("`{value}` is not a valid {kind}: give {expected}")]
     Malformed {
-        /// What the string was to be.
+        /// The kind of name being parsed.
         kind: &'static str,
         /// The offending value.
         value: String,
-        /// The grammar in words.
+        /// A description of the grammar.
         expected: &'static str,
     },
 }
 
-/// The beginning of an overlong value, short enough for a message.
+/// Truncates an overlong value for use in a message.
 fn shortened(value: &str) -> &str {
     let end = value.char_indices().nth(40).map_or(value.len(), |(at, _)| at);
     &value[..end]
@@ -95,17 +95,18 @@ fn is_object_key(value: &str) -> bool {
     value.bytes().all(|b| b.is_ascii_alphanumeric() || b"/_|-=+.@:".contains(&b)) || is_stand_in(value)
 }
 
-/// Whether it stands for somebody who is not named: `~` and 40 hexadecimal digits.
+/// Returns whether `value` is a pseudonym: `~` followed by 40 hexadecimal digits.
 fn is_stand_in(value: &str) -> bool {
     let digits = value.strip_prefix('~').filter(|digits| digits.len() == 2 * STAND_IN_BYTES);
     digits.is_some_and(|digits| digits.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b)))
 }
 
 const HEX: &[u8; 16] = b"0123456789abcdef";
-/// How many bytes stand for somebody who is not named.
+/// The length of a pseudonym, in bytes.
 pub(crate) const STAND_IN_BYTES: usize = 20;
 
-/// Reads a text and parses it where it lies: a name is read often, and holds a copy of its own.
+/// A visitor that parses the borrowed string without an intermediate copy. Names are deserialized often, and each makes
+/// its own copy anyway.
 struct Text<T>(fn(&str) -> Result<T, NameError>);
 
 impl<T> Visitor<'_> for Text<T> {
@@ -129,13 +130,13 @@ macro_rules! name {
         impl $name {
             const GRAMMAR: Grammar = $grammar;
 
-            /// Parses a value; the error names it and the grammar.
+            /// Parses a value. The error quotes the value and describes the grammar.
             pub fn new(value: &str) -> Result<Self, NameError> {
                 Self::GRAMMAR.check(value)?;
                 Ok(Self(Arc::from(value)))
             }
 
-            /// The name as text.
+            /// Returns the name as a string.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -234,7 +235,7 @@ name! {
 }
 
 name! {
-    /// The id of an object within its type: the `plan` of `document:plan`.
+    /// The ID of an object within its type: the `plan` of `document:plan`.
     ObjectKey,
     Grammar {
         kind: "object id",
@@ -245,7 +246,7 @@ name! {
 }
 
 name! {
-    /// The id of a role within its tenant.
+    /// The ID of a role within its tenant.
     RoleId,
     Grammar {
         kind: "role id",
@@ -256,7 +257,7 @@ name! {
 }
 
 name! {
-    /// The id of a tenant, an isolated world.
+    /// The ID of a tenant.
     TenantId,
     Grammar {
         kind: "tenant",
@@ -267,33 +268,33 @@ name! {
 }
 
 impl ObjectKey {
-    /// What stands for somebody who is not named, in evidence and in what is kept of the past.
+    /// Creates a pseudonym, which replaces a subject's ID in the audit log and in retained history.
     pub fn stand_in(bytes: &[u8; STAND_IN_BYTES]) -> Self {
         let digits =
             bytes.iter().flat_map(|byte| [byte >> 4, byte & 0xf]).map(|digit| char::from(HEX[usize::from(digit)]));
         Self(std::iter::once('~').chain(digits).collect::<String>().into())
     }
 
-    /// Whether it stands for somebody who is not named.
+    /// Returns whether this ID is a pseudonym.
     pub fn is_stand_in(&self) -> bool {
         is_stand_in(&self.0)
     }
 }
 
 impl TenantId {
-    /// The tenant of callers that name none.
+    /// Returns the tenant used when a caller does not specify one.
     pub fn default_tenant() -> Self {
         Self(Arc::from("default"))
     }
 
-    /// The tenant that holds the rights of callers.
+    /// Returns the tenant that stores the permissions of API callers.
     pub fn system() -> Self {
         Self(Arc::from("system"))
     }
 }
 
 name! {
-    /// The id of a grant, given by the caller or made by the leader.
+    /// The ID of a grant, chosen by the caller or generated by the leader.
     GrantKey,
     Grammar {
         kind: "grant id",
@@ -304,7 +305,7 @@ name! {
 }
 
 name! {
-    /// The id of a lock, given by the caller or made by the leader.
+    /// The ID of a lock, chosen by the caller or generated by the leader.
     LockKey,
     Grammar {
         kind: "lock id",
@@ -326,7 +327,7 @@ name! {
 }
 
 name! {
-    /// The id of a join token.
+    /// The ID of a join token.
     JoinTokenId,
     Grammar {
         kind: "join token id",
@@ -337,7 +338,7 @@ name! {
 }
 
 name! {
-    /// The id of an entitlement within its tenant.
+    /// The ID of an entitlement within its tenant.
     EntitlementId,
     Grammar {
         kind: "entitlement id",
@@ -348,7 +349,7 @@ name! {
 }
 
 name! {
-    /// The id of a separation of duty within its tenant.
+    /// The ID of a separation-of-duty rule within its tenant.
     SeparationId,
     Grammar {
         kind: "separation id",
@@ -359,7 +360,7 @@ name! {
 }
 
 name! {
-    /// The id of an access review within its tenant.
+    /// The ID of an access review within its tenant.
     AccessReviewId,
     Grammar {
         kind: "access review id",
@@ -370,7 +371,7 @@ name! {
 }
 
 name! {
-    /// What grants are grouped by: the id of a session, or a tag.
+    /// A label for grouping grants: a session ID or a tag.
     Label,
     Grammar {
         kind: "label",
@@ -381,7 +382,7 @@ name! {
 }
 
 name! {
-    /// The id of a webhook within its tenant.
+    /// The ID of a webhook within its tenant.
     WebhookId,
     Grammar {
         kind: "webhook id",
@@ -391,7 +392,7 @@ name! {
     }
 }
 
-/// What `http::Uri` makes of the rest is looked at where it is connected to.
+/// A basic check only. The URL is fully parsed with `http::Uri` before connecting.
 fn is_url(value: &str) -> bool {
     let rest = value.strip_prefix("https://").or_else(|| value.strip_prefix("http://")).unwrap_or_default();
     let host = rest.split(['/', '?']).next().unwrap_or_default();
@@ -399,7 +400,7 @@ fn is_url(value: &str) -> bool {
 }
 
 name! {
-    /// Where a webhook tells its events.
+    /// The URL that a webhook delivers its events to.
     WebhookUrl,
     Grammar {
         kind: "URL of a webhook",
@@ -414,7 +415,7 @@ fn is_printable(value: &str) -> bool {
 }
 
 name! {
-    /// What a caller names a write by, so that sending it again does not do it again.
+    /// A caller-chosen key for a write, so that a retry does not apply it twice.
     IdempotencyKey,
     Grammar {
         kind: "idempotency key",
@@ -429,7 +430,7 @@ fn is_prose(value: &str) -> bool {
 }
 
 name! {
-    /// Why something is done, in the caller's words.
+    /// A caller's free-text justification for an action.
     Reason,
     Grammar {
         kind: "reason",
@@ -460,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_are_whole_and_hold_no_password() {
+    fn urls_are_absolute_and_contain_no_password() {
         for good in ["https://example.org", "https://example.org:8443/a/b?c=d", "http://[::1]:80/", "https://a?b@c"] {
             assert!(WebhookUrl::new(good).is_ok(), "{good}");
         }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{NameError, ObjectKey, RelationName, TypeName};
 
-/// A thing that permissions are about, or somebody who has them: `document:plan`, `user:alice`.
+/// A resource or a principal: `document:plan`, `user:alice`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Object {
     /// The `document` of `document:plan`.
@@ -16,7 +16,7 @@ pub struct Object {
     pub key: ObjectKey,
 }
 
-/// Who may: an object, every member of a userset, or every object of a type.
+/// The holder of a permission: an object, every member of a userset, or every object of a type.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Subject {
     /// `user:alice`.
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn subjects_read_as_they_print() {
+    fn subjects_round_trip() {
         for text in ["user:alice", "group:eng#member", "user:*", "acme/user:a:b"] {
             assert_eq!(text.parse::<Subject>().unwrap().to_string(), text);
         }

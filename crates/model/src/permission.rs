@@ -1,4 +1,4 @@
-//! Permissions, and the patterns by which roles name them.
+//! Permissions, and the patterns that roles use to list them.
 
 use std::fmt;
 use std::str::FromStr;
@@ -16,7 +16,7 @@ pub struct Permission {
     pub name: PermissionName,
 }
 
-/// What a role lists: one permission, or every permission of a type.
+/// An entry in a role: one permission, or every permission of a type.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum PermissionPattern {
     /// `document#view`.
@@ -26,7 +26,7 @@ pub enum PermissionPattern {
 }
 
 impl PermissionPattern {
-    /// The type whose permissions the pattern names.
+    /// Returns the type that the pattern applies to.
     pub fn object_type(&self) -> &TypeName {
         match self {
             Self::One(permission) => &permission.object_type,
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_read_as_they_print() {
+    fn patterns_round_trip() {
         for text in ["document#view", "document#*", "acme/document#edit"] {
             assert_eq!(text.parse::<PermissionPattern>().unwrap().to_string(), text);
         }

@@ -1,4 +1,4 @@
-//! What a tenant may take.
+//! Tenant quotas.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,33 +6,33 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// Something of which a tenant may have a limited amount.
+/// A resource that can be limited per tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Quota {
-    /// Grants that are live, or wait for their start.
+    /// Live grants, including scheduled ones.
     Grants,
     /// Relationships.
     Relationships,
     /// Bytes of roles, live grants, relationships and the schema.
     StorageBytes,
-    /// Writes a second, at each node.
+    /// Writes per second, on each node.
     WritesPerSecond,
-    /// Checks a second, at each node.
+    /// Checks per second, on each node.
     ChecksPerSecond,
-    /// Watchers, at each node.
+    /// Watchers, on each node.
     Watchers,
 }
 
-/// The limits of a tenant. What is not among them has none.
+/// The quotas of a tenant. A resource without an entry is unlimited.
 pub type Quotas = BTreeMap<Quota, u64>;
 
-/// The name of no quota.
+/// An unknown quota name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is no quota: give one of {names}", names = Quota::ALL.map(Quota::name).join(", "))]
 pub struct QuotaError(String);
 
 impl Quota {
-    /// All of them.
+    /// All quotas.
     pub const ALL: [Self; 6] = [
         Self::Grants,
         Self::Relationships,
@@ -42,7 +42,7 @@ impl Quota {
         Self::Watchers,
     ];
 
-    /// Its name, as interfaces have it.
+    /// Returns the name used in the API.
     pub fn name(self) -> &'static str {
         match self {
             Self::Grants => "grants",
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_quota_is_known_by_its_name() {
+    fn quota_names_round_trip() {
         for quota in Quota::ALL {
             assert_eq!(quota.name().parse(), Ok(quota));
         }

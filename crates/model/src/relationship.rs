@@ -1,4 +1,4 @@
-//! Relationships: the structure that groups and scopes are made of.
+//! Relationships, which define groups and the resource hierarchy.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,27 +7,27 @@ use serde::{Deserialize, Serialize};
 
 use crate::{NameError, Object, ObjectKey, RelationName, Subject, TupleFilter, TypeName};
 
-/// One stored fact: `group:eng#member@user:alice`, `document:plan#parent@folder:q3`.
+/// A stored relationship: `group:eng#member@user:alice`, `document:plan#parent@folder:q3`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Relationship {
     /// The object that has the relation.
     pub resource: Object,
     /// The relation.
     pub relation: RelationName,
-    /// Who stands in it.
+    /// The subject of the relation.
     pub subject: Subject,
 }
 
-/// A predicate over relationships: every part that is given must match.
+/// A filter on relationships. Every field that is set must match.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RelationshipFilter {
     /// The type of the resource.
     pub resource_type: Option<TypeName>,
-    /// The id of the resource within its type.
+    /// The ID of the resource within its type.
     pub resource_key: Option<ObjectKey>,
     /// The relation.
     pub relation: Option<RelationName>,
-    /// The subject, whole.
+    /// The exact subject.
     pub subject: Option<Subject>,
 }
 
@@ -57,7 +57,7 @@ impl FromStr for Relationship {
     }
 }
 
-/// Filters are written `type[:id][#relation][@subject]`; `*` stands for any type.
+/// Filters are written `type[:id][#relation][@subject]`, where `*` matches any type.
 impl FromStr for RelationshipFilter {
     type Err = NameError;
 
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn relationships_read_as_they_print() {
+    fn relationships_round_trip() {
         for text in ["group:eng#member@user:alice", "document:plan#parent@folder:q3", "group:a#member@group:b#member"] {
             assert_eq!(text.parse::<Relationship>().unwrap().to_string(), text);
         }

@@ -1,4 +1,4 @@
-//! Revisions and the tokens that carry them.
+//! Revisions and consistency tokens.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,16 +11,17 @@ use crate::{GroupId, NameError};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Revision(pub u64);
 
-/// A promise of freshness: a read made with it never sees less than what whoever handed it out had seen. Opaque to callers.
+/// A consistency token: a read that presents it sees a state at least as new as the one that the token was issued at.
+/// Opaque to callers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Token {
-    /// The group whose log the revision counts.
+    /// The Raft group that the revision belongs to.
     pub group: GroupId,
-    /// The least revision that a read with this token may answer from.
+    /// The minimum revision for a read with this token.
     pub revision: Revision,
 }
 
-/// The first byte of a token; another layout takes another byte.
+/// The format version, which is the first byte of a token. A new layout needs a new version.
 const TOKEN_VERSION: u8 = 1;
 const TOKEN_BYTES: usize = 1 + 4 + 8;
 
@@ -63,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_are_frozen() {
+    fn token_encoding_is_stable() {
         let token = Token { group: GroupId(1), revision: Revision(0x1234) };
         assert_eq!(token.to_string(), "01000000010000000000001234");
         assert_eq!(token.to_string().parse::<Token>().unwrap(), token);

@@ -1,60 +1,61 @@
-//! What callers may do with a tenant. A right over the tenant `docs` is a permission on the object `tenant:docs` of the tenant
-//! `system`, so it is granted, checked and revoked like any other.
+//! Permissions of API callers. A right on the tenant `docs` is a permission on the object `tenant:docs` in the tenant
+//! `system`, so it is granted, checked and revoked like any other permission.
 
 use std::collections::BTreeSet;
 
 use crate::{Object, Permission, PermissionName, PermissionPattern, RoleId, TenantId, TypeName};
 
-/// What a call may need.
+/// A permission that an API call may require.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Right {
-    /// Ask for decisions, and look up what they would be.
+    /// Run checks and lookups.
     Check,
-    /// Read roles, grants, relationships and the schema, watch them, and have decisions explained.
+    /// Read and watch roles, grants, relationships and the schema, and explain decisions.
     Read,
     /// Write relationships.
     Write,
-    /// Change roles and the schema. Who may also needs [`Right::Escalate`]: either can give anybody anything.
+    /// Change roles and the schema. Also requires [`Right::Escalate`], because either change can give any subject any
+    /// permission.
     Define,
     /// Grant roles.
     Grant,
     /// Revoke grants.
     Revoke,
-    /// Review requests for access.
+    /// Review access requests.
     Review,
-    /// Read the evidence: state hashes, for now.
+    /// Read audit data, such as state hashes.
     Audit,
-    /// Change the cluster, its tenants and who may call it.
+    /// Manage the cluster, its tenants and its callers.
     Administer,
-    /// Act for somebody else, with the rights of whoever that is.
+    /// Act on behalf of another subject, with that subject's rights.
     Impersonate,
-    /// Give others what one does not hold.
+    /// Grant permissions that the caller does not hold.
     Escalate,
-    /// Have heads of other change logs kept, and nothing else.
+    /// Submit heads of other audit logs to be witnessed, and nothing else.
     Witness,
-    /// Say how risky subjects are, and nothing else.
+    /// Set the risk scores of subjects, and nothing else.
     Score,
 }
 
 /// A role that every cluster has, in the tenant `system`. It cannot be changed or deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BuiltInRole {
-    /// Everything.
+    /// Has every right.
     Admin,
-    /// Reads, grants and revokes.
+    /// Can read, grant and revoke.
     Granter,
-    /// Reads and reviews.
+    /// Can read, and review access requests.
     Reviewer,
-    /// Reads, and reads the evidence.
+    /// Can read, including audit data.
     Auditor,
-    /// Asks and reads: what a service needs.
+    /// Can check and read, as a typical service needs.
     Reader,
-    /// Gives others what it does not hold; of use beside another role.
+    /// Can grant permissions that the caller does not hold. Useful only together with another role.
     Escalate,
 }
 
 impl Right {
-    /// All of them.
+    /// All rights.
     pub const ALL: [Self; 13] = [
         Self::Check,
         Self::Read,
@@ -71,7 +72,7 @@ impl Right {
         Self::Score,
     ];
 
-    /// The permission of the type `tenant` that it is, as text.
+    /// Returns the name of the corresponding permission on the type `tenant`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Check => "check",
@@ -90,28 +91,28 @@ impl Right {
         }
     }
 
-    /// The permission that it is.
+    /// Returns the corresponding permission name.
     pub fn permission(self) -> PermissionName {
         PermissionName::new(self.as_str()).expect("INVARIANT: rights are named by the grammar")
     }
 
-    /// The type of what rights are over.
+    /// Returns the object type that rights apply to, which is `tenant`.
     pub fn object_type() -> TypeName {
         TypeName::new("tenant").expect("INVARIANT: the name matches the grammar")
     }
 
-    /// The object that stands for a tenant.
+    /// Returns the object that represents a tenant.
     pub fn scope(tenant: &TenantId) -> Object {
         format!("tenant:{tenant}").parse().expect("INVARIANT: a tenant's id is the key of an object")
     }
 }
 
 impl BuiltInRole {
-    /// All of them.
+    /// All built-in roles.
     pub const ALL: [Self; 6] =
         [Self::Admin, Self::Granter, Self::Reviewer, Self::Auditor, Self::Reader, Self::Escalate];
 
-    /// Its id.
+    /// Returns the role ID.
     pub fn id(self) -> RoleId {
         let id = match self {
             Self::Admin => "admin",
@@ -124,12 +125,12 @@ impl BuiltInRole {
         RoleId::new(id).expect("INVARIANT: built-in roles are named by the grammar")
     }
 
-    /// The role of an id.
+    /// Returns the built-in role with this ID, if there is one.
     pub fn named(id: &RoleId) -> Option<Self> {
         Self::ALL.into_iter().find(|role| role.id() == *id)
     }
 
-    /// The rights that it names.
+    /// Returns the rights that the role includes.
     pub fn rights(self) -> &'static [Right] {
         match self {
             Self::Admin => &Right::ALL,
@@ -141,7 +142,8 @@ impl BuiltInRole {
         }
     }
 
-    /// The permissions that it is made with. An administrator has those that are yet to come, too.
+    /// Returns the permission patterns that the role is created with. `Admin` uses a wildcard, so it also includes
+    /// rights added later.
     pub fn permissions(self) -> BTreeSet<PermissionPattern> {
         if self == Self::Admin {
             return [PermissionPattern::All(Right::object_type())].into();

@@ -1,4 +1,4 @@
-//! How risky subjects are held to be, by whoever watches them from outside.
+//! Risk scores of subjects, supplied by an external system.
 
 use std::fmt;
 
@@ -6,21 +6,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Object, Timestamp, limit};
 
-/// The parameter by which conditions ask how risky the subject is: an integer.
+/// The name of the integer caveat parameter that receives the subject's risk score.
 pub const SUBJECT_RISK: &str = "subject_risk";
 
-/// What somebody outside says of a subject. What it means is up to the conditions that ask for it.
+/// An externally supplied risk score. Its meaning is defined by the caveats that use it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Risk {
-    /// Whose.
+    /// The scored subject.
     pub subject: Object,
-    /// How much.
+    /// The score.
     pub score: RiskScore,
-    /// When it was said, by the leader's clock.
+    /// The time at which the score was set, by the leader's clock.
     pub scored_at: Timestamp,
 }
 
-/// From 0, which is none, to [`limit::RISK_SCORE_MAX`].
+/// A score from 0 (no risk) to [`limit::RISK_SCORE_MAX`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "u32", into = "u32")]
 pub struct RiskScore(u32);

@@ -6,17 +6,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::{PermissionPattern, Revision, RoleId};
 
-/// A named set of permissions, with those of the roles that it inherits.
+/// A named set of permissions, including those of the roles that it inherits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Role {
-    /// Its id within the tenant.
+    /// The ID of the role within its tenant.
     pub id: RoleId,
-    /// The permissions that it names itself.
+    /// The permissions that the role lists directly.
     pub permissions: BTreeSet<PermissionPattern>,
-    /// The roles whose permissions it has too. Acyclic: the machine refuses a role that would close a cycle.
+    /// The inherited roles. Inheritance is acyclic: the state machine rejects a role that would create a cycle.
     pub inherits: BTreeSet<RoleId>,
-    /// Where it was created.
+    /// The revision at which the role was created.
     pub created: Revision,
-    /// Where it was last changed.
+    /// The revision at which the role was last changed.
     pub modified: Revision,
 }

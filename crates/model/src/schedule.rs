@@ -1,4 +1,4 @@
-//! When a role may be held: times that come again and again.
+//! Recurring time windows in which a role may be held.
 
 use std::fmt;
 use std::num::NonZeroU64;
@@ -10,20 +10,21 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::Timestamp;
 
-/// The longest that one time lasts, in milliseconds (7 days).
+/// The maximum length of a window, in milliseconds (7 days).
 const OPEN_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1_000;
-/// From when a schedule is looked at for whether it ever begins.
+/// The starting point for checking that a schedule ever fires.
 const ANY_DAY: NaiveDateTime = DateTime::UNIX_EPOCH.naive_utc();
-/// What fields of a crontab may name.
+/// The month and day names allowed in crontab fields.
 const NAMES: [&str; 19] = [
     "JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC", "SUN", "MON", "TUE", "WED",
     "THU", "FRI", "SAT",
 ];
 
-/// Times that begin as the five fields of a crontab say, in UTC, and last for a duration. Written `0 9 * * MON-FRI/8h`.
+/// Recurring windows, written `0 9 * * MON-FRI/8h`: they start according to five crontab fields, in UTC, and last for a
+/// fixed duration.
 ///
-/// INVARIANT: only what every cron has meant since the first is taken, since all nodes must read it alike, whichever version
-/// of the library they were built with.
+/// INVARIANT: only classic cron syntax is accepted, because all nodes must interpret a schedule identically, whichever
+/// version of the cron library they were built with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schedule {
     text: String,
@@ -31,27 +32,27 @@ pub struct Schedule {
     open_ms: NonZeroU64,
 }
 
-/// Why a text is no schedule.
+/// An error from parsing a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScheduleError {
-    /// It is not written as one.
+    /// The syntax is invalid.
     #[error(
         "`{text}` is no schedule: {problem}; give when it begins, as the five fields of a crontab in UTC, and how long it \
          lasts, for example `0 9 * * MON-FRI/8h`"
     )]
     Malformed {
-        /// The text.
+        /// The input.
         text: String,
-        /// What is wrong with it.
+        /// A description of the problem.
         problem: String,
     },
-    /// It has no time.
+    /// The schedule never fires.
     #[error("the schedule `{0}` never begins: correct its day and its month")]
     Never(String),
 }
 
 impl Schedule {
-    /// Until when the role may be held that is held at a time; `None` if it may not be held then.
+    /// Returns the end of the window that contains `at`, or `None` if `at` is outside every window.
     pub fn open_until(&self, at: Timestamp) -> Option<Timestamp> {
         let at_utc = DateTime::from_timestamp_millis(at.0)?.naive_utc();
         let begun = self.begins.find_previous_occurrence(&at_utc, true).ok()?.and_utc();
@@ -82,7 +83,7 @@ impl FromStr for Schedule {
     }
 }
 
-/// A star, a number, or the name of a month or a day.
+/// Returns whether `word` is `*`, a number, or the name of a month or day.
 fn is_plain(word: &str) -> bool {
     word == "*" || word.bytes().all(|b| b.is_ascii_digit()) || NAMES.contains(&word)
 }
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_begins_and_ends() {
+    fn windows_open_and_close() {
         let weekdays = "0 9 * * MON-FRI/8h";
         // 2026-12-18 is a Friday.
         for (at, expected) in [
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_schedule_is_refused() {
+    fn invalid_schedules_are_rejected() {
         let refused = |text: &str| text.parse::<Schedule>().unwrap_err();
         assert_eq!(refused("0 0 30 2 */1h"), ScheduleError::Never("0 0 30 2 */1h".to_owned()));
         for bad in [

@@ -1,4 +1,4 @@
-//! Separation of duty: roles of which nobody has too many.
+//! Separation of duty: limits on the roles that one subject may combine.
 
 use std::collections::BTreeSet;
 
@@ -7,26 +7,26 @@ use serde::{Deserialize, Serialize};
 pub use crate::name::SeparationId;
 use crate::{Revision, RoleId};
 
-/// Roles of which nobody has more than some: a set of ANSI INCITS 359.
+/// A separation-of-duty rule as in ANSI INCITS 359: no subject may hold more than `most` of a set of roles.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Separation {
-    /// Its id within the tenant.
+    /// The ID of the rule within its tenant.
     pub id: SeparationId,
-    /// The roles, which count where they are inherited, too.
+    /// The conflicting roles. Holding one through inheritance is included.
     pub roles: BTreeSet<RoleId>,
-    /// How many of them one may have.
+    /// The maximum number of these roles that one subject may hold.
     pub most: u32,
-    /// What counts as having them.
+    /// Which grants are considered together.
     pub kind: SeparationKind,
-    /// The revision that made it.
+    /// The revision at which the rule was created.
     pub created: Revision,
 }
 
-/// What counts as having several roles.
+/// Determines which grants a separation-of-duty rule considers together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SeparationKind {
-    /// Grants that have not ended, whenever they begin and end.
+    /// All grants that have not ended, regardless of their validity periods.
     Static,
-    /// Grants that hold at the same time.
+    /// Only grants with overlapping validity periods.
     Dynamic,
 }

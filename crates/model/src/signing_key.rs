@@ -1,24 +1,24 @@
-//! What the heads of the change log are signed with.
+//! Keys that sign audit log heads.
 
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
 
-/// A key that signs heads, or did.
+/// A current or retired signing key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SigningKey {
-    /// Its public half, Ed25519.
+    /// The Ed25519 public key.
     pub public: [u8; 32],
-    /// From when on it signed; none for the key that a cluster begins with.
+    /// The time at which the key became active, or `None` for the cluster's initial key.
     pub since: Option<Timestamp>,
 }
 
 /// The keys that have signed heads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SigningKeys {
-    /// All of them, at most [`limit::SIGNING_KEYS_MAX`](crate::limit::SIGNING_KEYS_MAX); the last one signs. None before the key was
-    /// ever rotated.
+    /// All keys, at most [`limit::SIGNING_KEYS_MAX`](crate::limit::SIGNING_KEYS_MAX). The last one is active. Empty
+    /// until the first rotation.
     pub keys: Vec<SigningKey>,
-    /// The private half of the last one, sealed by the key that every node keeps beside its data.
+    /// The private key of the last one, encrypted with the cluster key that every node stores next to its data.
     pub sealed: Vec<u8>,
 }

@@ -4,11 +4,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Revision, TenantId};
 
-/// An isolated world of roles, grants and relationships.
+/// An isolated set of roles, grants and relationships.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenant {
-    /// Its id.
+    /// The ID of the tenant.
     pub id: TenantId,
-    /// Where it was created.
+    /// The revision at which the tenant was created.
     pub created: Revision,
 }

@@ -1,4 +1,4 @@
-//! What a grant is under beside its window.
+//! Constraints on a grant beyond its validity period.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
@@ -8,32 +8,32 @@ use serde::{Deserialize, Serialize};
 pub use crate::name::Label;
 use crate::{EntitlementId, GrantId, Timestamp};
 
-/// What a grant is under beside its window. Most grants have none.
+/// The constraints on a grant beyond its validity period. Most grants have none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
-    /// Of which grant.
+    /// The grant.
     pub grant: GrantId,
-    /// By which entitlement it came, if it was asked for.
+    /// The entitlement, if the grant came from an access request.
     pub entitlement: Option<EntitlementId>,
-    /// The session that it belongs to.
+    /// The session that the grant belongs to.
     pub session: Option<Label>,
-    /// What else it is grouped by.
+    /// Tags for grouping grants.
     pub tags: BTreeSet<Label>,
-    /// How it may last longer.
+    /// The limits on renewal, if the grant can be renewed.
     pub renewal: Option<Renewal>,
-    /// When it would end if its holder gave signs of life until then; only where these are asked for.
+    /// The time at which the grant ends if its holder keeps sending keep-alives. Set only if keep-alives are required.
     pub agreed_end: Option<Timestamp>,
-    /// How long it lasts without a sign of life, in milliseconds.
+    /// How long the grant lasts without a keep-alive, in milliseconds.
     pub keep_alive_ms: Option<NonZeroU64>,
-    /// How often it may still be used.
+    /// The number of remaining uses.
     pub uses_left: Option<u32>,
 }
 
-/// How a grant may last longer.
+/// The limits on renewing a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renewal {
-    /// For how long at a time from now, in milliseconds.
+    /// The maximum length of one renewal, measured from the time of renewal, in milliseconds.
     pub most_ms: u64,
-    /// Until when at the latest.
+    /// The latest possible end time.
     pub latest: Timestamp,
 }

@@ -1,4 +1,4 @@
-//! Points in time, and what a node knows about its clock.
+//! Timestamps, and clock readings with an error bound.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,37 +11,37 @@ use crate::NameError;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Timestamp(pub i64);
 
-/// One reading of a wall clock, and the most that it may be wrong.
+/// A wall clock reading and its error bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clock {
-    /// What the clock said.
+    /// The time shown by the clock.
     pub reading: Timestamp,
-    /// The most by which true time may differ from the reading, in milliseconds.
+    /// The maximum difference between the reading and true time, in milliseconds.
     pub error_ms: u64,
 }
 
 impl Clock {
-    /// The earliest that true time can be.
+    /// Returns the earliest possible true time.
     pub fn earliest(&self) -> Timestamp {
         self.reading.minus_ms(self.error_ms)
     }
 
-    /// The latest that true time can be.
+    /// Returns the latest possible true time.
     pub fn latest(&self) -> Timestamp {
         self.reading.plus_ms(self.error_ms)
     }
 }
 
-/// When a grant holds: from its start up to, and not including, its end.
+/// The validity period of a grant, from `start` (inclusive) to `end` (exclusive).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Window {
-    /// The start; `None` is from the beginning.
+    /// The start, or `None` if unbounded.
     pub start: Option<Timestamp>,
-    /// The end; `None` is for ever.
+    /// The end, or `None` if unbounded.
     pub end: Option<Timestamp>,
 }
 
-/// Why two points in time are no window.
+/// The end of a window is not after its start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the end {end} is not after the start {start}: give a later end or an earlier start")]
 pub struct WindowError {
@@ -52,7 +52,7 @@ pub struct WindowError {
 }
 
 impl Window {
-    /// Makes a window; the end must come after the start.
+    /// Creates a window. Fails unless the end is after the start.
     pub fn new(start: Option<Timestamp>, end: Option<Timestamp>) -> Result<Self, WindowError> {
         match (start, end) {
             (Some(start), Some(end)) if end <= start => Err(WindowError { start, end }),
@@ -62,17 +62,17 @@ impl Window {
 }
 
 impl Timestamp {
-    /// The earliest that a message or a text may hold, the beginning of year 1.
+    /// The earliest time accepted in messages and text: the start of year 1.
     pub const MIN: Self = Self(-62_135_596_800_000);
-    /// The latest that can be written as RFC 3339 in every zone, near the end of year 9999; arithmetic stops there.
+    /// The latest time that RFC 3339 can express in every zone, near the end of year 9999. Addition saturates here.
     pub const MAX: Self = Self(253_402_207_200_000);
 
-    /// This time and `ms` milliseconds, at most [`Timestamp::MAX`].
+    /// Adds `ms` milliseconds, saturating at [`Timestamp::MAX`].
     pub fn plus_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_add_unsigned(ms)).min(Self::MAX)
     }
 
-    /// This time less `ms` milliseconds.
+    /// Subtracts `ms` milliseconds.
     pub fn minus_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_sub_unsigned(ms))
     }
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_read_as_they_print() {
+    fn timestamps_round_trip() {
         for text in ["2026-12-01T09:00:00Z", "1970-01-01T00:00:00.25Z"] {
             assert_eq!(text.parse::<Timestamp>().unwrap().to_string(), text);
         }
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_time_can_be_written() {
+    fn the_maximum_timestamp_can_be_formatted() {
         assert_eq!(Timestamp(0).plus_ms(u64::MAX).to_string(), "9999-12-30T22:00:00Z");
     }
 

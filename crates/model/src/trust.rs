@@ -1,4 +1,4 @@
-//! What a cluster trusts: who signs the certificates of its nodes, and who may become one.
+//! The trust configuration of a cluster: the certificate authorities for its nodes, and the join tokens for new ones.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,41 +9,42 @@ use serde::{Deserialize, Serialize};
 pub use crate::name::JoinTokenId;
 use crate::{NameError, NodeId, Timestamp};
 
-/// SHA-256 of a certificate, as its hexadecimal digits.
+/// The SHA-256 digest of a certificate, written in hexadecimal.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Fingerprint(pub [u8; 32]);
 
-/// Who signs certificates of nodes.
+/// A certificate authority that signs node certificates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authority {
-    /// Of its certificate.
+    /// The fingerprint of the certificate.
     pub fingerprint: Fingerprint,
-    /// Its certificate, in DER.
+    /// The certificate, in DER.
     pub certificate: Vec<u8>,
-    /// The same signed by the authority before, so that nodes which know that one only believe this one; empty for the first.
+    /// The certificate cross-signed by the previous authority, so that nodes that know only the previous one also trust
+    /// this one. Empty for the first authority.
     pub cross_certificate: Vec<u8>,
-    /// Its private key, sealed by the key that every node keeps beside its data.
+    /// The private key, encrypted with the cluster key that every node stores next to its data.
     pub sealed_key: Vec<u8>,
 }
 
-/// What lets one node in. Its secret is known to whoever was given it, and to nobody else.
+/// A token that allows one node to join. Only the recipient of the token knows its secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinToken {
-    /// SHA-256 of its secret.
+    /// The SHA-256 digest of the secret.
     pub proof: [u8; 32],
-    /// From when on it lets nobody in.
+    /// The expiry time.
     pub expires: Timestamp,
-    /// Whom it has let in. It lets in no other.
+    /// The node that has used the token. No other node can use it.
     pub used_by: Option<NodeId>,
 }
 
-/// What a cluster trusts.
+/// The trust bundle and join tokens of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trust {
-    /// Those whose signatures count, at most [`limit::AUTHORITIES_MAX`](crate::limit::AUTHORITIES_MAX). The last one signs.
-    /// None where nodes prove nothing to each other.
+    /// The trusted certificate authorities, at most [`limit::AUTHORITIES_MAX`](crate::limit::AUTHORITIES_MAX). The last
+    /// one signs new certificates. Empty if nodes do not authenticate each other.
     pub authorities: Vec<Authority>,
-    /// Those that were made and neither revoked nor cleared away.
+    /// The join tokens that have not been revoked or cleaned up.
     pub join_tokens: BTreeMap<JoinTokenId, JoinToken>,
 }
 

@@ -1,4 +1,4 @@
-//! Relationships with what they hold under.
+//! Relationships with their caveat and expiry.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,52 +7,52 @@ use serde::{Deserialize, Serialize};
 
 use crate::{CaveatName, Context, ContextError, NameError, Relationship, Timestamp};
 
-/// What a relationship holds under. By default it holds always.
+/// The caveat and expiry of a relationship. By default it has neither and always holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Qualifier {
-    /// The condition under which it holds.
+    /// The caveat that must hold, if any.
     pub caveat: Option<CaveatUse>,
-    /// When it ends by itself.
+    /// The expiry time, if any.
     pub expires: Option<Timestamp>,
 }
 
-/// A condition, and what the relationship itself says for it.
+/// A reference to a caveat, with the context stored on the relationship.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct CaveatUse {
-    /// Which caveat of the schema.
+    /// The name of a caveat in the schema.
     pub name: CaveatName,
-    /// What is known already. It counts more than what a question says.
+    /// The stored context, which takes precedence over the context of a check.
     pub context: Context,
 }
 
-/// A relationship and what it holds under: `document:plan#viewer@user:alice[on_weekdays:{"zone":"UTC"}]`.
+/// A relationship with its qualifier: `document:plan#viewer@user:alice[on_weekdays:{"zone":"UTC"}]`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Tuple {
-    /// The relationship. There is at most one tuple of each.
+    /// The relationship. There is at most one tuple per relationship.
     pub relationship: Relationship,
-    /// What it holds under.
+    /// The caveat and expiry.
     pub qualifier: Qualifier,
 }
 
-/// Why a text is no tuple.
+/// An error from parsing a tuple.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TupleError {
-    /// A name in it is none, or its parts are not where they belong.
+    /// A name is invalid, or the syntax is malformed.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// What it says for its caveat is no context.
+    /// The caveat context is invalid.
     #[error("`{text}` says nothing that a caveat can be asked about")]
     Context {
-        /// What is between the brackets.
+        /// The text between the brackets.
         text: String,
-        /// Why not.
+        /// The cause.
         #[source]
         source: ContextError,
     },
 }
 
 impl Qualifier {
-    /// Whether it holds always.
+    /// Returns whether there is neither a caveat nor an expiry.
     pub fn is_none(&self) -> bool {
         *self == Self::default()
     }
@@ -64,9 +64,9 @@ impl From<Relationship> for Tuple {
     }
 }
 
-/// The relation that stands for the object itself, `user:alice#...`.
+/// The relation that denotes the object itself, as in `user:alice#...`.
 const ITSELF: &str = "#...";
-/// What the bracket of an expiration begins with.
+/// The prefix of an expiration inside its brackets.
 const EXPIRATION: &str = "expiration:";
 
 impl FromStr for Tuple {
@@ -108,7 +108,7 @@ fn caveat(text: &str) -> Result<CaveatUse, TupleError> {
     Ok(CaveatUse { name: CaveatName::new(name)?, context })
 }
 
-/// Where the bracket that has begun before `text` ends: brackets within texts of JSON do not count.
+/// Finds the `]` that closes a bracket opened just before `text`. Brackets inside JSON strings are ignored.
 fn end_of_bracket(text: &str) -> Option<usize> {
     let (mut depth, mut quoted, mut escaped) = (0_usize, false, false);
     for (at, character) in text.char_indices() {
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tuples_read_as_they_print() {
+    fn tuples_round_trip() {
         for text in [
             "document:plan#viewer@user:alice",
             "document:plan#viewer@group:eng#member[on_weekdays]",
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_tuple_is_refused() {
+    fn invalid_tuples_are_rejected() {
         for bad in [
             "a:b#c@d:e[",
             "a:b#c@d:e[]",

@@ -1,4 +1,4 @@
-//! Values that conditions are asked about, and sets of them by name.
+//! Caveat contexts and their values.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,46 +9,45 @@ use serde::{Deserialize, Serialize};
 
 use crate::limit;
 
-/// A value as JSON has them. Numbers that are whole are integers, however they were written, so that a value is the same
-/// whether it came as text or as a message that knows floating-point numbers only.
+/// A JSON value. Integral numbers are stored as integers however they were written, so that a value is the same whether
+/// it arrived as text or in a message format that has only floating-point numbers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Value {
     /// `null`.
     Null,
     /// `true` or `false`.
     Bool(bool),
-    /// A whole number.
+    /// An integer.
     Int(i64),
-    /// A whole number that is too large for [`Value::Int`].
+    /// An integer that is too large for [`Value::Int`].
     Uint(u64),
     /// Any other number.
     Double(Double),
-    /// A text.
+    /// A string.
     Text(Arc<str>),
-    /// Values in order.
+    /// An array.
     List(Vec<Value>),
-    /// Values by name, in the order of their names.
+    /// An object, sorted by key.
     Map(BTreeMap<Arc<str>, Value>),
 }
 
-/// A floating-point number that is a number. Ordered and compared by its bits, so that equal means the same.
+/// A finite floating-point number. Ordered and compared by its bits, so that equal values are identical.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Double(u64);
 
-/// Values by name: what a question is asked with, or what a relationship says for it.
+/// Named values for caveat parameters, supplied with a check or stored on a relationship.
 ///
-/// Prints as the JSON object that it is parsed from, without spaces and with its names in order. At most
-/// [`limit::CONTEXT_BYTES_MAX`] bytes long as such.
+/// Prints as a compact JSON object with sorted keys, which is at most [`limit::CONTEXT_BYTES_MAX`] bytes long.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Context(Arc<BTreeMap<Arc<str>, Value>>);
 
-/// Why something is no context. Nothing was changed; correct it and call again.
+/// An invalid context. Nothing was changed; correct the context and retry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ContextError {
     /// The text is not JSON.
     #[error("the context is not JSON: {problem}; give an object, for example {{\"ip\": \"10.0.0.1\"}}")]
     NotJson {
-        /// What the parser says, with line and column.
+        /// The parser's message, with line and column.
         problem: String,
     },
     /// The text is JSON, but not an object.
@@ -57,7 +56,7 @@ pub enum ContextError {
     /// A number is not finite.
     #[error("the context has a number that is infinite or none: give finite numbers only")]
     NotFinite,
-    /// There is too much of it.
+    /// The context is too large.
     #[error("the context is {length} bytes long: the most is {most}")]
     TooLong {
         /// Its length in bytes.
@@ -67,11 +66,11 @@ pub enum ContextError {
     },
 }
 
-/// The first whole number that a floating-point number cannot tell from its neighbour.
+/// The first integer that a double cannot distinguish from the next one (2^53).
 const WHOLE_END: f64 = 9_007_199_254_740_992.0;
 
 impl Value {
-    /// A number, however it was written.
+    /// Creates a number, as an integer if it is integral and exact. Fails if it is not finite.
     pub fn number(number: f64) -> Result<Self, ContextError> {
         if !number.is_finite() {
             return Err(ContextError::NotFinite);
@@ -104,7 +103,7 @@ fn fields_of(fields: serde_json::Map<String, serde_json::Value>) -> Result<BTree
 }
 
 impl Double {
-    /// The number.
+    /// Returns the number.
     pub fn get(self) -> f64 {
         f64::from_bits(self.0)
     }
@@ -117,14 +116,14 @@ impl fmt::Debug for Double {
 }
 
 impl Context {
-    /// Makes a context of values by name.
+    /// Creates a context from named values. Fails if it exceeds the size limit.
     pub fn new(fields: BTreeMap<Arc<str>, Value>) -> Result<Self, ContextError> {
         let context = Self(Arc::new(fields));
         let (length, most) = (context.to_string().len(), limit::CONTEXT_BYTES_MAX);
         if length > most { Err(ContextError::TooLong { length, most }) } else { Ok(context) }
     }
 
-    /// The same with another value, in place of one of that name. It counts nothing of what a context may be long.
+    /// Returns a copy with `name` set to `value`. The size limit is not enforced.
     #[must_use]
     pub fn with(&self, name: &str, value: Value) -> Self {
         let mut fields = (*self.0).clone();
@@ -132,7 +131,7 @@ impl Context {
         Self(Arc::new(fields))
     }
 
-    /// The same without the value of a name.
+    /// Returns a copy without `name`.
     #[must_use]
     pub fn without(&self, name: &str) -> Self {
         let mut fields = (*self.0).clone();
@@ -140,12 +139,12 @@ impl Context {
         Self(Arc::new(fields))
     }
 
-    /// The values by name.
+    /// Returns the values by name.
     pub fn fields(&self) -> &BTreeMap<Arc<str>, Value> {
         &self.0
     }
 
-    /// Whether there is nothing in it.
+    /// Returns whether the context has no values.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -210,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn contexts_read_as_they_print() {
+    fn contexts_round_trip() {
         for (text, printed) in [
             (
                 r#"{ "b": [1, 2.5, null], "a": {"y": "\n", "x": true} }"#,
@@ -227,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_context_is_refused() {
+    fn invalid_contexts_are_rejected() {
         let refused = |text: &str| text.parse::<Context>().unwrap_err().to_string();
         assert!(refused("{").starts_with("the context is not JSON: EOF while parsing"), "{}", refused("{"));
         assert!(refused("[1]").starts_with("the context is not a JSON object"));

@@ -1,4 +1,4 @@
-//! Webhooks: who is told over HTTP what has changed, and up to where it was.
+//! Webhooks: HTTP delivery of change events, and its progress.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,56 +9,56 @@ use serde::{Deserialize, Serialize};
 pub use crate::name::{WebhookId, WebhookUrl};
 use crate::{Revision, Timestamp};
 
-/// What an event tells of.
+/// The kind of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum EventKind {
-    /// A grant was made. It may wait for its start.
+    /// A grant was created. It may be scheduled to start later.
     GrantCreated,
-    /// A grant that waited for its start has begun.
+    /// A scheduled grant started.
     GrantStarted,
-    /// A grant has come to its end.
+    /// A grant ended.
     GrantEnded,
-    /// Somebody has revoked a grant.
+    /// A grant was revoked.
     GrantRevoked,
-    /// A role was made or changed.
+    /// A role was created or changed.
     RoleChanged,
     /// A role was deleted.
     RoleDeleted,
-    /// The tenant has a schema, or another one.
+    /// The tenant's schema was created or replaced.
     SchemaChanged,
-    /// A live grant lasts longer than it did, or less long.
+    /// A live grant was extended or shortened.
     GrantChanged,
-    /// Somebody asks for a role, and others have to agree.
+    /// An access request was created and needs approval.
     RequestCreated,
-    /// A reviewer has spoken, and others are still to.
+    /// A request received a review and needs more.
     RequestReviewed,
-    /// Everybody who had to has agreed, or nobody had to.
+    /// A request received all required approvals, or needed none.
     RequestApproved,
-    /// A reviewer has refused, or a rule did.
+    /// A reviewer or a rule denied a request.
     RequestDenied,
-    /// Nobody has decided in time.
+    /// A request was not decided before its deadline.
     RequestExpired,
-    /// Whoever asked has taken the request back.
+    /// The requester withdrew a request.
     RequestWithdrawn,
-    /// An administrator has ended the request.
+    /// An administrator cancelled a request.
     RequestCancelled,
-    /// The use of emergency access was found right, or wrong.
+    /// The retrospective review of emergency access reached a verdict.
     RequestJudged,
-    /// A lock denies something.
+    /// A lock was created.
     LockCreated,
-    /// A lock has come to its end, or was deleted.
+    /// A lock expired or was deleted.
     LockDeleted,
-    /// A rule has seen something that somebody should look at.
+    /// A detection rule raised an alert.
     AlertRaised,
 }
 
-/// The name of no kind of event.
+/// An unknown event kind name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is no kind of event: give one of {names}", names = EventKind::ALL.map(EventKind::name).join(", "))]
 pub struct EventKindError(String);
 
 impl EventKind {
-    /// All of them.
+    /// All event kinds.
     pub const ALL: [Self; 19] = [
         Self::GrantCreated,
         Self::GrantStarted,
@@ -81,7 +81,7 @@ impl EventKind {
         Self::AlertRaised,
     ];
 
-    /// Its name, as interfaces have it.
+    /// Returns the name used in the API.
     pub fn name(self) -> &'static str {
         match self {
             Self::GrantCreated => "grant.created",
@@ -121,71 +121,72 @@ impl FromStr for EventKind {
     }
 }
 
-/// Where in the log an event is.
+/// The position of an event in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct EventPlace {
-    /// The change.
+    /// The revision of the change.
     pub revision: Revision,
-    /// Which of its effects, from 0.
+    /// The zero-based index of the effect within the change.
     pub effect: u32,
 }
 
 impl EventPlace {
-    /// Behind all effects of a change.
+    /// Returns the position after all effects of a change.
     pub const fn end_of(revision: Revision) -> Self {
         Self { revision, effect: u32::MAX }
     }
 }
 
-/// Somebody who is told over HTTP what changes in a tenant.
+/// An HTTP endpoint that receives the events of a tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Webhook {
-    /// Its id.
+    /// The ID of the webhook.
     pub id: WebhookId,
-    /// Where.
+    /// The URL that events are delivered to.
     pub url: WebhookUrl,
-    /// Which events; all if there is none, those of kinds that are yet to come too.
+    /// The event kinds to deliver. If empty, all kinds are delivered, including those added later.
     pub events: BTreeSet<EventKind>,
-    /// Whether a grant can be used there only once it has taken the event of it.
+    /// Whether the endpoint provisions grants in its own system, so that a grant is usable there only after the
+    /// endpoint has confirmed its event.
     pub confirms: bool,
-    /// What its events are signed with, sealed by the key that every node keeps beside its data.
+    /// The signing secret, encrypted with the cluster key that every node stores next to its data.
     pub sealed_secret: Vec<u8>,
-    /// Where it was made. Everything behind that is told.
+    /// The revision at which the webhook was created. All later events are delivered.
     pub created: Revision,
-    /// Where it was last asked to tell again what it had given up; 0 if it never was.
+    /// The revision of the last request to redeliver dead letters, or 0 if there was none.
     pub redelivered: Revision,
 }
 
 impl Webhook {
-    /// Whether it is told of events of a kind.
+    /// Returns whether the webhook subscribes to events of this kind.
     pub fn wants(&self, kind: EventKind) -> bool {
         self.events.is_empty() || self.events.contains(&kind)
     }
 }
 
-/// How far a webhook has come.
+/// The delivery progress of a webhook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WebhookProgress {
-    /// Every event up to here, and at it, was told or given up.
+    /// Every event up to and including this position was delivered or became a dead letter.
     pub upto: EventPlace,
-    /// How many that were given up are kept no more, because there were too many.
+    /// The number of dead letters evicted because there were too many.
     pub forgotten: u64,
 }
 
-/// An event that was given up.
+/// A dead letter: an event for which delivery was abandoned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetter {
-    /// Where it is.
+    /// The position of the event in the log.
     pub place: EventPlace,
-    /// What it tells of.
+    /// The kind of the event.
     pub kind: EventKind,
-    /// How often it was tried.
+    /// The number of delivery attempts.
     pub attempts: u32,
-    /// Why the last attempt came to nothing.
+    /// The error from the last attempt.
     pub error: String,
-    /// When it was given up, by the clock of the leader of then.
+    /// The time at which delivery was abandoned, by the clock of the leader at that time.
     pub at: Timestamp,
-    /// Whether somebody wants it to be told again.
+    /// Whether redelivery has been requested.
     pub is_due: bool,
 }
 
@@ -194,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_is_known_by_its_name() {
+    fn event_kind_names_round_trip() {
         for kind in EventKind::ALL {
             assert_eq!(kind.name().parse(), Ok(kind));
         }
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_change_is_behind_all_of_it_and_before_the_next() {
+    fn end_of_a_change_sorts_after_its_effects_and_before_the_next_change() {
         let place = |revision, effect| EventPlace { revision: Revision(revision), effect };
         assert!(place(3, 100_000) < EventPlace::end_of(Revision(3)));
         assert!(EventPlace::end_of(Revision(3)) < place(4, 0));

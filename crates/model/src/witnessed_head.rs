@@ -2,17 +2,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
 
-/// The last head of another change log that a cluster has seen, and keeps for whoever doubts that log.
+/// The latest head of another audit log that this cluster has witnessed, kept so that the log can be verified
+/// independently.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WitnessedHead {
-    /// The name of the log, which its keys and heads bear.
+    /// The name of the log, as it appears in its keys and heads.
     pub log: String,
-    /// The public half of the key that signed it, Ed25519.
+    /// The Ed25519 public key that signed the head.
     pub key: [u8; 32],
-    /// How many leaves the log had.
+    /// The number of leaves in the log.
     pub size: u64,
-    /// The root of their tree.
+    /// The Merkle root of those leaves.
     pub root: [u8; 32],
-    /// When it was seen.
+    /// The time at which the head was witnessed.
     pub seen: Timestamp,
 }
