@@ -11,34 +11,34 @@ use crate::place::Place;
 /// A named condition over typed parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caveat {
-    /// Its name, which no definition has.
+    /// The name, which no definition shares.
     pub name: CaveatName,
-    /// The comments before it.
+    /// The doc comments.
     pub doc: Option<String>,
-    /// Its parameters, in source order. At least one.
+    /// The parameters, in source order. There is at least one.
     pub parameters: Vec<Parameter>,
-    /// The text of its CEL expression, as written between the braces without space at both ends.
+    /// The source of the CEL expression between the braces, trimmed of whitespace.
     pub expression: String,
-    /// Where its name stood.
+    /// The source location of the name.
     pub place: Place,
-    /// Where the expression stood, byte for byte.
+    /// The exact source location of the expression.
     pub expression_place: Place,
-    /// There is none while the expression is not sound.
+    /// The compiled expression, or `None` if it is invalid.
     pub(crate) program: Option<Program>,
 }
 
 /// A parameter of a caveat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Parameter {
-    /// Its name: a CEL identifier.
+    /// The name, which is a CEL identifier.
     pub name: String,
-    /// What values it takes.
+    /// The declared type.
     pub parameter_type: ParameterType,
-    /// Where its name stood.
+    /// The source location of the name.
     pub place: Place,
 }
 
-/// The types of parameters that stand alone.
+/// The parameter types that take no type argument.
 pub(crate) const SIMPLE: [(&str, ParameterType); 10] = [
     ("any", ParameterType::Any),
     ("bool", ParameterType::Bool),
@@ -53,12 +53,12 @@ pub(crate) const SIMPLE: [(&str, ParameterType); 10] = [
 ];
 
 impl Caveat {
-    /// What evaluates it.
+    /// Returns the compiled expression.
     pub fn program(&self) -> &Program {
         self.program.as_ref().expect("INVARIANT: the caveats of a sound schema compile")
     }
 
-    /// The parameter of a name.
+    /// Looks up a parameter by name.
     pub fn parameter(&self, name: &str) -> Option<&Parameter> {
         self.parameters.iter().find(|parameter| parameter.name == name)
     }

@@ -1,8 +1,8 @@
-//! From syntax to a schema: everything that a text can get wrong beyond its grammar.
+//! Semantic checks, which turn a syntax tree into a schema.
 //!
-//! What is refused is what SpiceDB refuses (its type system and its compiler), with one addition: a permission must not be
-//! computed from itself on the same object in any way, where SpiceDB finds only chains of aliases and fails at the others
-//! when they are asked for. Arrows whose target is nowhere are left to `lint`, as there.
+//! They reject what SpiceDB's type system and compiler reject, with one addition: a permission must not be computed
+//! from itself on the same object in any way. SpiceDB detects only cycles of aliases, and fails on the others at query
+//! time. As in SpiceDB, an arrow with a target that exists on no type is only a `lint` warning.
 
 mod caveats;
 mod circles;
@@ -26,7 +26,8 @@ use crate::problem::ProblemKind;
 use crate::schema::{Definition, Directive, Item, Member, Schema};
 use crate::syntax;
 
-/// Makes a schema of what was parsed. Whether it may be used is known by what was found, here and before.
+/// Builds a schema from a parsed file. The schema is valid only if `found` has no problems, from here or from the
+/// parser.
 pub(crate) fn check(mut file: syntax::File, found: &mut Found) -> Option<Schema> {
     names(&mut file, found);
     let items = expand::expand(file.items, found)?;
@@ -58,7 +59,7 @@ pub(crate) fn check(mut file: syntax::File, found: &mut Found) -> Option<Schema>
     Some(Schema::new(directives, items, graph))
 }
 
-/// Definitions, partials and caveats share their names. The first keeps its own.
+/// Rejects duplicate names. Definitions, partials and caveats share one namespace, and the first use of a name is kept.
 fn names(file: &mut syntax::File, found: &mut Found) {
     let mut taken = BTreeSet::new();
     file.items.retain(|item| {
@@ -74,12 +75,12 @@ fn names(file: &mut syntax::File, found: &mut Found) {
     });
 }
 
-/// All that a definition can refer to.
+/// The symbol table: everything that a definition can refer to.
 struct World<'a> {
     definitions: BTreeMap<&'a TypeName, &'a Definition>,
     caveats: BTreeMap<&'a CaveatName, &'a Caveat>,
     graph: &'a Graph,
-    /// The relation from which each relation has a wildcard, by numbers in the graph.
+    /// For each graph node, the relation that it gets a wildcard from, if any.
     wildcards: Vec<Option<usize>>,
     features: BTreeSet<&'static str>,
 }
@@ -97,7 +98,8 @@ impl<'a> World<'a> {
         }
     }
 
-    /// The type that a relation allows all objects of, and the relation through which, if another.
+    /// Returns the wildcard type that a relation allows and, if it is allowed indirectly, the relation that it comes
+    /// from.
     fn wildcard(&self, object_type: &TypeName, relation: &str) -> Option<(String, Option<String>)> {
         let id = self.graph.id(object_type, relation)?;
         let source = self.wildcards[id]?;

@@ -1,4 +1,4 @@
-//! From text to schema.
+//! Compiles schema text.
 
 use portcullis_caveat::Edition;
 
@@ -10,12 +10,12 @@ use crate::place::Place;
 use crate::problem::{ProblemKind, Problems};
 use crate::schema::Schema;
 
-/// Parses and checks a text. On failure nothing of it may be used; correct it and compile again.
+/// Parses and checks a schema. On failure there is no partial result; correct the text and compile it again.
 pub fn compile(text: &str) -> Result<Schema, Problems> {
     compile_in(Edition::LATEST, text)
 }
 
-/// Like [`compile`], but refuses what was added to the language after `edition`.
+/// Like [`compile`], but rejects language features added after `edition`.
 pub fn compile_in(edition: Edition, text: &str) -> Result<Schema, Problems> {
     let mut found = Found::new();
     let mut schema = None;
@@ -27,6 +27,6 @@ pub fn compile_in(edition: Edition, text: &str) -> Result<Schema, Problems> {
         schema = check(file, &mut found);
     }
     found.into_result(text)?;
-    // INVARIANT: whatever makes no schema has a problem.
+    // INVARIANT: if no schema was produced, a problem was reported.
     Ok(schema.expect("what is not a schema has a problem"))
 }

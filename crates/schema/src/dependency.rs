@@ -1,4 +1,4 @@
-//! What depends on what.
+//! Dependencies between relations and permissions.
 
 use std::collections::BTreeSet;
 
@@ -16,21 +16,21 @@ pub struct Reference {
     pub object_type: TypeName,
     /// The name of the relation or permission.
     pub name: RelationName,
-    /// Whether it is computed.
+    /// Whether it is a permission.
     pub is_permission: bool,
 }
 
 impl Schema {
-    /// The relations and permissions, of this and other definitions, that a relation or permission depends on, sorted
-    /// by type and name. It is itself among them if its objects may lead back to it. `None` if there is no such member.
+    /// Returns the relations and permissions, in any definition, that a member depends on, sorted by type and name. The
+    /// member itself is included if it is recursive. Returns `None` if there is no such member.
     pub fn dependencies(&self, object_type: &TypeName, name: &str) -> Option<Vec<Reference>> {
         let graph = self.graph();
         let id = graph.id(object_type, name)?;
         Some(references(graph, graph.reach(graph.nodes[id].edges.iter().copied()).all))
     }
 
-    /// The relations and permissions that depend on a relation or permission, sorted by type and name: those whose
-    /// answers a relationship stored under it may change. `None` if there is no such member.
+    /// Returns the relations and permissions that depend on a member, sorted by type and name. These are the ones that
+    /// a relationship stored under the member can affect. Returns `None` if there is no such member.
     pub fn dependents(&self, object_type: &TypeName, name: &str) -> Option<Vec<Reference>> {
         let graph = self.graph();
         let id = graph.id(object_type, name)?;
@@ -39,29 +39,29 @@ impl Schema {
         let mut waiting = reversed[id].clone();
         while let Some(edge) = waiting.pop() {
             if reached.insert(edge.to) {
-                // What an arrow follows are the objects stored under a relation, not what makes up its usersets.
+                // An arrow follows only the objects stored under a relation, not the members of its usersets.
                 waiting.extend(reversed[edge.to].iter().filter(|edge| edge.way != Way::Followed));
             }
         }
         Some(references(graph, reached))
     }
 
-    /// Whether another relationship under a relation can take access away: some permission reaches the relation through
-    /// the right side of a `-`, or follows it by `.all`. Whoever adds one must not be answered before it counts
-    /// everywhere. Also true of permissions that are reached so. False if there is no such member.
+    /// Returns whether adding a relationship to a relation can remove access, because some permission reaches the
+    /// relation through the right side of a `-` or follows it with `.all`. Such a write must not be acknowledged before
+    /// it is in effect on every node. Also true for permissions that are reached this way. False if there is no such
+    /// member.
     pub fn takes_away(&self, object_type: &TypeName, name: &str) -> bool {
         self.graph().id(object_type, name).is_some_and(|id| self.subtracted().contains(&id))
     }
 
-    /// Whether the answer of a relation or permission may depend on its own opposite, where the data has a loop: as with
-    /// `view = viewer - parent->view`, if an object may be its own grandparent. False if there is no such member.
+    /// Returns whether a relation or permission can depend on its own negation if the data has a cycle, as with `view =
+    /// viewer - parent->view` when an object is its own grandparent. False if there is no such member.
     pub fn wavers(&self, object_type: &TypeName, name: &str) -> bool {
         self.graph().id(object_type, name).is_some_and(|id| self.wavering().contains(&id))
     }
 }
 
-/// Those whose answer may depend on its own opposite: they lie on a circle of references that passes through something
-/// that takes away.
+/// Returns the nodes that can depend on their own negation: those on a reference cycle that has a non-monotone edge.
 pub(crate) fn wavering(graph: &Graph) -> BTreeSet<usize> {
     let counts = |edge: &&Edge| edge.way != Way::Followed;
     let mut references = DiGraph::<(), ()>::with_capacity(graph.nodes.len(), 0);
@@ -88,7 +88,7 @@ pub(crate) fn wavering(graph: &Graph) -> BTreeSet<usize> {
     wavering
 }
 
-/// All that more of can mean less of something else.
+/// Returns the nodes for which adding subjects can remove access elsewhere.
 pub(crate) fn subtracted(graph: &Graph) -> BTreeSet<usize> {
     let edges = graph.nodes.iter().flat_map(|node| node.edges.iter());
     let taking: Vec<Edge> = edges.filter(|edge| edge.takes).copied().collect();

@@ -1,4 +1,4 @@
-//! What changes from one schema to another.
+//! Differences between two schemas.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,73 +10,73 @@ use crate::expression::Expression;
 use crate::name::CaveatName;
 use crate::schema::{AllowedSubject, Definition, Permission, Schema, SubjectKind};
 
-/// One difference between two schemas, and what comes of it.
+/// One difference between two schemas, and its impact.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// What is different.
+    /// The difference.
     pub kind: ChangeKind,
-    /// Whether someone may lose access by it.
+    /// Whether the change may remove access.
     pub takes_access: bool,
-    /// Whether relationships that are stored may no longer fit: it has to be refused while there are any.
+    /// Whether the change may invalidate stored relationships. It must be rejected while any such relationships exist.
     pub orphans: bool,
 }
 
-/// What is different, by kind. The kinds are those of `DiffSchema` in SpiceDB.
+/// The kinds of difference, which match those of `DiffSchema` in SpiceDB.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChangeKind {
-    /// A definition with all its members.
+    /// A definition was added, with all its members.
     DefinitionAdded(TypeName),
-    /// A definition with all its members.
+    /// A definition was removed, with all its members.
     DefinitionRemoved(TypeName),
-    /// Its comments.
+    /// The comments of a definition changed.
     DefinitionDocChanged(TypeName),
-    /// A relation with its subjects.
+    /// A relation was added, with its allowed subjects.
     RelationAdded(TypeName, RelationName),
-    /// A relation with its subjects.
+    /// A relation was removed, with its allowed subjects.
     RelationRemoved(TypeName, RelationName),
-    /// Its comments.
+    /// The comments of a relation changed.
     RelationDocChanged(TypeName, RelationName),
-    /// A relation allows more.
+    /// An allowed subject was added to a relation.
     SubjectAdded(TypeName, RelationName, AllowedSubject),
-    /// A relation allows less.
+    /// An allowed subject was removed from a relation.
     SubjectRemoved(TypeName, RelationName, AllowedSubject),
-    /// A permission.
+    /// A permission was added.
     PermissionAdded(TypeName, PermissionName),
-    /// A permission.
+    /// A permission was removed.
     PermissionRemoved(TypeName, PermissionName),
-    /// What it is computed from.
+    /// The expression of a permission changed.
     PermissionExpressionChanged(TypeName, PermissionName),
-    /// The types that it declares.
+    /// The declared types of a permission changed.
     PermissionTypesChanged(TypeName, PermissionName),
-    /// Its comments.
+    /// The comments of a permission changed.
     PermissionDocChanged(TypeName, PermissionName),
-    /// A caveat.
+    /// A caveat was added.
     CaveatAdded(CaveatName),
-    /// A caveat.
+    /// A caveat was removed.
     CaveatRemoved(CaveatName),
-    /// Its expression.
+    /// The expression of a caveat changed.
     CaveatExpressionChanged(CaveatName),
-    /// Its comments.
+    /// The comments of a caveat changed.
     CaveatDocChanged(CaveatName),
-    /// A parameter of a caveat.
+    /// A parameter was added to a caveat.
     ParameterAdded(CaveatName, String),
-    /// A parameter of a caveat.
+    /// A parameter was removed from a caveat.
     ParameterRemoved(CaveatName, String),
-    /// The type of a parameter.
+    /// The type of a parameter changed.
     ParameterTypeChanged {
         /// The caveat.
         caveat: CaveatName,
         /// The parameter.
         parameter: String,
-        /// What it was.
+        /// The old type.
         from: ParameterType,
-        /// What it is.
+        /// The new type.
         to: ParameterType,
     },
 }
 
-/// What changes from `old` to `new`: first what is in both, in the order of `old`, then what was added. The order of
-/// definitions, members and subjects is no difference.
+/// Returns the changes from `old` to `new`: first those to existing items, in the order of `old`, then the additions.
+/// Reordering definitions, members or subjects is not a change.
 pub fn diff(old: &Schema, new: &Schema) -> Vec<Change> {
     let mut changes = Vec::new();
     for definition in old.definitions() {
@@ -164,7 +164,7 @@ impl Pair<'_> {
         let names = || (self.before.name().clone(), before.name.clone());
         if before.expression != after.expression {
             let (object_type, name) = names();
-            // Holding for more is no loss, unless something else is computed by taking this away.
+            // Widening a permission removes no access, unless another permission excludes it.
             let wider = is_wider(&before.expression, &after.expression);
             let takes_access = !wider || self.new.takes_away(&object_type, name.as_str());
             let kind = ChangeKind::PermissionExpressionChanged(object_type, name);
@@ -181,15 +181,16 @@ impl Pair<'_> {
     }
 }
 
-/// What of a subject makes it another one.
+/// Returns the fields that identify an allowed subject.
 fn key(subject: &AllowedSubject) -> (&TypeName, &SubjectKind, &Option<CaveatName>, bool) {
     (&subject.object_type, &subject.kind, &subject.caveat, subject.expiration)
 }
 
-/// Comparing rows of operands takes time; beyond this many nobody is told that it is harmless.
+/// Comparing operand lists is quadratic. Beyond this many operands, a change is assumed to remove access.
 const OPERANDS_MAX: usize = 1_000;
 
-/// Whether one expression plainly holds wherever the other did: it has all its operands, and perhaps more.
+/// Returns whether `after` clearly holds wherever `before` did, because it is a union that includes all of its
+/// operands.
 fn is_wider(before: &Expression, after: &Expression) -> bool {
     let Expression::Union(after) = after else { return false };
     let before = match before {
@@ -218,11 +219,11 @@ fn caveats(before: &Caveat, after: &Caveat, changes: &mut Vec<Change>) {
             },
             Some(_) => continue,
         };
-        // Values for it are stored with relationships.
+        // Relationships may store values for the parameter.
         changes.push(breaking(kind));
     }
     let added = after.parameters.iter().filter(|parameter| before.parameter(&parameter.name).is_none());
-    // Until callers give it, the condition stays open.
+    // The caveat stays conditional until callers supply the new parameter.
     changes.extend(added.map(|parameter| taking(ChangeKind::ParameterAdded(name(), parameter.name.clone()))));
 }
 

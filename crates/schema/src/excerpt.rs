@@ -1,32 +1,32 @@
-//! A line of the text with what is wrong in it marked.
+//! Source excerpts that underline a problem.
 
 use std::fmt;
 
 use crate::place::Place;
 use crate::problem::{Problem, ProblemKind, Problems};
 
-/// Most characters of a line that are shown.
+/// The maximum number of characters shown from a line.
 const SHOWN_MAX: usize = 100;
-/// Most characters that are shown before what is marked when a line is cut.
+/// The number of characters shown before the underline when the start of a line is cut off.
 const BEFORE_MAX: usize = 40;
 
-/// A line of the text with a part of it marked.
+/// A source line with a part of it underlined.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Excerpt {
     line: usize,
     column: usize,
-    /// The line, or as much of it as is shown, on one line and without control characters.
+    /// The displayed part of the line, with control characters replaced by spaces.
     text: String,
-    /// Characters of it before the mark.
+    /// The number of characters before the underline.
     before: usize,
-    /// Characters that are marked, at least one.
+    /// The number of underlined characters, at least one.
     marked: usize,
 }
 
-/// Finds problems their lines.
+/// A line index, for mapping problems to lines.
 pub(crate) struct Lines<'t> {
     text: &'t str,
-    /// Where each line begins.
+    /// The start offset of each line.
     starts: Vec<usize>,
 }
 
@@ -67,7 +67,7 @@ impl fmt::Display for Excerpt {
     }
 }
 
-/// Problems as they are found.
+/// Collects problems during compilation.
 pub(crate) struct Found {
     problems: Vec<(Place, ProblemKind)>,
     more: bool,
@@ -78,12 +78,12 @@ impl Found {
         Self { problems: Vec::new(), more: false }
     }
 
-    /// How many problems there are so far.
+    /// Returns the number of problems so far.
     pub(crate) fn count(&self) -> usize {
         self.problems.len()
     }
 
-    /// Notes a problem. Returns whether looking for more makes sense.
+    /// Records a problem. Returns whether there is room for more.
     pub(crate) fn add(&mut self, place: Place, kind: impl Into<ProblemKind>) -> bool {
         if self.is_full() {
             self.more = true;
@@ -97,7 +97,7 @@ impl Found {
         self.problems.len() >= crate::limit::PROBLEMS_MAX
     }
 
-    /// The problems with their lines, if there are any.
+    /// Returns the problems with their source lines as an error, if there are any.
     pub(crate) fn into_result(mut self, text: &str) -> Result<(), Problems> {
         if self.problems.is_empty() {
             return Ok(());

@@ -1,61 +1,62 @@
-//! What a permission is computed from.
+//! Permission expressions.
 
 use portcullis_model::RelationName;
 
-/// The expression of a permission. At most `limit::NESTING_MAX` levels deep, so walking it may recurse.
+/// The expression of a permission. It is at most `limit::NESTING_MAX` levels deep, so traversals may recurse.
 ///
-/// Unions have no unions among their operands, nor intersections intersections: a row of the same operator is one node,
-/// however it was parenthesised.
+/// Unions and intersections are flattened: a chain of the same operator is one node, however it was parenthesised.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Expression {
-    /// `nil`: nobody.
+    /// `nil`: the empty set.
     Nil,
     /// `self`: the object itself, as a subject.
     SelfObject,
     /// A relation or permission of the same definition.
     Computed(RelationName),
-    /// `folder->view`: what holds on the objects that a relation leads to.
+    /// `folder->view`: a relation or permission on the objects that a relation leads to.
     Arrow(Arrow),
-    /// `a + b`: whoever one of them holds for. At least two.
+    /// `a + b`: the subjects in any operand. Has at least two operands.
     Union(Vec<Expression>),
-    /// `a & b`: whoever all of them hold for. At least two.
+    /// `a & b`: the subjects in every operand. Has at least two operands.
     Intersection(Vec<Expression>),
-    /// `a - b`: whoever the first holds for and the second does not.
+    /// `a - b`: the subjects in the first operand but not in the second.
     Exclusion(Box<Expression>, Box<Expression>),
 }
 
-/// From an object over one or more relations to other objects, and what is asked there.
+/// An arrow, which follows one or more relations to other objects and evaluates a target on them.
 ///
-/// `a->b->c` has the steps `a` and `b` and the target `c`: it holds on an object if, for one of the objects `x` that `a`
-/// leads to, `b->c` holds on `x`. Where a type lacks a relation or the target, nothing holds on its objects.
+/// `a->b->c` has the steps `a` and `b` and the target `c`. It holds on an object if `b->c` holds on one of the objects
+/// that `a` leads to. It does not hold on objects of a type that lacks the next relation or the target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arrow {
     /// The relations to follow, in order. At least one, at most `limit::ARROWS_MAX`.
     pub steps: Vec<Step>,
-    /// The relation or permission that is asked for on the last objects.
+    /// The relation or permission to evaluate on the final objects.
     pub target: RelationName,
 }
 
 /// One relation of an arrow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// A relation; the first is of the definition itself, the others of the types that the one before leads to.
+    /// The relation to follow. The first belongs to the definition itself, and each later one to the types that the
+    /// previous step leads to.
     pub relation: RelationName,
-    /// On how many of the objects the rest has to hold.
+    /// Whether the rest of the arrow must hold on any or on all of the objects.
     pub mode: Mode,
 }
 
-/// On how many of the objects that a relation leads to the rest of an arrow has to hold.
+/// Whether the rest of an arrow must hold on any or on all of the objects that a relation leads to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// `folder->view` and `folder.any(view)`: on at least one.
+    /// `folder->view` and `folder.any(view)`: on at least one object.
     Any,
-    /// `folder.all(view)`: on every one, and there is one.
+    /// `folder.all(view)`: on every object, and there must be at least one.
     All,
 }
 
 impl Expression {
-    /// The names and arrows, and `nil` and `self`, from left to right, each with whether it is right of a `-`.
+    /// Returns the leaves (names, arrows, `nil` and `self`) from left to right, each with whether it is on the right of
+    /// a `-`.
     pub(crate) fn leaves(&self) -> Vec<(&Expression, bool)> {
         let mut leaves = Vec::new();
         let mut waiting = vec![(self, false)];

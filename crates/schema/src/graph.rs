@@ -1,4 +1,4 @@
-//! Which relations and permissions refer to which.
+//! The reference graph of relations and permissions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use crate::schema::{Definition, Item, Member, Relation, SubjectKind};
 
 /// The relations and permissions of a schema, and the references between them.
 ///
-/// References to what does not exist are left out: the graph is also that of schemas that are not sound.
+/// Dangling references are omitted, because the graph is also built for invalid schemas.
 #[derive(Debug)]
 pub(crate) struct Graph {
     pub(crate) nodes: Vec<Node>,
@@ -23,10 +23,10 @@ pub(crate) struct Node {
     pub(crate) object_type: TypeName,
     pub(crate) name: RelationName,
     pub(crate) is_permission: bool,
-    /// The types whose objects it holds for by itself: of a relation those that it allows, of a permission with `self`
-    /// its own.
+    /// The types of its direct subjects: for a relation the types that it allows, and for a permission with `self` its
+    /// own type.
     pub(crate) subjects: Vec<TypeName>,
-    /// The first type that it allows all objects of at once.
+    /// The first type that it allows a wildcard of.
     pub(crate) wildcard: Option<TypeName>,
     pub(crate) edges: Vec<Edge>,
 }
@@ -36,24 +36,24 @@ pub(crate) struct Node {
 pub(crate) struct Edge {
     pub(crate) to: usize,
     pub(crate) way: Way,
-    /// Whether more on the other side can mean less on this one.
+    /// Whether the edge is non-monotone: adding subjects to the target can remove subjects from the source.
     pub(crate) takes: bool,
 }
 
-/// How one refers to the other.
+/// The kind of a reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Way {
-    /// An expression names it.
+    /// An expression names the target.
     Computed,
-    /// An arrow follows it. Only its objects count, so usersets among its subjects lead nowhere.
+    /// An arrow follows the target. Only its objects are used, so usersets among its subjects are not traversed.
     Followed,
-    /// An arrow asks for it.
+    /// An arrow ends at the target.
     Target,
-    /// A relation allows it as a userset.
+    /// A relation allows the target as a userset.
     Userset,
 }
 
-/// The references are more than `limit::REFERENCES_MAX`.
+/// There are more than `limit::REFERENCES_MAX` references.
 #[derive(Debug)]
 pub(crate) struct TooMany;
 
@@ -87,12 +87,12 @@ impl Graph {
         self.ids.insert(definition.name().clone(), ids);
     }
 
-    /// The number of a relation or permission.
+    /// Returns the node index of a relation or permission.
     pub(crate) fn id(&self, object_type: &TypeName, name: &str) -> Option<usize> {
         self.ids.get(object_type)?.get(name).copied()
     }
 
-    /// Who refers to each, sorted.
+    /// Returns the incoming edges of each node, sorted.
     pub(crate) fn reversed(&self) -> Vec<Vec<Edge>> {
         let mut reversed = vec![Vec::new(); self.nodes.len()];
         for (from, node) in self.nodes.iter().enumerate() {
@@ -103,7 +103,7 @@ impl Graph {
         reversed
     }
 
-    /// All that some references lead to.
+    /// Returns the nodes reachable from `starts`.
     pub(crate) fn reach(&self, starts: impl IntoIterator<Item = Edge>) -> Reached {
         let mut reached = Reached { all: BTreeSet::new(), walked: BTreeSet::new() };
         let mut waiting: Vec<Edge> = starts.into_iter().collect();
@@ -117,10 +117,10 @@ impl Graph {
     }
 }
 
-/// What references lead to.
+/// A set of reachable nodes.
 pub(crate) struct Reached {
     pub(crate) all: BTreeSet<usize>,
-    /// Without what is only followed by arrows: those whose subjects count.
+    /// The nodes that contribute subjects, which excludes those that arrows only follow.
     pub(crate) walked: BTreeSet<usize>,
 }
 
@@ -133,7 +133,7 @@ fn node(definition: &Definition, member: Member<'_>) -> Node {
             (if own { vec![definition.name().clone()] } else { Vec::new() }, None)
         }
     };
-    // INVARIANT: names of permissions and relations have the same grammar and length.
+    // INVARIANT: permission and relation names have the same grammar and length limit.
     let name = RelationName::new(member.name()).expect("a permission is named like a relation");
     let object_type = definition.name().clone();
     Node { object_type, name, is_permission: member.is_permission(), subjects, wildcard, edges: Vec::new() }
@@ -155,11 +155,11 @@ fn first_wildcard(relation: &Relation) -> Option<TypeName> {
     wildcard.map(|subject| subject.object_type.clone())
 }
 
-/// Makes references out of names.
+/// Resolves names to edges.
 struct Links<'a> {
     graph: &'a Graph,
     definitions: &'a BTreeMap<&'a TypeName, &'a Definition>,
-    /// How many more may be looked up.
+    /// The remaining budget of lookups.
     left: usize,
 }
 
@@ -181,7 +181,7 @@ impl Links<'_> {
                             self.link(definition.name(), name, Way::Computed, takes, &mut edges)?;
                         }
                         Expression::Arrow(arrow) => self.arrow(definition, arrow, takes, &mut edges)?,
-                        // Operators are no leaves.
+                        // Operators are not leaves.
                         Expression::Nil
                         | Expression::SelfObject
                         | Expression::Union(_)
@@ -208,7 +208,7 @@ impl Links<'_> {
         for step in &arrow.steps {
             let mut next = BTreeSet::new();
             for object_type in types {
-                // One more object on which the rest does not hold is enough to end an `all`.
+                // `all` is non-monotone: one more object that fails the rest of the arrow makes it false.
                 let takes = takes || step.mode == Mode::All;
                 self.link(object_type, &step.relation, Way::Followed, takes, edges)?;
                 let relation = definitions.get(object_type).and_then(|found| found.relation(step.relation.as_str()));

@@ -1,15 +1,14 @@
-//! The schema language: from text to a checked schema, and back.
+//! The schema language: compiles text to a checked schema and prints it back.
 //!
-//! A schema says which types of objects there are, under which relations relationships between them are stored, and which
-//! permissions are computed from these. The language is that of SpiceDB; `docs/schema.md` describes it and lists where
-//! the two differ.
+//! A schema declares the object types, the relations that relationships are stored under, and the permissions computed
+//! from them. The language is SpiceDB's; `docs/schema.md` describes it and lists the differences.
 //!
-//! `compile` finds as many problems as it can in one go, each with its place and its remedy, or makes a `Schema`, which is
-//! sound by construction: every name in it exists, no permission is computed from itself, and nothing is deeper or larger
-//! than the constants of `limit` say. Whoever walks an expression may therefore recurse.
+//! `compile` either reports as many problems as it can find in one pass, each with its location and remedy, or returns
+//! a `Schema`, which is valid by construction: every name in it resolves, no permission is computed from itself, and it
+//! is within the limits in `limit`. Traversals of an expression may therefore recurse.
 //!
-//! The crate knows nothing of relationships that are stored, nor of time or transport. What a caveat says is another
-//! language, CEL, of which only the extent and the names are looked at here.
+//! The crate has no knowledge of stored relationships, time or transport. Caveat bodies are CEL: this crate finds where
+//! they end and passes them to `portcullis_caveat` to compile.
 
 pub mod limit;
 

@@ -1,22 +1,22 @@
-//! Limits of the language, by name and unit. The table in `docs/limits.md` repeats these values.
+//! Limits of the schema language. The table in `docs/limits.md` repeats these values.
 
-/// Longest schema text, in bytes (4 MiB: what fits into a message).
+/// Maximum length of a schema, in bytes (4 MiB, the message size limit).
 pub const TEXT_BYTES_MAX: usize = 4 * 1_024 * 1_024;
-/// Deepest nesting of an expression, in levels: parentheses and operators within operators. A row of the same `+` or `&`
-/// is one level; every `-` of a row is one of its own.
+/// Maximum nesting depth of an expression: parentheses and nested operators. A chain of `+` or of `&` is one level, but
+/// each `-` in a chain adds a level.
 pub const NESTING_MAX: usize = 200;
-/// Most arrows in a row, as in `a->b->c`, which has two.
+/// Maximum number of chained arrows. `a->b->c` has two.
 pub const ARROWS_MAX: usize = 32;
-/// Longest name of a caveat's parameter, in bytes.
+/// Maximum length of a caveat parameter name, in bytes.
 pub const PARAMETER_BYTES_MAX: usize = 128;
-/// Deepest nesting of a parameter's type, in levels: `list<map<int>>` has three.
+/// Maximum nesting depth of a parameter type. `list<map<int>>` has three levels.
 pub const PARAMETER_NESTING_MAX: usize = 8;
-/// Most names that a schema mentions once its partials are in place: relations, permissions, allowed subjects and the
-/// operands of expressions.
+/// Maximum number of names that a schema mentions after partials are expanded: relations, permissions, allowed subjects
+/// and the operands of expressions.
 pub const MENTIONS_MAX: usize = 1_000_000;
-/// Most steps that the check of declared permission types takes, in references followed.
+/// Maximum number of references followed when checking the declared types of permissions.
 pub const TYPE_STEPS_MAX: usize = 10_000_000;
-/// Most problems that are reported at once.
+/// Maximum number of problems reported at once.
 pub const PROBLEMS_MAX: usize = 100;
-/// Most references between relations and permissions; an arrow is one for every type that it leads to.
+/// Maximum number of references between relations and permissions. An arrow adds one for each type that it leads to.
 pub const REFERENCES_MAX: usize = 2_000_000;

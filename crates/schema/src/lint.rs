@@ -1,8 +1,8 @@
-//! What is sound, but rarely meant.
+//! Warnings about constructs that are valid but probably unintended.
 //!
-//! The warnings are those of SpiceDB under their names there, and are silenced as there, by a comment of the relation or
-//! permission: `// spicedb-ignore-warning: arrow-references-relation`. One of theirs is missing: a permission that
-//! references itself is refused here.
+//! The warnings and their names are SpiceDB's. As in SpiceDB, a comment on the relation or permission suppresses one:
+//! `// spicedb-ignore-warning: arrow-references-relation`. One SpiceDB warning is absent, because a permission that
+//! references itself is an error here.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,50 +13,51 @@ use crate::expression::{Arrow, Expression};
 use crate::place::Place;
 use crate::schema::{Definition, Member, Permission, Schema, SubjectKind};
 
-/// Something that is rarely meant.
+/// A lint warning.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {
-    /// What it is.
+    /// The kind of warning.
     pub kind: WarningKind,
     /// The definition.
     pub object_type: TypeName,
     /// The name of the relation or permission.
     pub member: String,
-    /// Where it stood.
+    /// The source location.
     pub place: Place,
 }
 
-/// What is rarely meant, by kind.
+/// The kinds of warning.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WarningKind {
-    /// The name ends with that of the definition.
+    /// The name of a member ends with the name of its definition.
     RepeatsType,
-    /// Different operators meet without parentheses.
+    /// Different operators are mixed without parentheses.
     MixedOperators,
-    /// An arrow asks for a relation of another definition.
+    /// An arrow targets a relation, rather than a permission, of another definition.
     ArrowToRelation {
-        /// The arrow as it is printed.
+        /// The arrow, as printed.
         arrow: String,
         /// The other definition.
         target_type: TypeName,
     },
-    /// An arrow asks for, or follows, what none of the types on its way has. Nobody has access through it.
+    /// A step or the target of an arrow exists on none of the types that it could apply to, so the arrow never grants
+    /// access.
     ArrowToNowhere {
-        /// The arrow as it is printed.
+        /// The arrow, as printed.
         arrow: String,
-        /// The name that is nowhere.
+        /// The missing name.
         missing: RelationName,
     },
-    /// An arrow follows a relation that allows usersets, of which it takes the objects only.
+    /// An arrow follows a relation that allows usersets. It uses only their objects and ignores their relations.
     ArrowOverUserset {
-        /// The arrow as it is printed.
+        /// The arrow, as printed.
         arrow: String,
         /// The userset.
         userset: String,
     },
 }
 
-/// The warnings about a schema, in its order.
+/// Returns the warnings for a schema, in source order.
 pub fn lint(schema: &Schema) -> Vec<Warning> {
     let mut warnings = Vec::new();
     for definition in schema.definitions() {
@@ -154,7 +155,7 @@ impl Linter<'_> {
 }
 
 impl WarningKind {
-    /// Its name in SpiceDB, by which a comment silences it.
+    /// Returns the SpiceDB name of the warning, which a comment uses to suppress it.
     pub fn name(&self) -> &'static str {
         match self {
             Self::RepeatsType => "relation-name-references-parent",

@@ -1,10 +1,11 @@
-//! From tokens to syntax: recursive descent that goes on after what it does not understand.
+//! A recursive descent parser with error recovery.
 //!
-//! After a mistake it skips to the next word that begins something (`relation`, `permission`, `definition`, `caveat`),
-//! which are no names, or to a closing brace, so that one mistake is reported once and the rest of the text is still read.
+//! After an error it skips to the next keyword that starts a declaration (`relation`, `permission`, `definition` or
+//! `caveat`, which are reserved) or to a closing brace, so that each mistake is reported once and the rest of the text
+//! is still parsed.
 //!
-//! Whitespace only separates words. Precedence is as in SpiceDB (`ComputeExpressionOperators` in its parser): `+` binds
-//! tighter than `&`, and `&` tighter than `-`.
+//! Whitespace only separates tokens. Precedence is as in SpiceDB (`ComputeExpressionOperators` in its parser): `+`
+//! binds tighter than `&`, and `&` tighter than `-`.
 
 mod caveat;
 mod comments;
@@ -21,7 +22,7 @@ use crate::problem::ProblemKind;
 use crate::syntax::{Block, BlockMember, File, Item};
 use crate::token::{Token, TokenKind, Tokens};
 
-/// What `use` can switch on, each with the first edition that has it.
+/// The features that `use` can enable, each with the first edition that has it.
 const FEATURES: [(&str, Edition); 5] = [
     ("expiration", Edition::V8),
     ("import", Edition::V8),
@@ -30,18 +31,18 @@ const FEATURES: [(&str, Edition); 5] = [
     ("typechecking", Edition::V8),
 ];
 
-/// Words that are never names.
+/// Reserved words, which cannot be names.
 const RESERVED: [&str; 6] = ["definition", "caveat", "relation", "permission", "nil", "with"];
 
-/// Those of them that begin something.
+/// The reserved words that start a declaration.
 const STARTS: [&str; 4] = ["definition", "caveat", "relation", "permission"];
 
-/// Returns what `use` can switch on in an edition.
+/// Returns the features that `use` can enable in `edition`.
 pub(crate) fn features(edition: Edition) -> impl Iterator<Item = &'static str> {
     FEATURES.into_iter().filter(move |(_, since)| *since <= edition).map(|(name, _)| name)
 }
 
-/// Parses a text. What is wrong with it is noted, and left out of the result.
+/// Parses a schema. Invalid parts are reported to `found` and omitted from the result.
 pub(crate) fn parse(edition: Edition, text: &str, found: &mut Found) -> File {
     let mut tokens = Tokens::of(text);
     let current = tokens.next(found);
@@ -65,28 +66,28 @@ struct Parser<'t, 'f> {
     edition: Edition,
     text: &'t str,
     tokens: Tokens<'t>,
-    /// The token that is looked at.
+    /// The lookahead token.
     current: Token,
-    /// The token that was taken last.
+    /// The location of the last consumed token.
     end: Place,
     found: &'f mut Found,
     file: File,
-    /// How many parentheses are open.
+    /// The number of open parentheses.
     depth: usize,
-    /// Where the leaves of the current expression stand.
+    /// The locations of the leaves of the current expression.
     leaves: Vec<Place>,
-    /// Where different operators meet without parentheses in it.
+    /// The location where the current expression mixes operators without parentheses.
     mixed: Place,
 }
 
-/// Whether something gets its name, or is mentioned by it.
+/// Whether a name is being declared or referenced.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Naming {
     Declared,
     Mentioned,
 }
 
-/// What is wrong was noted; look for where to go on.
+/// A parse error that has already been reported. The caller must skip ahead to recover.
 struct Lost;
 
 type Parsed<T> = Result<T, Lost>;
@@ -114,7 +115,7 @@ impl<'t> Parser<'t, '_> {
         self.file_ends();
     }
 
-    /// Something at the top level that does not begin anything there.
+    /// Reports and skips a token that cannot start a top-level item.
     fn stray(&mut self) {
         self.unexpected_at(self.current.place, "`definition`, `caveat`, `partial` or `use`");
         self.advance();
@@ -127,7 +128,7 @@ impl<'t> Parser<'t, '_> {
         }
     }
 
-    /// Goes to where a definition or caveat begins, not looking into braces.
+    /// Skips to the next top-level item, ignoring the contents of braces.
     fn skip_item(&mut self) {
         while self.current.kind != TokenKind::End && !self.item_begins() {
             if self.current.kind == TokenKind::BraceOpen {
@@ -145,14 +146,14 @@ impl<'t> Parser<'t, '_> {
             || self.is_word("use")
     }
 
-    /// Goes to where braces open or something else begins.
+    /// Skips to the next opening brace or top-level item.
     fn skip_to_brace(&mut self) {
         while !matches!(self.current.kind, TokenKind::BraceOpen | TokenKind::End) && !self.item_begins() {
             self.advance();
         }
     }
 
-    /// Goes to where something begins or a block ends.
+    /// Skips to the next declaration or the end of the block.
     fn skip(&mut self) {
         while self.current.kind != TokenKind::End {
             match self.word() {
@@ -209,7 +210,7 @@ impl<'t> Parser<'t, '_> {
         Err(Lost)
     }
 
-    /// A definition or partial. `None` if its name is no name.
+    /// Parses a definition or partial. Returns `None` if its name is invalid.
     fn block(&mut self) -> Parsed<Option<Block>> {
         let doc = self.doc_before();
         self.advance();
@@ -242,7 +243,7 @@ impl<'t> Parser<'t, '_> {
         Ok(name.map(|name| Block { name, place, doc, members }))
     }
 
-    /// The next member of a block, if something begins there.
+    /// Parses the next member of a block, if one starts here.
     fn members(&mut self, members: &mut Vec<BlockMember>) {
         let member = match (self.current.kind, self.word()) {
             (TokenKind::Semicolon, _) => return self.advance(),
@@ -259,14 +260,14 @@ impl<'t> Parser<'t, '_> {
         if let Ok(member) = member {
             members.extend(member);
         } else {
-            // What leads nowhere must not be looked at again.
+            // Consume a decorator's `@` so that it is not reported again.
             self.accept(TokenKind::At);
             self.skip();
         }
         self.member_ends(members.last_mut());
     }
 
-    /// The word that is looked at, if it is one.
+    /// Returns the current token if it is a word.
     fn word(&self) -> Option<&'t str> {
         (self.current.kind == TokenKind::Word).then(|| &self.text[self.current.place.span()])
     }
@@ -281,7 +282,7 @@ impl<'t> Parser<'t, '_> {
 
     fn advance(&mut self) {
         self.end = self.current.place;
-        // With so many problems nothing more is worth looking at.
+        // Stop parsing once the problem limit is reached.
         if self.found.is_full() {
             self.tokens.jump(self.text.len());
         }
@@ -300,7 +301,8 @@ impl<'t> Parser<'t, '_> {
         if self.accept(kind) { Ok(()) } else { Err(self.unexpected(expected)) }
     }
 
-    /// Something is missing before what is looked at. At the end of a line it is missing there, and not on the next.
+    /// Reports a missing token. After a line break, the error points to the end of the previous token and not to the
+    /// next line.
     fn unexpected(&mut self, expected: &'static str) -> Lost {
         let (end, start) = (self.end.span().end, self.current.place.span().start);
         let missing = end > 0 && self.text[end..start].contains('\n');
@@ -316,12 +318,12 @@ impl<'t> Parser<'t, '_> {
         self.found.add(place, ProblemKind::Unexpected { found, expected });
     }
 
-    /// Takes a word that is a name.
+    /// Parses a name.
     fn name(&mut self, naming: Naming, expected: &'static str) -> Parsed<(&'t str, Place)> {
         let Some(word) = self.word() else { return Err(self.unexpected(expected)) };
         let place = self.current.place;
         if self.is_reserved(word) {
-            // Where something is mentioned, nobody means the word that begins the next thing.
+            // In a reference, a declaration keyword means that the name is missing and the next declaration has begun.
             if naming == Naming::Mentioned && STARTS.contains(&word) {
                 return Err(self.unexpected(expected));
             }
@@ -337,7 +339,7 @@ impl<'t> Parser<'t, '_> {
             || (word == "and" && self.uses("expiration"))
     }
 
-    /// Takes a name that may have prefixes: `acme/document`.
+    /// Parses a name with optional prefixes: `acme/document`.
     fn path(&mut self, naming: Naming, expected: &'static str) -> Parsed<(String, Place)> {
         let (first, mut place) = self.name(naming, expected)?;
         let mut path = first.to_owned();
@@ -350,13 +352,13 @@ impl<'t> Parser<'t, '_> {
         Ok((path, place))
     }
 
-    /// Notes what is wrong with a name.
+    /// Reports the error if a name is invalid.
     fn checked<T>(&mut self, place: Place, name: Result<T, portcullis_model::NameError>) -> Option<T> {
         name.map_err(|error| self.found.add(place, error)).ok()
     }
 }
 
-/// The beginning of something overlong.
+/// Truncates long text for use in a message.
 fn shortened(text: &str) -> &str {
     const SHOWN_MAX: usize = 40;
     text.char_indices().nth(SHOWN_MAX).map_or(text, |(at, _)| &text[..at])

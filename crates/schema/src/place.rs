@@ -1,11 +1,11 @@
-//! Where something stood in the text that it was compiled from.
+//! Source locations.
 
 use std::ops::Range;
 
-/// Where something stood in the text that it was compiled from.
+/// A byte range in the source of a schema.
 ///
-/// All places are equal: schemas that say the same are equal, however their texts are laid out. One that is empty stands
-/// for nothing.
+/// All places compare equal, so that schemas with the same content are equal regardless of layout. An empty place means
+/// no location.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Place {
     start: u32,
@@ -19,18 +19,17 @@ impl Place {
         Self { start: fit(start), end: fit(end) }
     }
 
-    /// From the first to the last of both.
+    /// Returns the range from the start of `self` to the end of `other`.
     pub(crate) fn to(self, other: Self) -> Self {
         Self { start: self.start, end: other.end }
     }
 
-    /// The bytes of the text.
+    /// Returns the byte range.
     pub fn span(self) -> Range<usize> {
         self.start as usize..self.end as usize
     }
 
-    /// The line and the column, in characters, where it begins in the text that was compiled, both from 1. In another
-    /// text they mean nothing.
+    /// Returns the one-based line and column, in characters, of the start. `text` must be the source that was compiled.
     pub fn line_and_column(self, text: &str) -> (usize, usize) {
         let before = text.get(..self.start as usize).unwrap_or(text);
         let line_start = before.rfind('\n').map_or(0, |at| at + 1);

@@ -1,7 +1,8 @@
-//! The canonical text of a schema.
+//! Prints a schema in canonical form.
 //!
-//! Indented by tabs, one member a line, operators within operators in parentheses, and the comments of everything before
-//! it. Compiling the text gives the same schema, and printing that the same text.
+//! The output is indented with tabs, has one member per line, parenthesises nested operators, and puts comments before
+//! the declaration that they belong to. Compiling the output gives the same schema, and printing that gives the same
+//! text.
 
 use std::fmt::{self, Display, Formatter, Write};
 
@@ -9,7 +10,7 @@ use crate::caveat::Caveat;
 use crate::expression::{Arrow, Expression, Mode};
 use crate::schema::{Definition, Item, Member, Permission, Relation, Schema};
 
-/// The canonical text of a schema; what `Display` writes.
+/// Returns the canonical text of a schema, the same as `Display`.
 pub fn print(schema: &Schema) -> String {
     schema.to_string()
 }
@@ -43,7 +44,7 @@ impl Display for Definition {
                 Member::Relation(relation) => &relation.doc,
                 Member::Permission(permission) => &permission.doc,
             };
-            // What is explained, and the permissions as such, stand apart.
+            // A blank line precedes a commented member and separates relations from permissions.
             let apart = |before: Member<'_>| doc.is_some() || before.is_permission() != member.is_permission();
             if before.is_some_and(apart) {
                 f.write_char('\n')?;
@@ -59,7 +60,7 @@ impl Display for Definition {
     }
 }
 
-/// Without its comments.
+/// Omits the comments.
 impl Display for Relation {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "relation {}: ", self.name)?;
@@ -67,7 +68,7 @@ impl Display for Relation {
     }
 }
 
-/// Without its comments.
+/// Omits the comments.
 impl Display for Permission {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "permission {}", self.name)?;
@@ -102,7 +103,7 @@ impl Display for Expression {
             Self::Intersection(operands) => row(operands, " & ", f),
             Self::Exclusion(base, taken) => {
                 match &**base {
-                    // A row of these reads from the left.
+                    // `-` is left-associative, so the left operand needs no parentheses.
                     Self::Exclusion(..) => write!(f, "{base}")?,
                     base => operand(base, f)?,
                 }
@@ -138,7 +139,7 @@ fn row(operands: &[Expression], sign: &str, f: &mut Formatter<'_>) -> fmt::Resul
     Ok(())
 }
 
-/// An operand, in parentheses if it has operands of its own.
+/// Prints an operand, in parentheses unless it is a leaf.
 fn operand(expression: &Expression, f: &mut Formatter<'_>) -> fmt::Result {
     match expression {
         Expression::Nil | Expression::SelfObject | Expression::Computed(_) | Expression::Arrow(_) => {
@@ -156,7 +157,7 @@ fn joined(parts: &[impl Display], between: &str, f: &mut Formatter<'_>) -> fmt::
     Ok(())
 }
 
-/// Comments, each on lines of its own. The lines of a block are aligned by their stars.
+/// Prints each comment on its own lines. The lines of a block comment are aligned on their stars.
 fn comments(doc: Option<&str>, indent: &str, f: &mut Formatter<'_>) -> fmt::Result {
     for line in doc.into_iter().flat_map(|doc| doc.split('\n')) {
         match line {

@@ -1,4 +1,4 @@
-//! What is wrong with a text, where, and what to do about it.
+//! Compile errors in schemas, with their location and remedy.
 
 use std::fmt;
 use std::ops::Range;
@@ -9,34 +9,34 @@ use portcullis_model::NameError;
 use crate::excerpt::Excerpt;
 use crate::{limit, wording_v8};
 
-/// One thing that is wrong. Correct the text and compile again.
+/// A compile error. Correct the schema and compile it again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// What is wrong.
+    /// The kind of problem.
     pub kind: ProblemKind,
-    /// The bytes of the text that it is about. May be empty.
+    /// The byte range in the source. May be empty.
     pub span: Range<usize>,
-    /// The line where it begins, from 1.
+    /// The one-based line of the start.
     pub line: usize,
-    /// The column where it begins, from 1, in characters.
+    /// The one-based column of the start, in characters.
     pub column: usize,
     pub(crate) excerpt: Excerpt,
 }
 
-/// All that is wrong with a text, as far as could be found in one go, in the order of the text. Never empty.
+/// All compile errors found in one pass, in source order. Never empty.
 ///
-/// `Display` shows each with the line that it is about.
+/// `Display` prints each with its source line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problems {
     pub(crate) problems: Vec<Problem>,
-    /// Whether the search ended at `limit::PROBLEMS_MAX`.
+    /// Whether reporting stopped at `limit::PROBLEMS_MAX`.
     pub(crate) more: bool,
 }
 
-/// What is wrong, by kind. `Display` says it with the remedy.
+/// The kinds of compile error. `Display` prints the problem and its remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProblemKind {
-    /// The text is longer than `limit::TEXT_BYTES_MAX`. Nothing of it was read.
+    /// The text is longer than `limit::TEXT_BYTES_MAX` and was not parsed.
     #[error("the schema is {length} bytes long: the most is {most}")]
     TextTooLong {
         /// Its length in bytes.
@@ -44,30 +44,30 @@ pub enum ProblemKind {
         /// The limit in bytes.
         most: usize,
     },
-    /// A character that the language does not have.
+    /// A character that is not valid in the language.
     #[error("`{}` means nothing here: remove it", .found.escape_debug())]
     UnexpectedCharacter {
         /// The character.
         found: char,
     },
-    /// A `/*` without its end.
+    /// A `/*` has no closing `*/`.
     #[error("this comment does not end: close it by `*/`")]
     UnterminatedComment,
-    /// Something else belongs here.
+    /// An unexpected token.
     #[error("found {found}, expected {expected}")]
     Unexpected {
-        /// What stands here.
+        /// The token that was found.
         found: String,
-        /// What belongs here.
+        /// A description of the expected tokens.
         expected: &'static str,
     },
-    /// A word of the language in place of a name.
+    /// A reserved word is used as a name.
     #[error("`{word}` is a word of the language: choose another name")]
     ReservedWord {
         /// The word.
         word: String,
     },
-    /// A name that breaks the grammar or is too long.
+    /// A name is malformed or too long.
     #[error(transparent)]
     BadName(#[from] NameError),
     /// An expression is deeper than `limit::NESTING_MAX`.
@@ -82,17 +82,17 @@ pub enum ProblemKind {
         /// The limit in arrows.
         most: usize,
     },
-    /// Partials make the schema larger than `limit::MENTIONS_MAX`, or its references are more than
-    /// `limit::REFERENCES_MAX`.
+    /// The schema exceeds `limit::MENTIONS_MAX` after partials are expanded, or has more than `limit::REFERENCES_MAX`
+    /// references.
     #[error("the schema has more than {most} {what}: split it, or spread and follow fewer types")]
     TooLarge {
-        /// What it has too many of.
+        /// The quantity that exceeds its limit.
         what: &'static str,
         /// The limit.
         most: usize,
     },
 
-    /// A `use` of what is not there.
+    /// A `use` of an unknown feature.
     #[error("`use {name}` is unknown: there are {}", crate::parse::features(Edition::LATEST).collect::<Vec<_>>().join(", "))]
     UnknownFeature {
         /// The word after `use`.
@@ -104,21 +104,21 @@ pub enum ProblemKind {
         /// The word after `use`.
         name: String,
     },
-    /// The same `use` a second time.
+    /// A duplicate `use`.
     #[error("`use {name}` is there already: remove this one")]
     DuplicateUse {
         /// The word after `use`.
         name: String,
     },
-    /// A feature without its `use`.
+    /// A feature is used without its `use` directive.
     #[error("{what} has to be switched on: add `use {feature}` at the top")]
     NotInUse {
-        /// What was written.
+        /// The construct that needs the feature.
         what: &'static str,
         /// The word after `use`.
         feature: &'static str,
     },
-    /// An `import`, which a text alone cannot follow.
+    /// An `import`, which cannot be resolved without a file system.
     #[error("there are no files to import from here: send the compiled text, which `zed schema compile` prints")]
     Import,
     /// A decorator or annotation that begins with `@`.
@@ -130,7 +130,7 @@ pub enum ProblemKind {
     UnknownType {
         /// Its name.
         name: String,
-        /// A type whose name is similar.
+        /// A type with a similar name.
         similar: Option<String>,
     },
     /// A relation or permission that a definition does not have.
@@ -140,7 +140,7 @@ pub enum ProblemKind {
         object_type: String,
         /// The name.
         name: String,
-        /// One whose name is similar.
+        /// A member with a similar name.
         similar: Option<String>,
     },
     /// A caveat that is not defined.
@@ -148,7 +148,7 @@ pub enum ProblemKind {
     UnknownCaveat {
         /// Its name.
         name: String,
-        /// One whose name is similar.
+        /// A caveat with a similar name.
         similar: Option<String>,
     },
     /// A partial that is not defined.
@@ -156,16 +156,16 @@ pub enum ProblemKind {
     UnknownPartial {
         /// Its name.
         name: String,
-        /// One whose name is similar.
+        /// A partial with a similar name.
         similar: Option<String>,
     },
-    /// Two definitions, partials or caveats of one name.
+    /// Two definitions, partials or caveats have the same name.
     #[error("`{name}` is the name of another definition, partial or caveat: rename one of them")]
     DuplicateName {
         /// The name.
         name: String,
     },
-    /// Two relations or permissions of one name in a definition or partial.
+    /// Two relations or permissions in a definition or partial have the same name.
     #[error("`{object_type}` has another relation or permission `{name}`: rename one of them")]
     DuplicateMember {
         /// The definition or partial.
@@ -173,7 +173,7 @@ pub enum ProblemKind {
         /// The name.
         name: String,
     },
-    /// The same allowed subject twice.
+    /// A relation lists the same allowed subject twice.
     #[error("`{relation}` allows `{subject}` already: remove this one")]
     DuplicateSubject {
         /// The relation.
@@ -181,7 +181,7 @@ pub enum ProblemKind {
         /// The subject as written.
         subject: String,
     },
-    /// Two parameters of one name.
+    /// Two parameters have the same name.
     #[error("caveat `{caveat}` has another parameter `{name}`: rename one of them")]
     DuplicateParameter {
         /// The caveat.
@@ -190,7 +190,7 @@ pub enum ProblemKind {
         name: String,
     },
 
-    /// A relation that nobody can be a subject of.
+    /// A relation has no allowed subjects.
     #[error("relation `{name}` allows no subjects: name a type after `:`, as in `relation {name}: user`")]
     EmptyRelation {
         /// The relation.
@@ -202,7 +202,7 @@ pub enum ProblemKind {
         /// The permission.
         name: String,
     },
-    /// An arrow that begins at a permission.
+    /// An arrow follows a permission instead of a relation.
     #[error(
         "`{name}` is a permission of `{object_type}`, and an arrow follows relations only: name a relation before it"
     )]
@@ -212,38 +212,38 @@ pub enum ProblemKind {
         /// The permission.
         name: String,
     },
-    /// An arrow over a relation that allows all objects of a type at once.
+    /// An arrow follows a relation that allows a wildcard.
     #[error("`{relation}` allows `{wildcard}:*`{}, and an arrow cannot follow all objects of a type: \
              keep wildcards in a relation of their own", by(.via.as_ref()))]
     ArrowOverWildcard {
         /// The relation that is followed.
         relation: String,
-        /// The type that it allows all objects of.
+        /// The type of the wildcard.
         wildcard: String,
-        /// The relation that allows it, if another.
+        /// The relation that the wildcard comes from, if it is allowed indirectly.
         via: Option<String>,
     },
-    /// A userset of a relation that allows all objects of a type at once.
+    /// A userset refers to a relation that allows a wildcard.
     #[error("`{userset}` allows `{wildcard}:*`{}, and a userset must not hold all objects of a type: \
              keep wildcards in a relation of their own, or allow `{wildcard}:*` here", by(.via.as_ref()))]
     UsersetOfWildcard {
         /// The userset.
         userset: String,
-        /// The type that it allows all objects of.
+        /// The type of the wildcard.
         wildcard: String,
-        /// The relation that allows it, if another.
+        /// The relation that the wildcard comes from, if it is allowed indirectly.
         via: Option<String>,
     },
     /// A permission that is computed from itself on the same object.
     #[error("a permission cannot be computed from itself: {}: take one of them out of the circle", .cycle.join(" -> "))]
     CyclicPermission {
-        /// The permissions of the circle; the last is the first.
+        /// The permissions in the cycle, with the first repeated at the end.
         cycle: Vec<String>,
     },
-    /// A partial that is made of itself.
+    /// A partial spreads itself, directly or indirectly.
     #[error("a partial cannot be made of itself: {}: take one of them out of the circle", .cycle.join(" -> "))]
     CyclicPartial {
-        /// The partials of the circle; the last is the first.
+        /// The partials in the cycle, with the first repeated at the end.
         cycle: Vec<String>,
     },
     /// A permission may hold for types that it does not declare.
@@ -267,7 +267,7 @@ pub enum ProblemKind {
         /// The caveat.
         name: String,
     },
-    /// A parameter that its caveat does not look at.
+    /// A caveat does not use one of its parameters.
     #[error("caveat `{caveat}` does not use its parameter `{name}`: use it, or remove it")]
     UnusedParameter {
         /// The caveat.
@@ -275,18 +275,18 @@ pub enum ProblemKind {
         /// The parameter.
         name: String,
     },
-    /// A type that parameters do not have.
+    /// An unknown parameter type.
     #[error("`{name}` is no type of a parameter: there are {}, list<type> and map<type>", simple_types())]
     UnknownParameterType {
-        /// The word.
+        /// The name of the type.
         name: String,
     },
-    /// A list or map without the type of its values, or another type with one.
+    /// A list or map has no type argument, or another type has one.
     #[error("`{name}` takes {expected}")]
     ParameterTypeArguments {
         /// The type.
         name: String,
-        /// What belongs there.
+        /// A description of the expected type argument.
         expected: &'static str,
     },
     /// The type of a parameter is deeper than `limit::PARAMETER_NESTING_MAX`.
@@ -295,7 +295,7 @@ pub enum ProblemKind {
         /// The limit in levels.
         most: usize,
     },
-    /// The name of a parameter is longer than `limit::PARAMETER_BYTES_MAX`, or is none.
+    /// A parameter name is malformed or longer than `limit::PARAMETER_BYTES_MAX`.
     #[error("`{name}` is not a valid parameter: give letters, digits and `_`, no digit first, at most {most} bytes")]
     BadParameterName {
         /// The name.
@@ -309,10 +309,10 @@ pub enum ProblemKind {
         /// The caveat.
         name: String,
     },
-    /// The expression of a caveat is not sound.
+    /// The expression of a caveat does not compile.
     #[error("{0}")]
     Caveat(portcullis_caveat::ProblemKind),
-    /// The expression of a caveat does not end.
+    /// The body of a caveat has no closing brace.
     #[error("the expression of caveat `{name}` does not end: close what is open in it, and then the caveat by `}}`")]
     UnterminatedCaveat {
         /// The caveat.
@@ -337,17 +337,17 @@ fn simple_types() -> String {
 }
 
 impl Problems {
-    /// The problems, in the order of the text. At most `limit::PROBLEMS_MAX`.
+    /// Returns the problems in source order, at most `limit::PROBLEMS_MAX`.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &Problem> {
         self.problems.iter()
     }
 
-    /// Whether the search ended before the end of the text because there were too many.
+    /// Returns whether reporting stopped early because there were too many problems.
     pub fn more(&self) -> bool {
         self.more
     }
 
-    /// Returns what `Display` shows, as an edition words it.
+    /// Returns the `Display` output in the wording of `edition`.
     pub fn message(&self, edition: Edition) -> String {
         if edition == Edition::V8 { wording_v8::problems(self) } else { self.to_string() }
     }

@@ -13,10 +13,10 @@ use crate::graph::Graph;
 use crate::name::CaveatName;
 use crate::place::Place;
 
-/// A schema that was found to be sound. Cloning it is cheap.
+/// A valid schema. Cheap to clone.
 ///
-/// Two are equal if they say the same in the same order, comments included, wherever it stood in their texts. Partials
-/// are in place: a definition has the members of those that it spreads.
+/// Two schemas are equal if they have the same declarations and comments in the same order, regardless of layout.
+/// Partials are already expanded: a definition includes the members of those that it spreads.
 #[derive(Clone, Debug)]
 pub struct Schema(Arc<Inner>);
 
@@ -27,32 +27,32 @@ struct Inner {
     definitions: BTreeMap<TypeName, usize>,
     caveats: BTreeMap<CaveatName, usize>,
     graph: Graph,
-    /// Numbers in the graph.
+    /// Node indexes in `graph`.
     subtracted: BTreeSet<usize>,
     wavering: BTreeSet<usize>,
 }
 
-/// What stands at the top level.
+/// A top-level declaration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {
-    /// A type of objects.
+    /// An object type.
     Definition(Definition),
-    /// A condition.
+    /// A caveat.
     Caveat(Caveat),
 }
 
-/// A `use` that a schema keeps. Those for partials and imports are spent once it is compiled.
+/// A `use` directive that is kept in the compiled schema. Those for partials and imports are dropped by compilation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Directive {
     /// `use expiration`: relationships may expire.
     Expiration,
-    /// `use self`: the word `self` stands for the object.
+    /// `use self`: the word `self` denotes the object itself.
     SelfObject,
-    /// `use typechecking`: what permissions declare is checked.
+    /// `use typechecking`: the declared types of permissions are checked.
     Typechecking,
 }
 
-/// A type of objects.
+/// The definition of an object type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Definition {
     name: TypeName,
@@ -74,73 +74,73 @@ enum Slot {
 /// A relation or permission of a definition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Member<'a> {
-    /// Relationships are stored under it.
+    /// A relation, under which relationships are stored.
     Relation(&'a Relation),
-    /// It is computed.
+    /// A permission, which is computed.
     Permission(&'a Permission),
 }
 
-/// What relationships are stored under.
+/// A relation, under which relationships are stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Relation {
-    /// Its name, which no permission of the definition has.
+    /// The name, which no permission of the definition shares.
     pub name: RelationName,
-    /// The comments before it.
+    /// The doc comments.
     pub doc: Option<String>,
-    /// Who may be a subject, in source order. At least one, all different.
+    /// The allowed subjects, in source order. There is at least one, and no duplicates.
     pub subjects: Vec<AllowedSubject>,
-    /// Where its name stood.
+    /// The source location of the name.
     pub place: Place,
 }
 
-/// Who may be the subject of a relationship.
+/// A kind of subject that a relation allows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AllowedSubject {
     /// The type of the subject.
     pub object_type: TypeName,
-    /// Which subjects of that type.
+    /// Whether the subject is an object, a userset or a wildcard.
     pub kind: SubjectKind,
-    /// The caveat that the relationship has to carry; without one it must carry none.
+    /// The caveat that the relationship must have. If `None`, it must have no caveat.
     pub caveat: Option<CaveatName>,
-    /// Whether the relationship has to carry an expiration; otherwise it must carry none.
+    /// Whether the relationship must have an expiration. If false, it must not have one.
     pub expiration: bool,
-    /// Where it stood.
+    /// The source location.
     pub place: Place,
 }
 
-/// Which subjects of a type.
+/// The form of an allowed subject.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SubjectKind {
     /// `user`: single objects. `user#...` is the same.
     Direct,
-    /// `group#member`: whoever has a relation or permission on an object.
+    /// `group#member`: the subjects that have a relation or permission on an object.
     Userset(RelationName),
-    /// `user:*`: all objects of the type at once.
+    /// `user:*`: all objects of the type.
     Wildcard,
 }
 
-/// What is computed.
+/// A permission, which is computed from an expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Permission {
-    /// Its name, which no relation of the definition has.
+    /// The name, which no relation of the definition shares.
     pub name: PermissionName,
-    /// The comments before it.
+    /// The doc comments.
     pub doc: Option<String>,
-    /// The types of subjects that it declares, as in `permission view: user | group = …`. Empty if it declares none.
-    /// They are held to it only under `use typechecking`.
+    /// The declared subject types, as in `permission view: user | group = …`. Empty if none are declared. They are
+    /// enforced only under `use typechecking`.
     pub types: Vec<TypeName>,
-    /// What it is computed from.
+    /// The expression that it is computed from.
     pub expression: Expression,
-    /// Where its name stood.
+    /// The source location of the name.
     pub place: Place,
-    /// Where each leaf of the expression stood, from left to right.
+    /// The source location of each leaf of the expression, from left to right.
     pub(crate) leaves: Vec<Place>,
-    /// Where different operators meet without parentheses; empty if nowhere.
+    /// The location where operators are mixed without parentheses, or empty if they are not.
     pub(crate) mixed: Place,
 }
 
 impl Schema {
-    /// INVARIANT: everything was checked, and no name is taken twice.
+    /// INVARIANT: the items have been checked, and their names are unique.
     pub(crate) fn new(directives: Vec<Directive>, items: Vec<Item>, graph: Graph) -> Self {
         let mut definitions = BTreeMap::new();
         let mut caveats = BTreeMap::new();
@@ -155,32 +155,32 @@ impl Schema {
         Self(Arc::new(Inner { directives, items, definitions, caveats, graph, subtracted, wavering }))
     }
 
-    /// Its `use` directives.
+    /// Returns the `use` directives.
     pub fn directives(&self) -> &[Directive] {
         &self.0.directives
     }
 
-    /// Definitions and caveats, in source order.
+    /// Returns the definitions and caveats, in source order.
     pub fn items(&self) -> &[Item] {
         &self.0.items
     }
 
-    /// The definitions, in source order.
+    /// Returns the definitions, in source order.
     pub fn definitions(&self) -> impl Iterator<Item = &Definition> {
         self.0.items.iter().filter_map(Item::as_definition)
     }
 
-    /// The caveats, in source order.
+    /// Returns the caveats, in source order.
     pub fn caveats(&self) -> impl Iterator<Item = &Caveat> {
         self.0.items.iter().filter_map(Item::as_caveat)
     }
 
-    /// The definition of a type.
+    /// Looks up the definition of a type.
     pub fn definition(&self, name: &TypeName) -> Option<&Definition> {
         self.0.definitions.get(name).and_then(|index| self.0.items[*index].as_definition())
     }
 
-    /// The caveat of a name.
+    /// Looks up a caveat by name.
     pub fn caveat(&self, name: &CaveatName) -> Option<&Caveat> {
         self.0.caveats.get(name).and_then(|index| self.0.items[*index].as_caveat())
     }
@@ -223,7 +223,7 @@ impl Item {
 }
 
 impl Directive {
-    /// The word after `use`.
+    /// Returns the word after `use`.
     pub fn word(self) -> &'static str {
         match self {
             Self::Expiration => "expiration",
@@ -239,7 +239,7 @@ impl Definition {
         Self { name, doc, place, relations, permissions, order: Vec::new(), by_name: BTreeMap::new() }
     }
 
-    /// Adds a relation; returns whether its name was free.
+    /// Adds a relation. Returns false if its name is already taken.
     pub(crate) fn add_relation(&mut self, relation: Relation) -> bool {
         let slot = Slot::Relation(self.relations.len());
         self.take(relation.name.as_str(), slot) && {
@@ -248,7 +248,7 @@ impl Definition {
         }
     }
 
-    /// Adds a permission; returns whether its name was free.
+    /// Adds a permission. Returns false if its name is already taken.
     pub(crate) fn add_permission(&mut self, permission: Permission) -> bool {
         let slot = Slot::Permission(self.permissions.len());
         self.take(permission.name.as_str(), slot) && {
@@ -266,42 +266,42 @@ impl Definition {
         free
     }
 
-    /// Its name.
+    /// Returns the type name.
     pub fn name(&self) -> &TypeName {
         &self.name
     }
 
-    /// The comments before it.
+    /// Returns the doc comments.
     pub fn doc(&self) -> Option<&str> {
         self.doc.as_deref()
     }
 
-    /// Where its name stood.
+    /// Returns the source location of the name.
     pub fn place(&self) -> Place {
         self.place
     }
 
-    /// Its relations, in source order.
+    /// Returns the relations, in source order.
     pub fn relations(&self) -> &[Relation] {
         &self.relations
     }
 
-    /// Its permissions, in source order.
+    /// Returns the permissions, in source order.
     pub fn permissions(&self) -> &[Permission] {
         &self.permissions
     }
 
-    /// Its relations and permissions, in source order.
+    /// Returns the relations and permissions, in source order.
     pub fn members(&self) -> impl Iterator<Item = Member<'_>> {
         self.order.iter().map(|slot| self.at(*slot))
     }
 
-    /// The relation or permission of a name.
+    /// Looks up a relation or permission by name.
     pub fn member(&self, name: &str) -> Option<Member<'_>> {
         self.by_name.get(name).map(|slot| self.at(*slot))
     }
 
-    /// The relation of a name.
+    /// Looks up a relation by name.
     pub fn relation(&self, name: &str) -> Option<&Relation> {
         match self.member(name)? {
             Member::Relation(relation) => Some(relation),
@@ -309,7 +309,7 @@ impl Definition {
         }
     }
 
-    /// The permission of a name.
+    /// Looks up a permission by name.
     pub fn permission(&self, name: &str) -> Option<&Permission> {
         match self.member(name)? {
             Member::Permission(permission) => Some(permission),
@@ -326,7 +326,7 @@ impl Definition {
 }
 
 impl<'a> Member<'a> {
-    /// Its name.
+    /// Returns the name.
     pub fn name(self) -> &'a str {
         match self {
             Self::Relation(relation) => relation.name.as_str(),
@@ -334,7 +334,7 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// Where its name stood.
+    /// Returns the source location of the name.
     pub fn place(self) -> Place {
         match self {
             Self::Relation(relation) => relation.place,
@@ -342,7 +342,7 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// Whether it is computed.
+    /// Returns whether the member is a permission.
     pub fn is_permission(self) -> bool {
         matches!(self, Self::Permission(_))
     }

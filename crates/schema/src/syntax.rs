@@ -1,4 +1,4 @@
-//! A text as it was parsed: names are valid, but need not exist.
+//! The syntax tree. Names are well-formed but not yet resolved.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,10 @@ use crate::caveat::Caveat;
 use crate::place::Place;
 use crate::schema::{Permission, Relation};
 
-/// A whole text.
+/// A parsed schema.
 #[derive(Debug, Default)]
 pub(crate) struct File {
-    /// The words after `use`.
+    /// The features enabled by `use`.
     pub(crate) features: BTreeSet<&'static str>,
     pub(crate) items: Vec<Item>,
 }
@@ -41,7 +41,7 @@ pub(crate) enum BlockMember {
 }
 
 impl BlockMember {
-    /// Where the comments of it are.
+    /// Returns the member's doc comments, or `None` for a spread, which cannot have any.
     pub(crate) fn doc(&mut self) -> Option<&mut Option<String>> {
         match self {
             Self::Relation(relation) => Some(&mut relation.doc),

@@ -1,4 +1,4 @@
-//! Cases that scripts do not reach.
+//! Cases that the scripts do not cover.
 
 mod abuse;
 mod conformance;

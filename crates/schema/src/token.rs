@@ -1,10 +1,10 @@
-//! Cuts a text into words and signs.
+//! The lexer.
 
 use crate::excerpt::Found;
 use crate::place::Place;
 use crate::problem::ProblemKind;
 
-/// A word or sign.
+/// A word, string or punctuation token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Token {
     pub(crate) kind: TokenKind,
@@ -39,7 +39,7 @@ pub(crate) enum TokenKind {
     End,
 }
 
-/// A comment, and where it stood.
+/// The source location of a comment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Comment {
     pub(crate) place: Place,
@@ -47,7 +47,7 @@ pub(crate) struct Comment {
     pub(crate) trails: bool,
 }
 
-/// Signs; of those that begin alike the longest first.
+/// Punctuation. Where two share a prefix, the longer comes first.
 const SIGNS: [(&str, TokenKind); 21] = [
     ("...", TokenKind::Ellipsis),
     ("->", TokenKind::Arrow),
@@ -72,11 +72,11 @@ const SIGNS: [(&str, TokenKind); 21] = [
     ("@", TokenKind::At),
 ];
 
-/// Reads tokens from a text, one by one.
+/// A stream of tokens over a source text.
 pub(crate) struct Tokens<'t> {
     text: &'t str,
     at: usize,
-    /// Comments before the token that was read last, and not taken yet.
+    /// Comments before the last token read that have not been attached to a declaration yet.
     pub(crate) comments: Vec<Comment>,
 }
 
@@ -85,12 +85,12 @@ impl<'t> Tokens<'t> {
         Self { text, at: 0, comments: Vec::new() }
     }
 
-    /// Goes on elsewhere.
+    /// Continues lexing at the offset `to`.
     pub(crate) fn jump(&mut self, to: usize) {
         self.at = to;
     }
 
-    /// The next token; what is none is noted and skipped.
+    /// Returns the next token. Invalid input is reported and skipped.
     pub(crate) fn next(&mut self, found: &mut Found) -> Token {
         let mut same_line = true;
         loop {
@@ -114,7 +114,7 @@ impl<'t> Tokens<'t> {
         }
     }
 
-    /// Everything, until something that may be a token again, is one problem.
+    /// Skips to the next possible token and reports the skipped text as one problem.
     fn skip_strange(&mut self, rest: &str, first: char, found: &mut Found) {
         let ends =
             |letter: char| letter.is_whitespace() || is_letter(letter) || "{}()|+-&/=:;,#*.<>@\"'".contains(letter);
@@ -145,12 +145,13 @@ impl<'t> Tokens<'t> {
     }
 }
 
-/// Any letter, so that a foreign one is a bad name and no strange character.
+/// Accepts any Unicode letter, so that a non-ASCII one is reported as an invalid name and not as an unexpected
+/// character.
 fn is_letter(letter: char) -> bool {
     letter == '_' || letter.is_alphanumeric()
 }
 
-/// The length of a text in quotes on one line.
+/// Returns the length of a single-line string literal.
 fn quoted(rest: &str) -> Option<usize> {
     let quote = rest.chars().next().filter(|quote| matches!(quote, '"' | '\''))?;
     let end = rest[1..].find([quote, '\n'])?;

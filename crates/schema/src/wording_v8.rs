@@ -1,7 +1,7 @@
-//! The diagnostics as cluster version 8 words them.
+//! The diagnostics in the wording of cluster version 8.
 //!
-//! Log entries up to that version store this text in the hashed state, so every later build has to produce it again when it applies
-//! such an entry. The `Display` implementations are not used for those entries and can be reworded.
+//! Log entries up to that version store this text in the hashed state, so every later build must reproduce it when it
+//! applies such an entry. The `Display` implementations are not used for those entries and can be reworded.
 //!
 //! INVARIANT: no text in this file changes. The recorded logs in `tests/releases` are replayed to check it.
 

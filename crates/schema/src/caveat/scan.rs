@@ -1,14 +1,14 @@
-//! Looks through CEL without parsing it, for where it ends.
+//! Scans CEL, without parsing it, to find where a caveat body ends.
 
-/// A part of CEL.
+/// A lexical fragment of CEL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Piece {
-    /// A name, a number, a text in quotes, a comment, or whitespace.
+    /// A name, a number, a string literal, a comment, or whitespace.
     Opaque,
     Sign(char),
 }
 
-/// The length of what stands before the `}` that closes the braces. `None` if none does.
+/// Returns the offset of the `}` that closes the body, or `None` if there is none.
 pub(crate) fn body_end(text: &str) -> Option<usize> {
     let mut open = 0_usize;
     for (at, piece) in (Pieces { text, at: 0 }) {
@@ -22,7 +22,7 @@ pub(crate) fn body_end(text: &str) -> Option<usize> {
     None
 }
 
-/// Where the next definition or caveat seems to begin: at the beginning of a line after `from`.
+/// Returns the offset of the next line after `from` that appears to start a definition or caveat.
 pub(crate) fn next_item(text: &str, from: usize) -> usize {
     let rest = &text[from..];
     let begins = ["\ndefinition ", "\ncaveat "].into_iter().filter_map(|word| rest.find(word));
@@ -35,7 +35,7 @@ struct Pieces<'t> {
 }
 
 impl Iterator for Pieces<'_> {
-    /// Where it begins, and what it is.
+    /// The start offset and the fragment.
     type Item = (usize, Piece);
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -67,7 +67,8 @@ fn is_letter(letter: char) -> bool {
     letter == '_' || letter.is_alphanumeric()
 }
 
-/// The length of a text in quotes. One that does not end is as long as its line, or with three quotes as all there is.
+/// Returns the length of a string literal. An unterminated one runs to the end of the line or, if triple-quoted, of the
+/// text.
 fn quoted(text: &str, raw: bool) -> usize {
     let quote = &text[..1];
     let (close, lines) = match text.get(..3) {
@@ -95,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn braces_in_texts_and_comments_do_not_count() {
+    fn braces_in_strings_and_comments_are_ignored() {
         for (body, rest) in [
             ("a == 1 ", "} definition user {}"),
             ("a == {'b': {'c': 1}}", "}"),

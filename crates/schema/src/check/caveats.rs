@@ -1,4 +1,4 @@
-//! The parameters of caveats.
+//! Checks for duplicate and unused caveat parameters.
 
 use std::collections::BTreeSet;
 

@@ -1,16 +1,16 @@
-//! Circles in a graph, and an order without them.
+//! Cycle detection and topological ordering.
 
-/// What comes of walking a graph depth first.
+/// The result of a depth-first search.
 pub(super) struct Walk {
-    /// Every node after all that it leads to, as far as there is no circle.
+    /// The nodes in post-order: each comes after all nodes that it leads to, except within a cycle.
     pub(super) order: Vec<usize>,
-    /// Circles, each without its first node repeated. Every circle of the graph shares an edge with one of them.
+    /// The cycles found, without the first node repeated. Every cycle in the graph shares an edge with one of them.
     pub(super) circles: Vec<Vec<usize>>,
 }
 
-/// Walks from every node. It may be deep, so it keeps its own stack.
+/// Searches from every node. Uses an explicit stack, because the graph may be deep.
 pub(super) fn walk<I: Iterator<Item = usize>>(nodes: usize, next: impl Fn(usize) -> I, circles_max: usize) -> Walk {
-    /// Where a node is on the current way, and `DONE` once all behind it was seen.
+    /// `seen` holds the depth of a node on the current path, or `DONE` once all its successors were visited.
     const DONE: usize = usize::MAX;
     let mut seen: Vec<Option<usize>> = vec![None; nodes];
     let mut walk = Walk { order: Vec::with_capacity(nodes), circles: Vec::new() };
@@ -44,7 +44,7 @@ pub(super) fn walk<I: Iterator<Item = usize>>(nodes: usize, next: impl Fn(usize)
     walk
 }
 
-/// The names of a circle with its first at the end, or as many of them as can be read.
+/// Returns the names in a cycle, with the first repeated at the end. A long cycle is abbreviated.
 pub(super) fn named(circle: &[usize], name: impl Fn(usize) -> String) -> Vec<String> {
     const SHOWN_MAX: usize = 10;
     let mut names: Vec<String> = circle.iter().take(SHOWN_MAX).map(|node| name(*node)).collect();
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_circle_is_found_and_the_order_ends_at_the_start() {
+    fn finds_a_cycle_and_orders_the_start_node_last() {
         let edges = [vec![1], vec![2], vec![1, 3], vec![]];
         let walk = walk(4, |node| edges[node].iter().copied(), 10);
         assert_eq!(walk.circles, [[1, 2]]);

@@ -1,4 +1,4 @@
-//! Puts partials in place.
+//! Expands partials.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use crate::problem::ProblemKind;
 use crate::schema::{Definition, Item};
 use crate::syntax::{self, Block, BlockMember};
 
-/// The definitions and caveats, without partials. `None` if that is too much.
+/// Returns the definitions and caveats with all partials expanded, or `None` if the result is too large.
 pub(super) fn expand(items: Vec<syntax::Item>, found: &mut Found) -> Option<Vec<Item>> {
     let mut partials = Vec::new();
     let mut others = Vec::new();
@@ -30,7 +30,7 @@ pub(super) fn expand(items: Vec<syntax::Item>, found: &mut Found) -> Option<Vec<
                 let members = expansion.members(&block, found)?;
                 let mut definition = Definition::new(block.name, block.doc, block.place);
                 for member in members {
-                    // INVARIANT: names were made unique when the members were put together.
+                    // INVARIANT: duplicate names were removed when the members were collected.
                     let free = match member {
                         BlockMember::Relation(relation) => definition.add_relation(relation),
                         BlockMember::Permission(permission) => definition.add_permission(permission),
@@ -49,9 +49,9 @@ pub(super) fn expand(items: Vec<syntax::Item>, found: &mut Found) -> Option<Vec<
 
 struct Expansion {
     names: BTreeMap<TypeName, usize>,
-    /// The members of each partial, without spreads, once they are known.
+    /// The expanded members of each partial, filled in as they are computed.
     members: Vec<Vec<BlockMember>>,
-    /// How much more may be mentioned.
+    /// The remaining budget of mentions.
     left: usize,
 }
 
@@ -76,7 +76,7 @@ impl Expansion {
         Some(expansion)
     }
 
-    /// The members of a block, with those of the partials that it spreads.
+    /// Returns the members of a block, including those of the partials that it spreads.
     fn members(&mut self, block: &Block, found: &mut Found) -> Option<Vec<BlockMember>> {
         let mut members = Vec::new();
         let mut taken = BTreeSet::new();
@@ -123,7 +123,7 @@ fn spread(member: &BlockMember) -> Option<(&TypeName, Place)> {
     }
 }
 
-/// The name of a member, where it stood, and how many names it mentions with its own.
+/// Returns the name of a member, its location, and the number of names that it mentions, including its own.
 fn named(member: &BlockMember) -> Option<(&str, Place, usize)> {
     match member {
         BlockMember::Relation(relation) => Some((relation.name.as_str(), relation.place, 1 + relation.subjects.len())),

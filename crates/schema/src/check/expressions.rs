@@ -1,4 +1,4 @@
-//! What permissions are computed from.
+//! Checks the expressions of permissions.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ pub(super) fn check(world: &World<'_>, definition: &Definition, found: &mut Foun
             match leaf {
                 Expression::Computed(name) => computed(world, definition, name.as_str(), *place, found),
                 Expression::Arrow(arrow) => follow(world, definition, arrow, *place, found),
-                // Operators are no leaves.
+                // Operators are not leaves.
                 Expression::Nil
                 | Expression::SelfObject
                 | Expression::Union(_)
@@ -42,8 +42,8 @@ fn computed(world: &World<'_>, definition: &Definition, name: &str, place: Place
     found.add(place, kind);
 }
 
-/// Each step has to be a relation without wildcards, wherever it is there. That it is nowhere is left to `lint`, but for
-/// the first, which is looked for in one place only.
+/// Checks that each step of an arrow is a relation without wildcards on every type that has it. A missing first step is
+/// an error, since it has only one type to be on; a missing later step is left to `lint`.
 fn follow(world: &World<'_>, definition: &Definition, arrow: &Arrow, place: Place, found: &mut Found) {
     let mut types: BTreeSet<&TypeName> = [definition.name()].into();
     for (index, step) in arrow.steps.iter().enumerate() {
@@ -64,7 +64,7 @@ fn follow(world: &World<'_>, definition: &Definition, arrow: &Arrow, place: Plac
                 }
             }
         }
-        // The types of the last step are where the target is asked for.
+        // The last step leads to the types of the target, which is not checked here.
         types = if index + 1 < arrow.steps.len() { next } else { BTreeSet::new() };
     }
 }
@@ -76,7 +76,7 @@ fn no_wildcard(world: &World<'_>, definition: &Definition, relation: &Relation, 
     }
 }
 
-/// No permission may be computed from itself on the same object.
+/// Checks that no permission is computed from itself on the same object.
 pub(super) fn check_cycles(world: &World<'_>, found: &mut Found) {
     let nodes = &world.graph.nodes;
     let computed = |id: usize| nodes[id].edges.iter().filter(|edge| edge.way == Way::Computed).map(|edge| edge.to);

@@ -1,9 +1,9 @@
-//! What someone may have meant.
+//! Spelling suggestions.
 
-/// Most candidates that are compared; beyond it nothing is proposed.
+/// The maximum number of candidates to compare. Later ones are ignored.
 const CANDIDATES_MAX: usize = 1_000;
 
-/// The candidate that takes the fewest changes of single letters, if few are enough.
+/// Returns the candidate with the smallest edit distance, if it is close enough.
 pub(super) fn to<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<String> {
     let most = (name.len() / 3).min(2);
     let candidates = candidates.take(CANDIDATES_MAX);
@@ -12,7 +12,7 @@ pub(super) fn to<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> O
     (changes <= most).then(|| best.to_owned())
 }
 
-/// How many letters have to be added, removed or exchanged.
+/// Returns the edit distance.
 fn changes(from: &str, to: &str) -> usize {
     let mut row: Vec<usize> = (0..=to.len()).collect();
     for (line, left) in from.bytes().enumerate() {
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn few_changes_are_proposed() {
+    fn close_names_are_suggested() {
         let names = ["viewer", "owner", "user"];
         assert_eq!(to("veiwer", names.into_iter()), Some("viewer".to_owned()));
         assert_eq!(to("usr", names.into_iter()), Some("user".to_owned()));

@@ -1,4 +1,4 @@
-//! Who relations allow.
+//! Checks the allowed subjects of relations.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +33,8 @@ fn subject_type(world: &World<'_>, definition: &Definition, subject: &AllowedSub
         found.add(subject.place, unknown_member(other, name.as_str()));
         return;
     }
-    // As in SpiceDB, a definition may name its own usersets with wildcards: `relation member: user:* | group#member`.
+    // As in SpiceDB, a definition may refer to its own usersets that have wildcards: `relation member: user:* |
+    // group#member`.
     if other.name() == definition.name() {
         return;
     }
@@ -49,7 +50,7 @@ fn condition(world: &World<'_>, subject: &AllowedSubject, found: &mut Found) {
         return;
     }
     let kind = if caveat.as_str() == "expiration" {
-        // Without the `use` it is a caveat like any other, which nobody means.
+        // Without the `use`, this parses as a caveat name, but the author means the feature.
         ProblemKind::NotInUse { what: "`with expiration`", feature: "expiration" }
     } else {
         let similar = similar::to(caveat.as_str(), world.caveats.keys().map(|name| name.as_str()));
@@ -58,7 +59,7 @@ fn condition(world: &World<'_>, subject: &AllowedSubject, found: &mut Found) {
     found.add(subject.place, kind);
 }
 
-/// The relation from which each relation has a wildcard: itself, or one that it reaches through usersets.
+/// Returns, for each relation, the source of its wildcard: itself, or a relation that it reaches through usersets.
 pub(super) fn wildcards(graph: &Graph) -> Vec<Option<usize>> {
     let reversed = graph.reversed();
     let mut sources: Vec<Option<usize>> = vec![None; graph.nodes.len()];

@@ -1,4 +1,4 @@
-//! Whether permissions hold only for the types that they declare.
+//! Checks that permissions can hold only for the subject types that they declare.
 
 use std::collections::BTreeSet;
 

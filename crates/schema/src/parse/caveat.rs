@@ -34,7 +34,8 @@ impl Parser<'_, '_> {
             self.found.add(place, ProblemKind::EmptyCaveat { name: text });
         }
         if let Some(name) = name {
-            // What names a parameter that could not be read is no problem of its own.
+            // Skip compilation if a parameter failed to parse, because references to it would be reported as further
+            // errors.
             let program = if are_sound { self.compiled(&parameters, &expression, expression_place) } else { None };
             let caveat = Caveat { name, doc, parameters, expression, place, expression_place, program };
             self.file.items.push(Item::Caveat(caveat));
@@ -42,7 +43,7 @@ impl Parser<'_, '_> {
         Ok(())
     }
 
-    /// The expression, ready to be evaluated.
+    /// Compiles the expression and reports its problems.
     fn compiled(&mut self, parameters: &[Parameter], expression: &str, place: Place) -> Option<Program> {
         if expression.is_empty() {
             return None;
@@ -62,14 +63,14 @@ impl Parser<'_, '_> {
         }
     }
 
-    /// What is between the braces, which is another language.
+    /// Extracts the CEL source between the braces.
     fn body(&mut self, name: &str) -> Parsed<(String, Place)> {
         if self.current.kind != TokenKind::BraceOpen {
             return Err(self.unexpected("`{` and an expression"));
         }
         let open = self.current.place;
         let start = open.span().end;
-        // Nothing behind the brace was read yet: tokens are read one by one.
+        // Tokens are lexed on demand, so nothing after the brace has been read yet.
         let Some(end) = scan::body_end(&self.text[start..]).map(|length| start + length) else {
             self.found.add(open, ProblemKind::UnterminatedCaveat { name: name.to_owned() });
             self.tokens.jump(scan::next_item(self.text, start));
@@ -85,7 +86,7 @@ impl Parser<'_, '_> {
         Ok((trimmed.to_owned(), Place::new(begin, begin + trimmed.len())))
     }
 
-    /// The parameters, without those whose names are none.
+    /// Parses the parameter list, omitting parameters with invalid names.
     fn parameters(&mut self) -> Parsed<Vec<Parameter>> {
         self.expect(TokenKind::ParenOpen, "`(` and the parameters")?;
         let mut parameters = Vec::new();

@@ -1,14 +1,15 @@
-//! Which comment belongs to what. None is lost as long as there is anything that it can belong to.
+//! Attaches comments to declarations. No comment is lost as long as there is a declaration to attach it to.
 //!
-//! A comment belongs to what it stands in; between two things to the second, or to the first if it is on the line where
-//! that ends; before a closing brace to the last thing before it.
+//! A comment inside a declaration belongs to it. A comment between two declarations belongs to the second, or to the
+//! first if it is on the line where the first ends. A comment before a closing brace belongs to the last declaration
+//! before it.
 
 use super::Parser;
 use crate::syntax::{Block, BlockMember, Item};
 use crate::token::Comment;
 
 impl Parser<'_, '_> {
-    /// The comments before what begins here.
+    /// Takes the comments that precede the current declaration.
     pub(super) fn doc_before(&mut self) -> Option<String> {
         let mut doc = None;
         let comments = std::mem::take(&mut self.tokens.comments);
@@ -16,20 +17,20 @@ impl Parser<'_, '_> {
         doc
     }
 
-    /// A block was opened: comments on that line and before belong to it.
+    /// Attaches to a block the comments before its opening brace and on the same line.
     pub(super) fn block_begins(&mut self, doc: &mut Option<String>) {
         let comments = self.before_end();
         self.append(doc, &comments);
     }
 
-    /// A block is about to be closed.
+    /// Attaches the comments before a closing brace to the last member, or to the block if it has none.
     pub(super) fn block_ends(&mut self, doc: &mut Option<String>, members: &mut [BlockMember]) {
         let comments = std::mem::take(&mut self.tokens.comments);
         let last = members.iter_mut().rev().find_map(BlockMember::doc);
         self.append(last.unwrap_or(doc), &comments);
     }
 
-    /// A member has ended.
+    /// Attaches trailing comments to the member that has just ended.
     pub(super) fn member_ends(&mut self, member: Option<&mut BlockMember>) {
         if let Some(doc) = member.and_then(BlockMember::doc) {
             let comments = self.before_end();
@@ -39,7 +40,7 @@ impl Parser<'_, '_> {
         }
     }
 
-    /// Something at the top level has ended.
+    /// Attaches trailing comments to the top-level item that has just ended.
     pub(super) fn item_ends(&mut self) {
         if self.file.items.is_empty() {
             return self.nothing_trails();
@@ -48,7 +49,7 @@ impl Parser<'_, '_> {
         self.append_to_last_item(&comments);
     }
 
-    /// The text has ended.
+    /// Attaches all remaining comments to the last item.
     pub(super) fn file_ends(&mut self) {
         let comments = std::mem::take(&mut self.tokens.comments);
         self.append_to_last_item(&comments);
@@ -63,7 +64,7 @@ impl Parser<'_, '_> {
         self.file.items.push(item);
     }
 
-    /// Takes the comments that stand before the end of what was taken last, or on the same line.
+    /// Takes the comments that precede the end of the last consumed token or are on the same line.
     fn before_end(&mut self) -> Vec<Comment> {
         let end = self.end.span().end;
         let comments = &mut self.tokens.comments;
@@ -71,7 +72,7 @@ impl Parser<'_, '_> {
         comments.drain(..count).collect()
     }
 
-    /// What is on the line of something that has no comments belongs to what follows.
+    /// Leaves trailing comments for the next declaration, when the preceding construct cannot have comments.
     fn nothing_trails(&mut self) {
         for comment in &mut self.tokens.comments {
             comment.trails = false;
@@ -92,7 +93,7 @@ impl Parser<'_, '_> {
     }
 }
 
-/// The lines of a comment, without space around them.
+/// Returns the trimmed lines of a comment.
 fn lines(text: &str) -> impl Iterator<Item = &str> {
     text.split('\n').flat_map(|line| line.strip_suffix('\r').unwrap_or(line).split('\r')).map(str::trim)
 }

@@ -1,4 +1,4 @@
-//! Expressions of permissions.
+//! Parses permission expressions.
 
 use portcullis_model::RelationName;
 
@@ -9,7 +9,7 @@ use crate::place::Place;
 use crate::problem::ProblemKind;
 use crate::token::TokenKind;
 
-/// An expression and how many levels deep it is.
+/// An expression and its depth.
 struct Deep(Expression, usize);
 
 impl Deep {
@@ -21,7 +21,7 @@ impl Deep {
     }
 }
 
-/// What joins operands that may be in any order.
+/// The commutative operators, which are parsed as flat chains.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Row {
     Union,
@@ -33,7 +33,7 @@ impl Parser<'_, '_> {
         self.exclusion().map(|Deep(expression, _)| expression)
     }
 
-    /// Operands of `-`, which binds loosest. They associate to the left.
+    /// Parses a chain of `-`, which has the lowest precedence and is left-associative.
     fn exclusion(&mut self) -> Parsed<Deep> {
         let mut closed = self.current.kind == TokenKind::ParenOpen;
         let mut base = self.row(Row::Intersection)?;
@@ -51,7 +51,7 @@ impl Parser<'_, '_> {
         Ok(base)
     }
 
-    /// Operands of `&`, or of `+`, which binds tightest.
+    /// Parses a chain of `&`, or of `+`, which has the highest precedence.
     fn row(&mut self, row: Row) -> Parsed<Deep> {
         let start = self.current.place;
         let mut closed = self.current.kind == TokenKind::ParenOpen;
@@ -69,7 +69,7 @@ impl Parser<'_, '_> {
         loop {
             self.meet(&next, closed, start);
             let Deep(operand, below) = next;
-            // A row within a row of the same operator is the same row.
+            // Flatten a nested chain of the same operator.
             let (within, below) = match (row, operand) {
                 (Row::Union, Expression::Union(within)) | (Row::Intersection, Expression::Intersection(within)) => {
                     (within, below)
@@ -91,7 +91,8 @@ impl Parser<'_, '_> {
         self.limited(Deep(joined, levels), start)
     }
 
-    /// Notes an operator within another one that has no parentheses around it. One that only begins with some passes.
+    /// Records an operator nested in another without parentheses. An operand that merely starts with a parenthesis is
+    /// not flagged.
     fn meet(&mut self, operand: &Deep, closed: bool, place: Place) {
         if operand.is_operator() && !closed && self.mixed.span().is_empty() {
             self.mixed = place;
@@ -114,7 +115,7 @@ impl Parser<'_, '_> {
         Lost
     }
 
-    /// A name, an arrow, `nil`, `self`, or an expression in parentheses.
+    /// Parses a name, an arrow, `nil`, `self`, or a parenthesised expression.
     fn base(&mut self) -> Parsed<Deep> {
         let place = self.current.place;
         if self.accept(TokenKind::ParenOpen) {
@@ -145,7 +146,7 @@ impl Parser<'_, '_> {
         Deep(expression, 1)
     }
 
-    /// `a`, `a->b`, `a.any(b)`, `a.all(b)`, and rows of these.
+    /// Parses `a`, `a->b`, `a.any(b)`, `a.all(b)`, and chains of these.
     fn arrow(&mut self) -> Parsed<Deep> {
         let start = self.current.place;
         let mut target = self.relation_name("a relation or permission, `nil` or `(`")?;

@@ -1,4 +1,4 @@
-//! Relations, permissions and spread partials.
+//! Parses relations, permissions and spreads of partials.
 
 use portcullis_model::{PermissionName, RelationName, TypeName};
 
@@ -11,7 +11,7 @@ use crate::schema::{AllowedSubject, Permission, Relation, SubjectKind};
 use crate::syntax::BlockMember;
 use crate::token::TokenKind;
 
-/// What follows `with`.
+/// The caveat and expiration that follow `with`.
 #[derive(Default)]
 struct Conditions {
     caveat: Option<CaveatName>,
@@ -19,7 +19,7 @@ struct Conditions {
 }
 
 impl Parser<'_, '_> {
-    /// `relation name: subject | subject`. `None` if its name is no name.
+    /// Parses `relation name: subject | subject`. Returns `None` if the name is invalid.
     pub(super) fn relation(&mut self) -> Parsed<Option<BlockMember>> {
         let doc = self.doc_before();
         self.advance();
@@ -30,7 +30,7 @@ impl Parser<'_, '_> {
             self.found.add(place, ProblemKind::EmptyRelation { name: text.to_owned() });
         }
         let mut subjects = Vec::new();
-        // What was understood is kept, so that nobody is told that the relation is not there.
+        // Keep the partly parsed relation, so that references to it are not reported as undefined.
         if !self.member_begins() && self.subjects(&mut subjects).is_err() {
             self.skip();
         }
@@ -45,7 +45,7 @@ impl Parser<'_, '_> {
         Ok(())
     }
 
-    /// Whether what is looked at ends the member before it.
+    /// Returns whether the current token ends the preceding member.
     fn member_begins(&self) -> bool {
         let ends = matches!(
             self.current.kind,
@@ -54,7 +54,7 @@ impl Parser<'_, '_> {
         ends || matches!(self.word(), Some("relation" | "permission" | "definition" | "caveat"))
     }
 
-    /// `type`, `type#relation` or `type:*`, with what it needs. `None` if one of its names is no name.
+    /// Parses `type`, `type#relation` or `type:*` and its `with` clause. Returns `None` if a name is invalid.
     fn subject(&mut self) -> Parsed<Option<AllowedSubject>> {
         let (text, place) = self.path(Naming::Mentioned, "the type of a subject")?;
         let object_type = self.checked(place, TypeName::new(&text));
@@ -83,7 +83,7 @@ impl Parser<'_, '_> {
         }))
     }
 
-    /// `with caveat`, `with expiration`, `with caveat and expiration`, or nothing.
+    /// Parses an optional `with caveat`, `with expiration` or `with caveat and expiration`.
     fn conditions(&mut self) -> Parsed<Option<Conditions>> {
         if !self.is_word("with") {
             return Ok(Some(Conditions::default()));
@@ -114,7 +114,8 @@ impl Parser<'_, '_> {
         Ok(caveat.map(|caveat| Conditions { caveat: Some(caveat), expiration }))
     }
 
-    /// `permission name = expression`, or `permission name: type | type = expression`. `None` if its name is no name.
+    /// Parses `permission name = expression` or `permission name: type | type = expression`. Returns `None` if the name
+    /// is invalid.
     pub(super) fn permission(&mut self) -> Parsed<Option<BlockMember>> {
         let doc = self.doc_before();
         self.advance();
@@ -132,7 +133,7 @@ impl Parser<'_, '_> {
             if let Ok(expression) = self.expression() {
                 (expression, std::mem::take(&mut self.leaves))
             } else {
-                // As with relations.
+                // Keep the permission, so that references to it are not reported as undefined.
                 self.skip();
                 (Expression::Nil, vec![place])
             }
@@ -152,7 +153,7 @@ impl Parser<'_, '_> {
         }
     }
 
-    /// `...name`
+    /// Parses `...name`.
     pub(super) fn spread(&mut self) -> Parsed<Option<BlockMember>> {
         let start = self.current.place;
         self.advance();

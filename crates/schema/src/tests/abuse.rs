@@ -1,19 +1,20 @@
-//! Texts that nobody writes: large, deep or wide. Each is refused by name or compiled, soon and with a small stack.
+//! Pathologically large, deep or wide schemas. Each must compile or fail with a specific error, quickly and on a small
+//! stack.
 
 use std::fmt::Write;
 use std::thread;
 
 use crate::{Problems, Schema, compile, diff, limit, lint, print};
 
-/// Smaller than what any thread has, in bytes.
+/// A stack size smaller than that of any real thread, in bytes.
 const STACK_BYTES: usize = 512 * 1_024;
 
-/// Compiles a text, and prints and compares what comes of it, with a small stack.
+/// Compiles, prints, diffs and lints a schema on a small stack.
 fn compiled(text: String) -> Result<Schema, Problems> {
     let work = move || {
         let schema = compile(&text)?;
         let again = compile(&print(&schema));
-        // A printed text may be too long where the text was not.
+        // The printed form may exceed the size limit even though the source did not.
         if let Ok(again) = &again {
             assert_eq!(&schema, again);
         }
@@ -24,7 +25,7 @@ fn compiled(text: String) -> Result<Schema, Problems> {
     thread::Builder::new().stack_size(STACK_BYTES).spawn(work).unwrap().join().unwrap()
 }
 
-/// What is wrong with a text, without the places.
+/// Returns the error messages for a schema, without locations.
 fn refused(text: String) -> Vec<String> {
     let problems = compiled(text).expect_err("a text that is refused");
     assert!(problems.to_string().len() < 1_000 * limit::PROBLEMS_MAX);
@@ -36,13 +37,13 @@ fn permission(expression: &str) -> String {
 }
 
 #[test]
-fn a_text_that_is_too_long_is_not_read() {
+fn an_oversized_schema_is_not_parsed() {
     let text = "definition user {}\n".repeat(600_000);
     assert_eq!(refused(text), ["the schema is 11400000 bytes long: the most is 4194304"]);
 }
 
 #[test]
-fn deep_expressions_are_refused_by_name() {
+fn deep_expressions_fail_with_a_nesting_error() {
     let deep = "this expression is nested more than 200 levels deep: move parts of it into permissions of their own";
     let parens = |depth: usize| permission(&format!("{}a{}", "(".repeat(depth), ")".repeat(depth)));
     assert!(compiled(parens(200)).is_ok());
@@ -57,14 +58,14 @@ fn deep_expressions_are_refused_by_name() {
 }
 
 #[test]
-fn long_rows_are_compiled() {
+fn long_operator_chains_compile() {
     for sign in [" + a", " & a", " + (a & a)", " + a->a"] {
         assert!(compiled(permission(&format!("a{}", sign.repeat(100_000)))).is_ok(), "{sign}");
     }
 }
 
 #[test]
-fn long_chains_are_walked_without_a_stack() {
+fn long_chains_do_not_overflow_the_stack() {
     let mut chain = "definition t { relation a: t\n permission p0 = a\n".to_owned();
     let mut usersets = "definition u {} definition t { relation r0: u:*\n".to_owned();
     let mut partials = "use partial\npartial p0 { relation a: t }\n".to_owned();
@@ -86,7 +87,7 @@ fn long_chains_are_walked_without_a_stack() {
 }
 
 #[test]
-fn what_multiplies_is_limited() {
+fn multiplicative_growth_is_limited() {
     // One relation with many types, followed by many permissions.
     let count = 20_000;
     let types: Vec<String> = (0..count).map(|index| format!("definition t{index} {{}}")).collect();
@@ -114,7 +115,7 @@ fn what_multiplies_is_limited() {
         let _ = writeln!(doubling, "partial p{index} {{ ...p{0} ...p{0} }}", index - 1);
     }
     assert_eq!(refused(doubling).len(), limit::PROBLEMS_MAX);
-    // Declared types of many permissions that all reach far.
+    // Many permissions with declared types, each with a long dependency chain.
     let mut declared = "use typechecking\ndefinition t { relation a: t\n permission p0: t = a\n".to_owned();
     for index in 1..count {
         let _ = writeln!(declared, "permission p{index}: t = p{}", index - 1);
@@ -124,7 +125,7 @@ fn what_multiplies_is_limited() {
 }
 
 #[test]
-fn many_problems_are_cut_off() {
+fn problem_reporting_is_capped() {
     let most = limit::TEXT_BYTES_MAX;
     for part in [
         "(",

@@ -1,4 +1,4 @@
-//! The schemas of SpiceDB's own validation files, where these are at hand.
+//! Compiles the schemas in SpiceDB's own validation files, if they are available.
 
 use std::fs;
 use std::io::Write;
@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::{compile, diff, print};
 
-/// Names the folder that holds a folder `spicedb` with validation files.
+/// The environment variable for the directory that contains a `spicedb` directory of validation files.
 const FOLDER: &str = "PORTCULLIS_CONFORMANCE";
 
 #[derive(serde::Deserialize)]
@@ -17,7 +17,7 @@ struct ValidationFile {
 #[test]
 fn validation_files_compile() {
     let Some(folder) = std::env::var_os(FOLDER) else {
-        // Not by `eprintln`, which is not shown of tests that pass.
+        // `eprintln` output is hidden for passing tests, so write to stderr directly.
         writeln!(std::io::stderr(), "SKIPPED validation files: {FOLDER} does not name their folder").unwrap();
         return;
     };

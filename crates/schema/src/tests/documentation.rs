@@ -1,4 +1,4 @@
-//! The examples of `docs/schema.md`.
+//! Compiles the examples in `docs/schema.md`.
 
 use std::fs;
 
@@ -12,7 +12,7 @@ fn examples_compile() {
     assert!(!examples.is_empty());
     let compiled: Result<Vec<_>, Problems> = examples.iter().copied().map(compile).collect();
     let compiled = compiled.unwrap_or_else(|problems| panic!("{problems}"));
-    // The first is written as it is printed, and nothing to warn of.
+    // The first example is in canonical form and has no warnings.
     assert_eq!(print(&compiled[0]), examples[0]);
     assert!(lint(&compiled[0]).is_empty(), "{:?}", lint(&compiled[0]));
 }

@@ -1,4 +1,4 @@
-//! What holds of every text.
+//! Property tests over random schemas and text.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -11,7 +11,7 @@ fn sound(text: &str) -> Schema {
     compile(text).unwrap_or_else(|problems| panic!("{problems}\n{text}"))
 }
 
-/// What is wrong can be shown, and is where it is said to be.
+/// Asserts that the problems can be displayed and that their locations are correct.
 fn shown(text: &str, problems: &Problems) {
     assert!(problems.iter().len() > 0);
     for problem in problems.iter() {
@@ -25,14 +25,14 @@ fn shown(text: &str, problems: &Problems) {
 
 proptest! {
     #[test]
-    fn what_is_printed_compiles_to_the_same(tokens in tokens(), between in separators()) {
+    fn printed_schemas_round_trip(tokens in tokens(), between in separators()) {
         let schema = sound(&laid_out(&tokens, &between));
         let printed = print(&schema);
         let again = sound(&printed);
         prop_assert_eq!(&schema, &again);
         prop_assert_eq!(print(&again), printed);
         prop_assert_eq!(diff(&schema, &again), vec![]);
-        // Layout is nothing but layout, and comments are nothing but comments.
+        // Layout and comments do not change the meaning.
         let plain = sound(&laid_out(&tokens, &[" "]));
         prop_assert!(diff(&schema, &plain).iter().all(|change| !change.takes_access && !change.orphans));
         prop_assert_eq!(lint(&schema).len(), lint(&plain).len());
@@ -46,7 +46,7 @@ proptest! {
     }
 
     #[test]
-    fn dependents_are_those_that_depend(tokens in tokens()) {
+    fn dependents_are_the_inverse_of_dependencies(tokens in tokens()) {
         let schema = sound(&laid_out(&tokens, &[" "]));
         let members: Vec<Reference> = schema
             .definitions()
@@ -66,7 +66,7 @@ proptest! {
     }
 
     #[test]
-    fn a_text_that_was_damaged_is_refused_or_sound(
+    fn mutated_schemas_are_rejected_or_valid(
         tokens in tokens(),
         between in separators(),
         damages in vec((any::<prop::sample::Index>(), any::<prop::sample::Index>(), select(INSERTED.to_vec())), 1..6),
@@ -81,13 +81,13 @@ proptest! {
     }
 
     #[test]
-    fn any_row_of_words_is_refused_or_sound(words in vec(select(INSERTED.to_vec()), 0..60)) {
+    fn arbitrary_tokens_are_rejected_or_valid(words in vec(select(INSERTED.to_vec()), 0..60)) {
         either_way(&words.concat());
         either_way(&words.join(" "));
     }
 
     #[test]
-    fn any_text_is_refused_or_sound(text in any::<String>()) {
+    fn arbitrary_text_is_rejected_or_valid(text in any::<String>()) {
         either_way(&text);
     }
 }

@@ -1,7 +1,7 @@
-//! Scripts: schemas and questions as text, with the answers written in.
+//! Golden test scripts: schemas and commands as text, with the expected output inline.
 //!
-//! Playing one writes its answers anew, so a test compares the result with the script itself, and a script grows by adding
-//! questions and copying what was answered.
+//! Running a script regenerates its output, so a test compares the result with the script itself. To extend a script,
+//! add commands and copy in the output.
 //!
 //! ```text
 //! # A comment.
@@ -12,20 +12,21 @@
 //! -> definition user {}
 //! ```
 //!
-//! A schema is everything behind `| ` on the lines after it; once it is found sound, questions are about it: `print`, `lint`,
-//! `diff` (from the sound schema before it), and `dependencies`, `dependents` and `takes-away` of a `type#name`.
+//! The text of a schema is on the following lines, each after `| `. Later commands apply to the last valid schema:
+//! `print`, `lint`, `diff` (from the previous valid schema), and `dependencies`, `dependents` and `takes-away` of a
+//! `type#name`.
 
 use std::fmt::Write;
 
 use crate::{Reference, Schema, compile, diff, lint, print};
 
-/// What begins a line of a schema.
+/// The prefix of a schema line.
 const LINE: &str = "| ";
-/// What begins an answer, and what each line of it that follows.
+/// The prefix of the first output line. `INDENT` is the prefix of the following ones.
 const ARROW: &str = "-> ";
 const INDENT: &str = "   ";
 
-/// Plays a script, and returns it with the answers that were given.
+/// Runs a script and returns it with the actual output filled in.
 pub(super) fn play(script: &str) -> String {
     let mut stage = Stage::default();
     let mut played = String::new();
@@ -54,7 +55,7 @@ pub(super) fn play(script: &str) -> String {
     played
 }
 
-/// Answers are written anew. Empty lines before an indented one belong to it.
+/// Skips the recorded output, which is regenerated. Empty lines before an indented line are part of it.
 fn skip_answer(rest: &mut Vec<&str>) {
     loop {
         let next = rest.iter().rposition(|line| !line.is_empty());

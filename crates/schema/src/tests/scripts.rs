@@ -1,11 +1,11 @@
-//! The scripts of `testscripts/`.
+//! Runs the scripts in `testscripts/`.
 
 use std::fs;
 
 use super::script::play;
 
 #[test]
-fn scripts_play_as_written() {
+fn scripts_match_their_expected_output() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/testscripts");
     let mut paths: Vec<_> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();

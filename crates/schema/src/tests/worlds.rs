@@ -1,17 +1,17 @@
-//! Sound schemas at random, as tokens, so that they can be laid out at random too.
+//! Generates random valid schemas as tokens, so that their layout can be randomised too.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-/// Types; all have the same relations and permissions, so that whatever is mentioned exists.
+/// All types have the same relations and permissions, so that every reference resolves.
 const TYPES: [&str; 3] = ["user", "acme/group", "doc"];
 /// Relations that arrows may follow.
 const RELATIONS: [&str; 3] = ["r0", "r1", "r2"];
-/// Permissions; each is computed from relations and from those before it.
+/// Each permission is computed from relations and earlier permissions.
 const PERMISSIONS: [&str; 4] = ["p0", "p1", "p2", "p3"];
 
-/// The tokens of a schema.
+/// Generates the tokens of a schema.
 pub(super) fn tokens() -> impl Strategy<Value = Vec<String>> {
     vec(definition(), TYPES.len()).prop_map(|definitions| {
         let mut tokens: Vec<String> = ["use", "self", "use", "expiration"].map(str::to_owned).to_vec();
@@ -26,13 +26,13 @@ pub(super) fn tokens() -> impl Strategy<Value = Vec<String>> {
     })
 }
 
-/// Puts what separates tokens between them.
+/// Joins tokens with the given separators.
 pub(super) fn laid_out(tokens: &[String], between: &[&str]) -> String {
     let separators = between.iter().cycle();
     tokens.iter().zip(separators).flat_map(|(token, separator)| [token.as_str(), separator]).collect()
 }
 
-/// What may stand between tokens.
+/// Generates separators: whitespace and comments.
 pub(super) fn separators() -> impl Strategy<Value = Vec<&'static str>> {
     vec(select(vec![" ", "\n", " \t ", "\r\n", " // why\n", " /* a\n * b\n\n  c */ ", " /** d */\n", "\n//\n"]), 1..40)
 }
