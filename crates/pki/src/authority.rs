@@ -1,4 +1,4 @@
-//! Who signs the certificates of nodes.
+//! The certificate authority (CA) that signs node certificates.
 
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
@@ -16,39 +16,40 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use crate::cluster_key::random;
 use crate::{ClusterKey, NodeName, OpenError};
 
-/// How long an authority's certificate is good.
+/// The validity period of a CA certificate.
 const AUTHORITY_VALID: Duration = Duration::from_hours(10 * 365 * 24);
-/// How long a node's certificate is good. It is renewed when half of that is left.
+/// The validity period of a node certificate. It is renewed when half of the period remains.
 pub const NODE_VALID: Duration = Duration::from_hours(30 * 24);
-/// How far back the beginning of a certificate lies, since clocks differ.
+/// How far a certificate's start time is backdated to tolerate clock skew.
 const BACKDATED: Duration = Duration::from_hours(1);
 
-/// Why a certificate was not made.
+/// The reason a certificate could not be issued.
 #[derive(Debug, thiserror::Error)]
 pub enum SignError {
-    /// The authority's private key does not open.
-    #[error("the private key of the authority: {0}")]
+    /// The CA's private key cannot be decrypted.
+    #[error("cannot decrypt the private key of the certificate authority: {0}")]
     Sealed(#[from] OpenError),
-    /// The file of an authority is none.
-    #[error("the authority: {0}; give its certificate and its private key in PEM, in one file")]
+    /// The supplied CA file is invalid.
+    #[error("invalid certificate authority: {0}; give its certificate and its private key in one PEM file")]
     Authority(&'static str),
-    /// What was asked for, or with, is not sound.
-    #[error("the certificate cannot be made: {0}")]
+    /// The signing request, a key or a parameter is invalid.
+    #[error("cannot issue the certificate: {0}")]
     Unsound(#[from] rcgen::Error),
 }
 
-/// The fingerprint of a certificate in DER.
+/// Returns the fingerprint of a DER certificate.
 pub fn fingerprint(certificate: &[u8]) -> Fingerprint {
     Fingerprint(Sha256::digest(certificate).into())
 }
 
-/// SHA-256 of the public key that a request, PKCS#10 in DER, asks a certificate for.
+/// Returns the SHA-256 of the public key in a DER-encoded PKCS#10 signing request.
 pub fn applicant(request: &[u8]) -> Result<[u8; 32], SignError> {
     let request = CertificateSigningRequestParams::from_der(&request.into())?;
     Ok(Sha256::digest(rcgen::PublicKeyData::der_bytes(&request.public_key)).into())
 }
 
-/// Makes an authority for a cluster. Nodes that know only the one before believe it, too.
+/// Creates a CA for a cluster. The previous CA, if any, cross-signs it, so that nodes that know only that one trust it
+/// too.
 pub fn found(
     cluster: ClusterId,
     key: &ClusterKey,
@@ -60,7 +61,7 @@ pub fn found(
     let mut params = CertificateParams::default();
     let name = format!("Portcullis authority {:08x} of {cluster}", u32::from_be_bytes(nth));
     params.distinguished_name.push(DnType::CommonName, name);
-    // It may sign for the one after it, which signs for nodes.
+    // Path length 1 lets it cross-sign its successor, which signs node certificates.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     valid(&mut params, now, AUTHORITY_VALID);
@@ -73,27 +74,27 @@ pub fn found(
     Ok(Authority { fingerprint: fingerprint(&certificate), certificate, cross_certificate, sealed_key })
 }
 
-/// Takes an authority that somebody else has made: its certificate and its private key, in PEM.
+/// Imports an existing CA from its certificate and private key in PEM.
 pub fn take(pem: &str, cluster: ClusterId, key: &ClusterKey) -> Result<Authority, SignError> {
     let certificate = CertificateDer::from_pem_slice(pem.as_bytes());
     let certificate = certificate.map_err(|_| SignError::Authority("there is no certificate"))?.to_vec();
     let (_, parsed) =
         X509Certificate::from_der(&certificate).map_err(|_| SignError::Authority("the certificate is malformed"))?;
     if !parsed.basic_constraints().ok().flatten().is_some_and(|constraints| constraints.value.ca) {
-        return Err(SignError::Authority("the certificate is not that of an authority"));
+        return Err(SignError::Authority("the certificate is not a CA certificate"));
     }
     let private = PrivatePkcs8KeyDer::from_pem_slice(pem.as_bytes());
     let private = private.map_err(|_| SignError::Authority("there is no private key in PKCS#8"))?;
     let keys = KeyPair::try_from(&private)?;
     if parsed.public_key().raw != keys.subject_public_key_info() {
-        return Err(SignError::Authority("the private key is that of another certificate"));
+        return Err(SignError::Authority("the private key belongs to another certificate"));
     }
     let sealed_key = key.seal(cluster, keys.serialized_der());
     Ok(Authority { fingerprint: fingerprint(&certificate), certificate, cross_certificate: Vec::new(), sealed_key })
 }
 
-/// Signs a certificate for a node, which asks for it by a PKCS#10 request in DER. Of the request only the public key counts.
-/// `hosts` are the names and addresses that clients reach the node by. Returns the certificate in DER.
+/// Issues a node certificate for a DER-encoded PKCS#10 request, and returns it in DER. Only the request's public key is
+/// used. `hosts` are the names and addresses at which clients reach the node.
 pub fn issue(
     authority: &Authority,
     key: &ClusterKey,
@@ -137,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_authority_that_was_given_signs_and_what_is_none_is_refused() {
+    fn an_imported_authority_can_sign_and_an_invalid_one_is_rejected() {
         let (cluster, key) = (ClusterId([1; 16]), ClusterKey::generate());
         let authority = |is_ca| {
             let mut params = CertificateParams::default();
@@ -152,8 +153,8 @@ mod tests {
         for (pem, says) in [
             (private.clone(), "there is no certificate"),
             (certificate.clone(), "there is no private key"),
-            (format!("{certificate}{of_leaf}"), "is that of another certificate"),
-            (format!("{leaf}{of_leaf}"), "is not that of an authority"),
+            (format!("{certificate}{of_leaf}"), "belongs to another certificate"),
+            (format!("{leaf}{of_leaf}"), "is not a CA certificate"),
         ] {
             let refused = take(&pem, cluster, &key).unwrap_err().to_string();
             assert!(refused.contains(says) && !refused.contains("BEGIN"), "{refused}");

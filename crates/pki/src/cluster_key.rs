@@ -1,4 +1,4 @@
-//! The key that seals what is secret in the replicated state.
+//! The key that encrypts secrets in the replicated state.
 
 use std::fmt;
 
@@ -12,33 +12,33 @@ use crate::tls::Credentials;
 
 const KEY_BYTES: usize = 32;
 
-/// A key that every node of a cluster keeps beside its data, and that is no part of the replicated state. It is never shown.
+/// A key that every node of a cluster stores in its data directory, outside the replicated state. It is never printed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClusterKey([u8; KEY_BYTES]);
 
-/// Why something that was sealed does not open.
+/// The reason a sealed secret cannot be decrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// It is too short to have been sealed.
-    #[error("what was sealed is cut off")]
+    /// The ciphertext is too short.
+    #[error("the encrypted secret is truncated")]
     CutOff,
-    /// Another key sealed it, or for another cluster, or it was changed.
-    #[error("what was sealed does not open: this node's cluster key is another one, or it was changed")]
+    /// The secret was sealed with another key or for another cluster, or was modified.
+    #[error("the secret cannot be decrypted: this node has a different cluster key, or the data was modified")]
     Wrong,
 }
 
 impl ClusterKey {
-    /// A new key, from the system's source of randomness.
+    /// Generates a key from the system's random number generator.
     ///
     /// # Panics
     ///
-    /// When the system has no randomness.
+    /// Panics if the system's random number generator fails.
     pub fn generate() -> Self {
         Self(random())
     }
 
-    /// What takes the place of the key where nodes prove nothing to each other, and so have none. Everybody can make it who knows
-    /// the id of the cluster: it keeps a secret from a glance at the disk, and from nobody who looks for it.
+    /// Returns the fallback key for clusters whose nodes do not authenticate each other and so have no cluster key.
+    /// Anyone who knows the cluster ID can derive it, so it only obfuscates secrets on disk.
     fn known(cluster: ClusterId) -> Self {
         Self(
             Sha256::new()
@@ -49,12 +49,12 @@ impl ClusterKey {
         )
     }
 
-    /// The key of a node with credentials; of one without, what takes its place.
+    /// Returns the cluster key from a node's credentials, or the fallback key if it has none.
     pub fn of(credentials: Option<&Credentials>, cluster: ClusterId) -> Self {
         credentials.map_or_else(|| Self::known(cluster), |credentials| credentials.papers().cluster_key)
     }
 
-    /// Another key, for one purpose: HKDF-SHA256 (RFC 5869). Whoever has it learns nothing of this one.
+    /// Derives a key for one purpose with HKDF-SHA256 (RFC 5869). The result reveals nothing about this key.
     pub fn derive(&self, cluster: ClusterId, purpose: &str) -> [u8; KEY_BYTES] {
         let info = [purpose.as_bytes()];
         let extracted = Salt::new(HKDF_SHA256, &cluster.0).extract(&self.0);
@@ -64,17 +64,17 @@ impl ClusterKey {
         key
     }
 
-    /// The key as bytes, for whoever keeps it or hands it to a node that was let in.
+    /// Returns the raw key, for storing it or sending it to a node that has joined.
     pub fn reveal(&self) -> &[u8; KEY_BYTES] {
         &self.0
     }
 
-    /// A key that was kept; `None` if it is not of the right length.
+    /// Restores a stored key. Returns `None` if the length is wrong.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         bytes.try_into().ok().map(Self)
     }
 
-    /// Seals something for a cluster: ChaCha20-Poly1305 (RFC 8439), a random nonce in front.
+    /// Encrypts a secret for a cluster with ChaCha20-Poly1305 (RFC 8439), and prepends the random nonce.
     pub fn seal(&self, cluster: ClusterId, secret: &[u8]) -> Vec<u8> {
         let nonce: [u8; NONCE_LEN] = random();
         let mut sealed = secret.to_vec();
@@ -84,7 +84,7 @@ impl ClusterKey {
         [nonce.as_slice(), &sealed].concat()
     }
 
-    /// Opens what was sealed for a cluster.
+    /// Decrypts a secret that was sealed for a cluster.
     pub fn open(&self, cluster: ClusterId, sealed: &[u8]) -> Result<Vec<u8>, OpenError> {
         let (nonce, sealed) = sealed.split_at_checked(NONCE_LEN).ok_or(OpenError::CutOff)?;
         let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| OpenError::CutOff)?;
@@ -107,7 +107,7 @@ impl fmt::Debug for ClusterKey {
     }
 }
 
-/// Bytes from the system's source of randomness.
+/// Returns bytes from the system's random number generator.
 pub(crate) fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     SystemRandom::new().fill(&mut bytes).expect("INVARIANT: the system has randomness");
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_derived_key_is_of_its_cluster_and_purpose_alone() {
+    fn a_derived_key_is_unique_to_its_cluster_and_purpose() {
         let (key, cluster) = (ClusterKey([7; 32]), ClusterId([1; 16]));
         let derived = key.derive(cluster, "a");
         assert_eq!(derived, key.derive(cluster, "a"));
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sealed_opens_for_its_key_and_cluster_alone() {
+    fn a_sealed_secret_opens_only_with_its_key_and_cluster() {
         let (key, cluster) = (ClusterKey::generate(), ClusterId([1; 16]));
         let sealed = key.seal(cluster, b"secret");
         assert_eq!(key.open(cluster, &sealed).unwrap(), b"secret");

@@ -1,4 +1,4 @@
-//! What lets a node in, as text.
+//! The text format of join tokens.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,17 +10,17 @@ use sha2::{Digest, Sha256};
 
 use crate::cluster_key::random;
 
-/// What every token begins with, so that scanners for leaked secrets know one.
+/// The prefix of every token, which lets secret scanners recognize it.
 const PREFIX: &str = "pclj_";
 const ID_BYTES: usize = 8;
 const SECRET_BYTES: usize = 32;
 const CHECKSUM_BYTES: usize = 4;
 
-/// A join token with its secret: `pclj_` and 76 bytes in unpadded URL-safe base64, which are the id, the fingerprint of the
-/// authority, the secret, and a CRC-32C of all of it. Scanners find leaked ones by `pclj_[A-Za-z0-9_-]{102}`.
+/// A join token, including its secret: `pclj_` followed by 76 bytes in unpadded URL-safe base64. The bytes are the ID,
+/// the CA fingerprint, the secret, and a CRC-32C of those three. Secret scanners can match `pclj_[A-Za-z0-9_-]{102}`.
 ///
-/// Whoever has one can let one node in. The fingerprint is what the node knows the cluster by, so that it gives the secret
-/// to nobody else. It is shown by [`reveal`](Self::reveal) alone.
+/// A token lets one node join. The node authenticates the cluster by the fingerprint, so that it sends the secret to no
+/// other server. Only [`reveal`](Self::reveal) returns the token's text.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinSecret {
     id: [u8; ID_BYTES],
@@ -28,48 +28,48 @@ pub struct JoinSecret {
     secret: [u8; SECRET_BYTES],
 }
 
-/// Why a text is no join token. The text is not part of the message: it may be one that was mistyped.
+/// The reason a string is not a valid join token. The message omits the string, which may be a mistyped real token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinSecretError {
-    /// It does not look like one.
-    #[error("this is no join token: one begins with `{PREFIX}`; make one with `cluster join-token create`")]
+    /// The prefix is missing.
+    #[error("this is not a join token: join tokens begin with `{PREFIX}`; create one with `cluster join-token create`")]
     Malformed,
-    /// It was one.
-    #[error("the join token is cut off or mistyped: its checksum is wrong")]
+    /// The token is truncated or mistyped.
+    #[error("the join token is truncated or mistyped: its checksum is wrong")]
     Checksum,
 }
 
 impl JoinSecret {
-    /// A new one for a cluster that knows this authority, from the system's source of randomness.
+    /// Generates a random token for the cluster with this CA.
     ///
     /// # Panics
     ///
-    /// When the system has no randomness.
+    /// Panics if the system's random number generator fails.
     pub fn generate(authority: Fingerprint) -> Self {
         Self { id: random(), authority, secret: random() }
     }
 
-    /// Its id, which is no secret.
+    /// Returns the token's ID, which is not secret.
     ///
     /// # Panics
     ///
-    /// Never: sixteen hexadecimal digits are an id.
+    /// Never panics, because sixteen hexadecimal digits are always a valid ID.
     pub fn id(&self) -> JoinTokenId {
         let digits = format!("{:016x}", u64::from_be_bytes(self.id));
         JoinTokenId::new(&digits).expect("INVARIANT: digits are an id")
     }
 
-    /// The authority of the cluster that made it.
+    /// Returns the fingerprint of the issuing cluster's CA.
     pub fn authority(&self) -> Fingerprint {
         self.authority
     }
 
-    /// What the cluster knows the secret by: its SHA-256.
+    /// Returns the SHA-256 of the secret, which is what the cluster stores.
     pub fn proof(&self) -> [u8; 32] {
         Sha256::digest(self.secret).into()
     }
 
-    /// The token as text, for whoever is to start the node.
+    /// Returns the token as text, for the operator who starts the node.
     pub fn reveal(&self) -> String {
         let mut bytes = self.bytes();
         bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_read_as_it_was_shown() {
+    fn a_token_round_trips() {
         let token = JoinSecret::generate(Fingerprint([9; 32]));
         let text = token.reveal();
         assert_eq!(text.parse(), Ok(token.clone()));
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_was_mistyped_is_none() {
+    fn a_mistyped_token_is_rejected() {
         let text = JoinSecret::generate(Fingerprint([9; 32])).reveal();
         for at in PREFIX.len()..text.len() {
             let other = if text.as_bytes()[at] == b'A' { "B" } else { "A" };

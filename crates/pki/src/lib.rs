@@ -1,11 +1,12 @@
-//! Certificates: who signs those of nodes, what a node holds, and how connections between nodes prove who is at their ends.
+//! The cluster's PKI: the certificate authority, node credentials, and mutual TLS between nodes.
 //!
-//! A cluster has an [authority](authority). Its private key is part of the replicated state, sealed by the
-//! [cluster key](ClusterKey), which is not: each node keeps that beside its data and hands it to nodes that are let in. So
-//! a copy of the state alone signs nothing, and every node can renew its own certificate without asking another.
+//! A cluster has a [certificate authority](authority). Its private key is stored in the replicated state, encrypted
+//! with the [cluster key](ClusterKey). The cluster key is not replicated: each node stores it in its data directory and
+//! sends it to nodes that join. A copy of the state alone therefore cannot sign anything, and every node can renew its
+//! own certificate without contacting another.
 //!
-//! A certificate says who a node is, and no more than that: whether the node was removed since is asked of the state, so the
-//! certificate of a node that was removed is worth nothing from then on.
+//! A certificate only identifies a node. Membership is checked against the state, so a node's certificate is useless
+//! once the node has been removed.
 
 pub mod authority;
 pub mod tls;

@@ -7,7 +7,7 @@ use portcullis_model::{ClusterId, NodeId};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 const SCHEME: &str = "spiffe://";
-/// What follows the cluster id in the trust domain.
+/// The suffix that follows the cluster ID in the trust domain.
 const DOMAIN: &str = ".portcullis";
 const PATH: &str = "/node/";
 
@@ -22,22 +22,22 @@ pub struct NodeName {
     pub node: NodeId,
 }
 
-/// Why something does not name a node.
+/// The reason a certificate or URI does not identify a node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeNameError {
-    /// It is no certificate.
+    /// The certificate cannot be parsed.
     #[error("the certificate cannot be read")]
     Certificate,
-    /// A certificate of a node has one URI, and no more.
-    #[error("the certificate has {0} URIs: one of a node has one")]
+    /// A node certificate must have exactly one URI.
+    #[error("the certificate has {0} URIs: a node certificate must have exactly one")]
     Uris(usize),
-    /// It names something else.
-    #[error("`{0}` is not the name of a node: it is of the form `spiffe://CLUSTER.portcullis/node/ID`")]
+    /// The URI is not a node name.
+    #[error("`{0}` is not a node name: it must have the form `spiffe://CLUSTER.portcullis/node/ID`")]
     Malformed(String),
 }
 
 impl NodeName {
-    /// Whom a certificate, in DER, names. Its signature is not looked at.
+    /// Returns the node named in a DER certificate. The signature is not verified.
     pub fn of_certificate(certificate: &[u8]) -> Result<Self, NodeNameError> {
         let (_, certificate) = X509Certificate::from_der(certificate).map_err(|_| NodeNameError::Certificate)?;
         let names = certificate.subject_alternative_name().map_err(|_| NodeNameError::Certificate)?;
@@ -70,7 +70,7 @@ impl FromStr for NodeName {
             let (cluster, node) = text.strip_prefix(SCHEME)?.split_once(DOMAIN)?;
             let node: u64 = node.strip_prefix(PATH)?.parse().ok()?;
             let name = Self { cluster: cluster.parse().ok()?, node: NodeId(node) };
-            // One name has one form: no zeros in front, no capitals.
+            // Accept only the canonical form: no leading zeros and no upper case.
             (node > 0 && name.to_string() == text).then_some(name)
         };
         parse().ok_or_else(|| NodeNameError::Malformed(text.to_owned()))
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_has_one_form() {
+    fn only_the_canonical_form_is_accepted() {
         let name = NodeName { cluster: ClusterId([0xab; 16]), node: NodeId(7) };
         let text = format!("spiffe://{}.portcullis/node/7", "ab".repeat(16));
         assert_eq!(name.to_string(), text);

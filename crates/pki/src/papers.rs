@@ -1,4 +1,4 @@
-//! What a node holds to prove who it is: one file beside its data, which nobody else may read.
+//! Node credentials, stored in the data directory in one file that only its owner can read.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -14,33 +14,33 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use crate::authority::{self, NODE_VALID, SignError};
 use crate::{ClusterKey, NodeName};
 
-/// The folder within the node's data folder.
+/// The subdirectory of the node's data directory.
 const FOLDER: &str = "tls";
-/// What the node holds.
+/// The file that holds the credentials.
 const FILE: &str = "papers.json";
-/// The private key of a node that is yet to be let in.
+/// The file that holds the private key of a node that has not joined yet.
 const APPLICANT_FILE: &str = "applicant.der";
-/// The certificates of the authorities, for whoever connects to the node.
+/// The file that holds the CA certificates, for clients of the node.
 const AUTHORITIES_FILE: &str = "ca.crt";
-/// How much of a certificate's time is left when it is renewed.
+/// A certificate is renewed when its remaining validity falls to this duration.
 const RENEW_WITHIN: Duration = Duration::from_secs(NODE_VALID.as_secs() / 2);
 
-/// What a node holds to prove who it is.
+/// A node's credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Papers {
-    /// Who it is.
+    /// The node's identity.
     pub name: NodeName,
-    /// Its private key, PKCS#8 in DER. Never shown.
+    /// The node's private key, as PKCS#8 in DER. It is never printed.
     private: Private,
-    /// Its certificate, in DER.
+    /// The node's certificate, in DER.
     pub certificate: Vec<u8>,
-    /// Whose signatures count, in DER; the last one signs.
+    /// The trusted CA certificates, in DER. The last one is the signing CA.
     pub authorities: Vec<Vec<u8>>,
-    /// The last one's certificate as the one before has signed it; empty where there was none.
+    /// The last CA's certificate cross-signed by its predecessor, or empty if there is none.
     pub cross_certificate: Vec<u8>,
-    /// What opens the secrets of the cluster.
+    /// The key that decrypts the cluster's secrets.
     pub cluster_key: ClusterKey,
-    /// The authority that the node has made for a cluster that is yet to be initialised.
+    /// The CA that this node created for a cluster that is not initialized yet.
     pub founding: Option<Authority>,
 }
 
@@ -53,30 +53,30 @@ impl std::fmt::Debug for Private {
     }
 }
 
-/// Why papers were not read, written or made.
+/// The reason node credentials could not be read, written or created.
 #[derive(Debug, thiserror::Error)]
 pub enum PapersError {
     /// The file cannot be read or written.
     #[error("`{}` cannot be used", path.display())]
     File {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: std::io::Error,
     },
-    /// The file says something else.
+    /// The file's content is invalid.
     #[error("`{}` is damaged: restore it, or wipe the node's data folder and let it join under a new id", path.display())]
     Damaged {
-        /// Which.
+        /// The file.
         path: PathBuf,
     },
-    /// A certificate cannot be made.
+    /// A certificate could not be issued.
     #[error(transparent)]
     Sign(#[from] SignError),
 }
 
-/// Papers as they are written.
+/// The on-disk format of the credentials.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Written {
@@ -93,18 +93,18 @@ struct Written {
 /// The private key of a node that has no certificate yet.
 pub struct Applicant {
     private: Private,
-    /// What it asks for a certificate by: PKCS#10, in DER.
+    /// The certificate signing request, as PKCS#10 in DER.
     pub request: Vec<u8>,
 }
 
 impl Applicant {
-    /// Makes a private key.
+    /// Generates a private key.
     pub fn new() -> Result<Self, PapersError> {
         Self::with(&KeyPair::generate().map_err(SignError::from)?)
     }
 
-    /// The private key that a data folder keeps for a node that has no certificate yet, made if there is none: a node that died
-    /// while it was let in is the same when it asks again.
+    /// Loads the private key of a node that has no certificate yet from its data directory, or creates and stores one.
+    /// A node that crashes while joining therefore retries with the same key.
     pub fn of(data_dir: &Path) -> Result<Self, PapersError> {
         let folder = data_dir.join(FOLDER);
         let path = folder.join(APPLICANT_FILE);
@@ -127,7 +127,7 @@ impl Applicant {
         Ok(Self { private: Private(keys.serialize_der()), request: request(keys)? })
     }
 
-    /// What it holds once it was let in.
+    /// Returns the node's credentials after it has joined.
     pub fn admitted(
         self,
         name: NodeName,
@@ -142,8 +142,8 @@ impl Applicant {
 }
 
 impl Papers {
-    /// Papers of the first node of a cluster that is yet to be initialised, with the authority in `own`, in PEM, or one that is
-    /// made.
+    /// Creates the credentials of the first node of a new cluster. Uses the CA in `own`, given in PEM, or generates
+    /// one.
     pub fn found(
         cluster: ClusterId,
         node: NodeId,
@@ -162,8 +162,9 @@ impl Papers {
         Ok(Self { founding: Some(founding), ..papers })
     }
 
-    /// The same with certificates of today: the authorities that the cluster trusts now, and a new certificate for the node
-    /// where its own is about to end or not yet valid, is signed by another than the last of them, or lacks a host. `None` if all is well.
+    /// Returns updated credentials with the cluster's current CAs, or `None` if nothing has changed. The node
+    /// certificate is reissued if it is about to expire, is not yet valid, was not signed by the last CA, or lacks a
+    /// host.
     pub fn renewed(
         &self,
         authorities: &[Authority],
@@ -186,19 +187,19 @@ impl Papers {
         Ok(Some(renewed))
     }
 
-    /// The node's private key, PKCS#8 in DER, for whoever proves that it is held.
+    /// Returns the node's private key, as PKCS#8 in DER, for use in handshakes.
     pub fn reveal_private(&self) -> &[u8] {
         &self.private.0
     }
 
-    /// When the node's certificate ends; `None` if it cannot be read.
+    /// Returns when the node's certificate expires, or `None` if it cannot be parsed.
     pub fn ends(&self) -> Option<SystemTime> {
         let (_, certificate) = X509Certificate::from_der(&self.certificate).ok()?;
         let seconds = u64::try_from(certificate.validity().not_after.timestamp()).ok()?;
         Some(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds))
     }
 
-    /// Returns when the node's certificate becomes valid; `None` if it cannot be read.
+    /// Returns when the node's certificate becomes valid, or `None` if it cannot be parsed.
     pub fn begins(&self) -> Option<SystemTime> {
         let (_, certificate) = X509Certificate::from_der(&self.certificate).ok()?;
         let seconds = u64::try_from(certificate.validity().not_before.timestamp()).ok()?;
@@ -222,12 +223,12 @@ impl Papers {
         })
     }
 
-    /// Whether a data folder holds papers.
+    /// Returns whether a data directory contains credentials.
     pub fn are_in(data_dir: &Path) -> bool {
         data_dir.join(FOLDER).join(FILE).exists()
     }
 
-    /// Reads the papers in a data folder; `None` if there are none.
+    /// Reads the credentials from a data directory. Returns `None` if there are none.
     pub fn read(data_dir: &Path) -> Result<Option<Self>, PapersError> {
         let path = data_dir.join(FOLDER).join(FILE);
         let text = match std::fs::read_to_string(&path) {
@@ -260,8 +261,8 @@ impl Papers {
         parse().map(Some).ok_or(PapersError::Damaged { path })
     }
 
-    /// Writes the papers into a data folder, all of them or nothing, readable by the owner alone; beside them the certificates
-    /// of the authorities, for whoever connects to the node.
+    /// Writes the credentials to a data directory atomically, readable only by the owner. Also writes the CA
+    /// certificates for clients of the node.
     pub fn write(&self, data_dir: &Path) -> Result<(), PapersError> {
         let folder = data_dir.join(FOLDER);
         let text = |bytes: &[u8]| BASE64_STANDARD.encode(bytes);
@@ -281,18 +282,19 @@ impl Papers {
             let path = folder.join(name);
             write_whole(&folder, &path, text.as_bytes()).map_err(|source| PapersError::File { path, source })
         };
-        // The papers come last: whoever dies in between finds the old ones, and writes both again.
+        // Write the credentials last: after a crash in between, the node finds the old ones and writes both files
+        // again.
         write(AUTHORITIES_FILE, &self.authorities_pem())?;
         write(FILE, &json)
     }
 
-    /// The certificates of the authorities, in PEM.
+    /// Returns the CA certificates in PEM.
     pub fn authorities_pem(&self) -> String {
         self.authorities.iter().map(|der| pem(der)).collect()
     }
 }
 
-/// A certificate in PEM.
+/// Encodes a certificate as PEM.
 pub fn pem(certificate: &[u8]) -> String {
     let text = BASE64_STANDARD.encode(certificate);
     let mut pem = String::from("-----BEGIN CERTIFICATE-----\n");
@@ -307,7 +309,7 @@ fn request(keys: &KeyPair) -> Result<Vec<u8>, SignError> {
     Ok(CertificateParams::default().serialize_request(keys)?.der().to_vec())
 }
 
-/// Temporary files are the owner's alone from the beginning, and so is what they become.
+/// Writes a file atomically. The temporary file is created owner-only and keeps that mode when renamed.
 fn write_whole(folder: &Path, path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     use std::os::unix::fs::DirBuilderExt;
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;

@@ -1,6 +1,6 @@
-//! Connections that prove who is at their ends. TLS 1.3 only.
+//! Authenticated TLS connections. Only TLS 1.3 is supported.
 //!
-//! What a node proves itself with can be replaced while connections are open: each new connection uses what is there then.
+//! A node's credentials can be replaced while connections are open; each new connection uses the current ones.
 
 mod peers;
 
@@ -19,61 +19,61 @@ use crate::Papers;
 
 pub use peers::{CLUSTERS_DIFFER, Members, PeerRefused};
 
-/// The protocol of gRPC.
+/// The ALPN protocol for gRPC.
 const H2: &[u8] = b"h2";
-/// The protocol of plain HTTP.
+/// The ALPN protocol for HTTP/1.1.
 const HTTP1: &[u8] = b"http/1.1";
 
-/// What a node proves itself with now.
+/// A node's current TLS credentials.
 #[derive(Clone)]
 pub struct Credentials(Arc<ArcSwap<Held>>);
 
-/// Papers in the form that connections take.
+/// Node credentials in the form that rustls uses.
 struct Held {
     papers: Papers,
     certified: Arc<CertifiedKey>,
     roots: Arc<RootCertStore>,
 }
 
-/// Why papers are of no use for connections.
+/// The reason node credentials cannot be used for TLS.
 #[derive(Debug, thiserror::Error)]
 #[error("the certificates that this node holds cannot be used: {0}")]
 pub struct CredentialsError(#[from] rustls::Error);
 
 impl Credentials {
-    /// Credentials from papers.
+    /// Creates TLS credentials from stored node credentials.
     pub fn new(papers: Papers) -> Result<Self, CredentialsError> {
         Ok(Self(Arc::new(ArcSwap::from_pointee(Held::new(papers)?))))
     }
 
-    /// Has connections that are made from now on use other papers.
+    /// Replaces the credentials used by new connections.
     pub fn replace(&self, papers: Papers) -> Result<(), CredentialsError> {
         self.0.store(Arc::new(Held::new(papers)?));
         Ok(())
     }
 
-    /// The papers.
+    /// Returns a copy of the stored node credentials.
     pub fn papers(&self) -> Papers {
         self.0.load().papers.clone()
     }
 
-    /// How connections from other nodes are accepted: from those of the cluster that `members` knows.
+    /// Returns the server configuration for peers. It accepts only nodes of this cluster that `members` approves.
     pub fn accept_peers(&self, members: Members) -> Result<Arc<ServerConfig>, CredentialsError> {
         peers::accept(self, members).map(Arc::new)
     }
 
-    /// How another node is connected to: who answers has to be that node.
+    /// Returns the client configuration for connecting to a peer. The server must be that node.
     pub fn connect_peer(&self, node: portcullis_model::NodeId) -> Result<Arc<ClientConfig>, CredentialsError> {
         peers::connect(self, node).map(Arc::new)
     }
 
-    /// How gRPC connections from clients are accepted. They need no certificate; one that a client shows has to be signed by an
-    /// authority of `theirs`.
+    /// Returns the server configuration for gRPC clients. A client certificate is optional, but must be signed by a CA
+    /// in `theirs` if presented.
     pub fn accept_clients(&self, theirs: &[CertificateDer<'static>]) -> Result<Arc<ServerConfig>, CredentialsError> {
         self.accept(&[H2], theirs)
     }
 
-    /// The same for plain HTTP.
+    /// Returns the server configuration for HTTP clients, which present no certificate.
     pub fn accept_http(&self) -> Result<Arc<ServerConfig>, CredentialsError> {
         self.accept(&[HTTP1], &[])
     }
@@ -104,8 +104,8 @@ impl Held {
     fn new(papers: Papers) -> Result<Self, CredentialsError> {
         let provider = provider();
         let private = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(papers.reveal_private().to_vec()));
-        // The authority comes along twice: as the one before has signed it for those who know that one only, and by itself
-        // for those who know it by its fingerprint.
+        // Send the CA twice: cross-signed, for peers that trust only its predecessor, and self-signed, for clients that
+        // pin its fingerprint.
         let chain = [&papers.certificate, &papers.cross_certificate].into_iter().chain(papers.authorities.iter().rev());
         let chain = chain.filter(|der| !der.is_empty()).cloned().map(CertificateDer::from).collect();
         let certified = CertifiedKey::new(chain, provider.key_provider.load_private_key(private)?);
@@ -130,7 +130,7 @@ impl ResolvesServerCert for Credentials {
     }
 }
 
-/// Why a handshake came to nothing, in words.
+/// Describes a handshake error.
 pub fn explain(error: &rustls::Error) -> String {
     match error {
         rustls::Error::InvalidCertificate(CertificateError::Other(why)) => why.0.to_string(),
@@ -138,7 +138,7 @@ pub fn explain(error: &rustls::Error) -> String {
     }
 }
 
-/// Looks at the certificates that clients show, if they show any.
+/// Returns a verifier for optional client certificates.
 fn verifier(authorities: &[CertificateDer<'static>]) -> Result<Arc<dyn ClientCertVerifier>, CredentialsError> {
     let mut roots = RootCertStore::empty();
     for authority in authorities {
@@ -148,7 +148,7 @@ fn verifier(authorities: &[CertificateDer<'static>]) -> Result<Arc<dyn ClientCer
     builder.build().map_err(|error| CredentialsError(rustls::Error::General(error.to_string())))
 }
 
-/// The one implementation of cryptography.
+/// Returns the cryptography provider used for all connections.
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

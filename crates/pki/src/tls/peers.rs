@@ -1,4 +1,4 @@
-//! Connections between nodes: both ends show a certificate of their cluster, and are who they say.
+//! Mutual TLS between nodes: both ends present a certificate of their cluster, and their node identities are verified.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,27 +22,27 @@ use crate::NodeName;
 /// The start of the message of [`PeerRefused::OtherCluster`], which reaches the transport only as text.
 pub const CLUSTERS_DIFFER: &str = "the cluster identities differ";
 
-/// Whether a node that was let in is one of the cluster still.
+/// Returns whether a node is still a member of the cluster.
 pub type Members = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 
-/// Why the other end of a connection is not talked to, though its certificate is signed by an authority of the cluster.
+/// The reason a peer is rejected on the basis of the identity in its certificate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerRefused {
-    /// It is nobody's.
+    /// The certificate does not identify a node.
     #[error(transparent)]
     Name(#[from] crate::NodeNameError),
-    /// Another cluster's.
-    #[error("{CLUSTERS_DIFFER}: the certificate is of `{0}`, which is a node of another cluster")]
+    /// The node belongs to another cluster.
+    #[error("{CLUSTERS_DIFFER}: the certificate belongs to `{0}`, which is a node of another cluster")]
     OtherCluster(String),
-    /// It was removed.
+    /// The node was removed.
     #[error("node {0} is not a member: it was removed")]
     NotMember(NodeId),
-    /// Another node than was to be reached.
-    #[error("node {found} answers where node {expected} was to be")]
+    /// The server is not the expected node.
+    #[error("connected to node {found} instead of node {expected}")]
     OtherNode {
-        /// Who answers.
+        /// The node that responded.
         found: NodeId,
-        /// Who was to.
+        /// The expected node.
         expected: NodeId,
     },
 }
@@ -58,7 +58,7 @@ pub(super) fn accept(credentials: &Credentials, members: Members) -> Result<Serv
     let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&rustls::version::TLS13])?;
     let mut config = builder.with_client_cert_verifier(verifier).with_cert_resolver(Arc::new(credentials.clone()));
     config.alpn_protocols = vec![H2.to_vec()];
-    // A session that is resumed is not asked for its certificate again, and the node may have been removed meanwhile.
+    // A resumed session skips certificate verification, and the node may have been removed since.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)
@@ -75,7 +75,7 @@ pub(super) fn connect(credentials: &Credentials, expected: NodeId) -> Result<Cli
 }
 
 impl Credentials {
-    /// The node of this cluster that a certificate names.
+    /// Returns the node that a certificate names, if it belongs to this cluster.
     fn node_of(&self, certificate: &CertificateDer<'_>) -> Result<NodeId, PeerRefused> {
         let name = NodeName::of_certificate(certificate)?;
         if name.cluster != self.held().papers.name.cluster {
@@ -95,7 +95,7 @@ impl ResolvesClientCert for Credentials {
     }
 }
 
-/// Looks at who calls.
+/// Verifies the certificates of incoming peer connections.
 struct Callers {
     credentials: Credentials,
     members: Members,
@@ -149,7 +149,7 @@ impl fmt::Debug for Callers {
     }
 }
 
-/// Looks at who answers.
+/// Verifies the server's certificate on outgoing peer connections.
 #[derive(Debug)]
 struct Called {
     credentials: Credentials,

@@ -17,7 +17,7 @@ fn now() -> SystemTime {
     SystemTime::now()
 }
 
-/// A cluster whose first node is the founder, and what lets others in.
+/// A cluster whose first node holds the CA and can admit others.
 struct Cluster {
     first: Papers,
 }
@@ -40,7 +40,7 @@ fn everyone() -> Members {
     Arc::new(|_| true)
 }
 
-/// Lets two ends talk until both are content, or one is not.
+/// Runs a handshake until it completes or one end fails.
 fn handshake(client: &Arc<ClientConfig>, server: &Arc<ServerConfig>) -> Result<(), String> {
     let name = ServerName::try_from("127.0.0.1").unwrap();
     let mut client = ClientConnection::new(Arc::clone(client), name).unwrap();
@@ -63,7 +63,7 @@ fn handshake(client: &Arc<ClientConfig>, server: &Arc<ServerConfig>) -> Result<(
     Ok(())
 }
 
-/// One node calls another, which it takes for node `expected`.
+/// Connects one node to another, which it expects to be node `expected`.
 fn call(from: &Papers, to: &Papers, expected: u64, members: Members) -> Result<(), String> {
     let server = Credentials::new(to.clone()).unwrap().accept_peers(members).unwrap();
     let client = Credentials::new(from.clone()).unwrap().connect_peer(NodeId(expected)).unwrap();
@@ -72,7 +72,7 @@ fn call(from: &Papers, to: &Papers, expected: u64, members: Members) -> Result<(
 
 #[track_caller]
 fn assert_refused(result: Result<(), String>, why: &str) {
-    let refused = result.expect_err("it was let through");
+    let refused = result.expect_err("the handshake succeeded");
     assert!(refused.contains(why), "{refused}");
 }
 
@@ -88,7 +88,7 @@ fn nodes_of_a_cluster_talk_to_each_other() {
 fn a_node_of_another_cluster_is_refused_by_either_end() {
     let (ours, theirs) = (Cluster::new(CLUSTER), Cluster::new(ClusterId([2; 16])));
     assert_refused(call(&theirs.admit(2, now()), &ours.first, 1, everyone()), "the cluster identities differ");
-    // Even where somebody has made the two trust the same authority.
+    // Even if both clusters are configured to trust the same CA.
     let mut mixed = ours.first.clone();
     mixed.authorities = [ours.first.authorities.clone(), theirs.first.authorities.clone()].concat();
     let mut stranger = theirs.admit(2, now());
@@ -99,7 +99,7 @@ fn a_node_of_another_cluster_is_refused_by_either_end() {
 }
 
 #[test]
-fn a_node_that_was_removed_is_refused_whatever_its_certificate_says() {
+fn a_removed_node_is_refused_despite_a_valid_certificate() {
     let cluster = Cluster::new(CLUSTER);
     let second = cluster.admit(2, now());
     let removed = Arc::new(AtomicU64::new(0));
@@ -111,19 +111,19 @@ fn a_node_that_was_removed_is_refused_whatever_its_certificate_says() {
     let client = Credentials::new(second).unwrap().connect_peer(NodeId(1)).unwrap();
     handshake(&client, &server).unwrap();
     removed.store(2, Ordering::SeqCst);
-    // By the same ends, which could resume what they had.
+    // Reuse the same configurations, which could resume the earlier session.
     assert_refused(handshake(&client, &server), "node 2 is not a member");
 }
 
 #[test]
-fn who_answers_has_to_be_who_was_called() {
+fn the_server_must_be_the_expected_node() {
     let cluster = Cluster::new(CLUSTER);
     let (second, third) = (cluster.admit(2, now()), cluster.admit(3, now()));
-    assert_refused(call(&second, &third, 1, everyone()), "node 3 answers where node 1 was to be");
+    assert_refused(call(&second, &third, 1, everyone()), "connected to node 3 instead of node 1");
 }
 
 #[test]
-fn a_certificate_counts_from_its_beginning_to_its_end() {
+fn a_certificate_is_accepted_only_within_its_validity_period() {
     let cluster = Cluster::new(CLUSTER);
     let day = Duration::from_hours(24);
     let over = cluster.admit(2, now() - NODE_VALID - day);
@@ -134,7 +134,7 @@ fn a_certificate_counts_from_its_beginning_to_its_end() {
 }
 
 #[test]
-fn who_shows_no_certificate_is_refused() {
+fn a_peer_without_a_certificate_is_refused() {
     let cluster = Cluster::new(CLUSTER);
     let credentials = Credentials::new(cluster.first.clone()).unwrap();
     let server = credentials.accept_peers(everyone()).unwrap();
@@ -143,12 +143,12 @@ fn who_shows_no_certificate_is_refused() {
     client.alpn_protocols = vec![H2.to_vec()];
     let client = Arc::new(client);
     assert_refused(handshake(&client, &server), "sent no certificates");
-    // Clients are asked for none, and see a certificate for the host that they asked for.
+    // Clients need no certificate, and receive one that is valid for the host they connected to.
     handshake(&client, &credentials.accept_clients(&[]).unwrap()).unwrap();
 }
 
 #[test]
-fn nothing_older_than_tls_1_3_is_spoken() {
+fn versions_before_tls_1_3_are_refused() {
     let cluster = Cluster::new(CLUSTER);
     let credentials = Credentials::new(cluster.first).unwrap();
     let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&rustls::version::TLS12]);
@@ -160,32 +160,32 @@ fn nothing_older_than_tls_1_3_is_spoken() {
 }
 
 #[test]
-fn an_authority_is_replaced_while_nodes_talk() {
+fn nodes_keep_connecting_while_the_authority_is_rotated() {
     let cluster = Cluster::new(CLUSTER);
     let (first, second) = (cluster.first.clone(), cluster.admit(2, now()));
     let key: &ClusterKey = &first.cluster_key;
     let old = first.founding.clone().unwrap();
     let new = found(CLUSTER, key, Some(&old), now()).unwrap();
     let both = [old.clone(), new.clone()];
-    // One has heard of the new one, the other has not, and has to be told over this very connection.
+    // Only one node knows the new CA, and the other must learn of it over this connection.
     let renewed = first.renewed(&both, &[], now()).unwrap().unwrap();
     call(&renewed, &second, 2, everyone()).unwrap();
     call(&second, &renewed, 1, everyone()).unwrap();
     let second = second.renewed(&both, &[], now()).unwrap().unwrap();
     call(&renewed, &second, 2, everyone()).unwrap();
     call(&second, &renewed, 1, everyone()).unwrap();
-    // The old one does not count once it is dropped.
+    // The old CA is not trusted once it is dropped.
     let alone = renewed.renewed(&both[1..], &[], now()).unwrap().unwrap();
     call(&second, &alone, 1, everyone()).unwrap();
     assert_refused(call(&cluster.admit(3, now()), &alone, 1, everyone()), "UnknownIssuer");
     assert_eq!(alone.renewed(&both[1..], &[], now()).unwrap(), None, "nothing has changed");
     let late = now() + NODE_VALID;
-    assert!(alone.renewed(&both[1..], &[], late).unwrap().is_some(), "its time is over");
+    assert!(alone.renewed(&both[1..], &[], late).unwrap().is_some(), "the certificate has expired");
     assert!(alone.renewed(&both[1..], &["node.example".to_owned()], now()).unwrap().is_some(), "a host is new");
 }
 
 #[test]
-fn papers_are_read_as_they_were_written_and_are_the_owners_alone() {
+fn credentials_round_trip_and_only_the_owner_can_read_them() {
     use std::os::unix::fs::PermissionsExt;
     let folder = tempfile::tempdir().unwrap();
     assert_eq!(Papers::read(folder.path()).unwrap(), None);
