@@ -1,4 +1,4 @@
-//! All rules together.
+//! Runs all detection rules.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use crate::rule::{BreakGlass, DenialBurst, Dormant, ElevationHours, MassRevocati
 use crate::rules::Rules;
 use crate::seen::{Deed, Denial};
 
-/// How many alerts about denials there are at most. Anybody can have himself denied, and each alert is a write.
+/// The rate limit for alerts about denials. Anyone can cause denials, and each alert is a write.
 const ABOUT_DENIALS: Limit = Limit::new(20, Duration::from_mins(1));
 
-/// Remembers what rules need, and says what they see. Rules that are off are not there.
+/// Holds the state of the enabled rules and returns their alerts.
 #[derive(Debug)]
 pub struct Detector {
     denial_burst: Option<DenialBurst>,
@@ -25,17 +25,17 @@ pub struct Detector {
     about_denials: Count,
 }
 
-/// An alert, and whose it is.
+/// An alert and its tenant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Raised {
-    /// The tenant that it concerns.
+    /// The affected tenant.
     pub tenant: TenantId,
-    /// What was seen.
+    /// The alert.
     pub alert: Alert,
 }
 
 impl Detector {
-    /// Has seen nothing yet.
+    /// Creates a detector with no history.
     pub fn new(rules: &Rules) -> Self {
         Self {
             denial_burst: rules.denial_burst.map(DenialBurst::new),
@@ -49,7 +49,7 @@ impl Detector {
         }
     }
 
-    /// Sees a denial. Where there are very many alerts about denials, the rest comes with the next denials.
+    /// Processes a denial. Alerts above the rate limit are dropped, and are raised again if the denials continue.
     pub fn denied(&mut self, denial: &Denial) -> Vec<Raised> {
         let burst = self.denial_burst.as_mut().and_then(|rule| rule.see(denial));
         let probe = self.probing.as_mut().and_then(|rule| rule.see(denial));
@@ -58,7 +58,7 @@ impl Detector {
         room.map(|alert| Raised { tenant: denial.tenant.clone(), alert }).collect()
     }
 
-    /// Sees a deed.
+    /// Processes an activity event.
     pub fn done(&mut self, deed: &Deed) -> Vec<Raised> {
         let seen = [
             self.mass_revocation.as_mut().and_then(|rule| rule.see(deed)),
@@ -71,12 +71,12 @@ impl Detector {
     }
 }
 
-/// An alert about something that is seen once.
+/// Returns an alert about a single event.
 pub(crate) fn once(rule: AlertRule, subject: &Subject, with: Option<&Object>) -> Alert {
     Alert { rule, subject: subject.clone(), with: with.cloned(), times: 1 }
 }
 
-/// An alert about something that is seen again and again.
+/// Returns an alert about a repeated event.
 pub(crate) fn often(rule: AlertRule, subject: &Subject, times: u64) -> Alert {
     Alert { rule, subject: subject.clone(), with: None, times }
 }
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_denials_leaves_few_alerts_and_hides_nothing_else() {
+    fn a_flood_of_denials_is_rate_limited_and_hides_no_other_alerts() {
         let mut detector = Detector::new(&"denial-burst=1/1m".parse().unwrap());
         let raised = |detector: &mut Detector, at| (0..100).flat_map(|who| detector.denied(&denial(at, who))).count();
         assert_eq!(raised(&mut detector, 0), 20);
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_that_is_off_sees_nothing() {
+    fn a_disabled_rule_raises_no_alerts() {
         let mut detector = Detector::new(&"off".parse().unwrap());
         assert!((0..1_000).all(|at| detector.denied(&denial(at, 0)).is_empty()));
     }

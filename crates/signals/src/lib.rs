@@ -1,10 +1,10 @@
-//! Rules over what is done and what is denied: values in, alerts out.
+//! Detection rules over changes and denials. The crate is pure: events in, alerts out.
 //!
-//! A [`Detector`] is told of denials and of deeds, each with its time, and says what somebody should look at. It remembers a
-//! bounded number of subjects, those that it has seen last, so nobody fills the memory with names.
+//! A [`Detector`] receives timestamped denials and activity events, and returns alerts for an operator to review. It
+//! tracks a bounded number of the most recently seen subjects, so an attacker cannot exhaust memory with names.
 //!
-//! It may see the same again, after a restart or at another node, and then says the same again. Whoever it tells recognises that
-//! by [`Alert`](portcullis_model::Alert)s that are about the same.
+//! After a restart, or on another node, it may see the same events and raise the same alerts again. The receiver
+//! deduplicates [`Alert`](portcullis_model::Alert)s by what they refer to.
 
 mod detector;
 mod limit;

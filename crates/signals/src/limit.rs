@@ -1,4 +1,4 @@
-//! How much is too much: `50/1m`.
+//! Rate thresholds, such as `50/1m`.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -7,24 +7,24 @@ use std::time::Duration;
 
 use portcullis_model::Timestamp;
 
-/// Most that a limit counts to. A detector remembers as many for each subject.
+/// The maximum count of a limit. A detector stores up to this many events per subject.
 const COUNT_MAX: u64 = 1_000;
-/// The longest time within which something is counted.
+/// The maximum window of a limit.
 const WITHIN_MAX: Duration = Duration::from_hours(24);
 
-/// So many within a time are too many.
+/// A threshold: a number of events within a sliding window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
     pub(crate) count: u64,
     within_ms: u64,
 }
 
-/// A text that is no limit.
+/// The text is not a valid limit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no limit: give a count up to {COUNT_MAX} and a time up to a day, such as `50/1m`")]
+#[error("`{0}` is not a valid limit: give a count up to {COUNT_MAX} and a window up to a day, such as `50/1m`")]
 pub struct LimitError(String);
 
-/// What was counted within the time of a limit.
+/// The events within a limit's window.
 #[derive(Debug, Default)]
 pub(crate) struct Count(VecDeque<(Timestamp, u64)>);
 
@@ -33,14 +33,14 @@ impl Limit {
         Self { count, within_ms: within.as_secs() * 1_000 }
     }
 
-    /// Whether something of then still counts.
+    /// Returns whether an event at `then` is still within the window.
     pub(crate) fn covers(self, then: Timestamp, now: Timestamp) -> bool {
         now < then.plus_ms(self.within_ms)
     }
 }
 
 impl Count {
-    /// Counts some more, and says how many there are if they are too many. Then it begins anew.
+    /// Adds events. If the total reaches the limit, returns it and resets the count.
     pub(crate) fn add(&mut self, limit: Limit, at: Timestamp, more: u64) -> Option<u64> {
         self.forget(limit, at);
         self.0.push_back((at, more));
@@ -51,7 +51,7 @@ impl Count {
         })
     }
 
-    /// Counts one more unless there are as many as may be, and says whether it has.
+    /// Adds one event unless the limit has been reached, and returns whether it was added.
     pub(crate) fn has_room(&mut self, limit: Limit, at: Timestamp) -> bool {
         self.forget(limit, at);
         let has_room = (self.0.len() as u64) < limit.count;
@@ -93,25 +93,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_limit_is_named() {
+    fn an_invalid_limit_is_quoted_in_the_error() {
         for bad in ["", "50", "0/1m", "1001/1m", "-1/1m", "50/", "50/0s", "50/25h", "50/soon", "x/1m", "50/1m/2"] {
             let error = bad.parse::<Limit>().unwrap_err().to_string();
-            assert!(error.starts_with(&format!("`{bad}` is no limit")), "{error}");
+            assert!(error.starts_with(&format!("`{bad}` is not a valid limit")), "{error}");
         }
         assert_eq!("50/90s".parse::<Limit>().unwrap().to_string(), "50/1m 30s");
     }
 
     #[test]
-    fn what_is_older_than_the_time_counts_no_more() {
+    fn events_outside_the_window_are_not_counted() {
         let limit = "3/10s".parse().unwrap();
         let mut count = Count::default();
-        // When, how many more, and whether they are too many.
+        // The time, the number of new events, and the total if it reaches the limit.
         for (at, more, expected) in [
             (0, 1, None),
             (5_000, 1, None),
             (10_000, 1, None),
             (14_999, 1, Some(3)),
-            // It has begun anew.
+            // The count was reset.
             (15_000, 2, None),
             (15_000, 7, Some(9)),
         ] {

@@ -1,9 +1,9 @@
-//! What is remembered of those who were seen last.
+//! State for the most recently seen keys.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
 
-/// Something of each of a bounded number. Whoever was not seen for longest is forgotten first.
+/// A bounded map that evicts the least recently used key.
 #[derive(Debug)]
 pub(crate) struct Recent<K, T> {
     most: usize,
@@ -17,7 +17,7 @@ impl<K: Clone + Eq + Hash, T: Default> Recent<K, T> {
         Self { most, turn: 0, known: HashMap::new(), by_turn: BTreeMap::new() }
     }
 
-    /// What is remembered of somebody who is seen now.
+    /// Returns the value for a key, inserting the default if needed, and marks the key as most recently used.
     pub(crate) fn of(&mut self, who: K) -> &mut T {
         self.turn += 1;
         if let Some((before, _)) = self.known.get(&who) {
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_was_not_seen_for_longest_is_forgotten_first() {
+    fn the_least_recently_used_key_is_evicted_first() {
         let mut recent: Recent<&str, u32> = Recent::new(2);
         for (who, seen_before) in [("a", 0), ("b", 0), ("a", 1), ("c", 0), ("a", 2), ("b", 0), ("c", 0)] {
             let times = recent.of(who);

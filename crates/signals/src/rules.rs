@@ -1,4 +1,4 @@
-//! Which rules there are, and how they are set.
+//! The configuration of the detection rules.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,11 +9,11 @@ use serde::{Serialize, Serializer};
 
 use crate::limit::{Limit, LimitError};
 
-/// What turns a rule off, or on.
+/// The values that disable and enable a rule.
 const OFF: &str = "off";
 const ON: &str = "on";
 
-/// The rules in force. The default is quiet where people work as usual.
+/// The active rules. The defaults raise no alerts during normal use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rules {
     pub(crate) denial_burst: Option<Limit>,
@@ -21,27 +21,27 @@ pub struct Rules {
     pub(crate) mass_revocation: Option<Limit>,
     pub(crate) self_expansion: bool,
     pub(crate) break_glass: bool,
-    /// When elevating is nothing to look at. Off to begin with: nobody can guess when others work.
+    /// The hours during which elevation raises no alert. Off by default, because working hours cannot be guessed.
     pub(crate) elevation_hours: Option<Schedule>,
     pub(crate) dormant: Option<Duration>,
 }
 
-/// Why a text sets no rule.
+/// The reason a rule setting is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuleError {
-    /// It names none.
-    #[error("`{0}` sets no rule: give `RULE=VALUE` or `RULE=off`, where the rule is one of {names}", names = AlertRule::ALL.map(AlertRule::name).join(", "))]
+    /// The setting names no known rule.
+    #[error("`{0}` is not a valid rule setting: give `RULE=VALUE` or `RULE=off`, where the rule is one of {names}", names = AlertRule::ALL.map(AlertRule::name).join(", "))]
     Unknown(String),
-    /// The rule counts, and this is no limit.
+    /// The rule takes a limit, and the value is not one.
     #[error("{0}")]
     Limit(AlertRule, #[source] LimitError),
-    /// The rule looks at the time, and this is none.
+    /// The rule takes a schedule, and the value is not one.
     #[error("{0}")]
     Schedule(AlertRule, #[source] ScheduleError),
-    /// The rule asks for how long, and this is no duration.
-    #[error("{0}: `{1}` is no duration: give whole days, such as `90d`")]
+    /// The rule takes a duration, and the value is not one.
+    #[error("{0}: `{1}` is not a valid duration: give whole days, such as `90d`")]
     Duration(AlertRule, String),
-    /// The rule has nothing to be set.
+    /// The rule can only be turned on or off.
     #[error("{0}: `{1}` is neither `on` nor `off`")]
     Switch(AlertRule, String),
 }
@@ -60,12 +60,12 @@ impl Default for Rules {
     }
 }
 
-/// After what time an account counts as forgotten nearly everywhere.
+/// The commonly used inactivity period after which an account is considered dormant.
 const DORMANT: Duration = Duration::from_hours(90 * 24);
 const DAY_S: u64 = 24 * 60 * 60;
 
 impl Rules {
-    /// How many denials of one subject any rule counts; 0 if none asks for denials.
+    /// Returns the largest number of denials per subject that any rule counts, or 0 if no rule uses denials.
     pub fn denials_max(&self) -> u64 {
         let counts = [self.denial_burst, self.probing].into_iter().flatten().map(|limit| limit.count);
         counts.max().unwrap_or_default()
@@ -117,8 +117,8 @@ impl Rules {
     }
 }
 
-/// `denial-burst=100/1m,mass-revocation=off,elevation-hours=0 7 * * MON-FRI/12h`: what it says nothing of stays as it is by default.
-/// `off` alone turns all rules off.
+/// Parses settings such as `denial-burst=100/1m,mass-revocation=off,elevation-hours=0 7 * * MON-FRI/12h`. Rules that
+/// are not mentioned keep their defaults. `off` alone disables all rules.
 impl FromStr for Rules {
     type Err = RuleError;
 
@@ -138,7 +138,7 @@ impl FromStr for Rules {
     }
 }
 
-/// What stands between commas. The days of a schedule do, too, and belong to what is before them.
+/// Splits the text at commas. A part without `=` continues the previous setting, because schedules also contain commas.
 fn settings(text: &str) -> Vec<String> {
     let mut settings: Vec<String> = Vec::new();
     for part in text.split(',') {
@@ -150,7 +150,7 @@ fn settings(text: &str) -> Vec<String> {
     settings
 }
 
-/// All rules as they would be set.
+/// Formats all rules in the syntax that is parsed.
 impl fmt::Display for Rules {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let set = AlertRule::ALL.map(|rule| format!("{rule}={}", self.value(rule)));
@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_defaults_are_those_of_the_documentation() {
+    fn the_defaults_match_the_documentation() {
         let expected = "denial-burst=50/1m,probing=30/10m,mass-revocation=100/10m,self-expansion=on,break-glass=on,\
                         elevation-hours=off,dormant=90d";
         assert_eq!(Rules::default().to_string(), expected);
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_is_in_force_and_the_rest_stays() {
+    fn settings_override_only_their_own_defaults() {
         let set = "elevation-hours = 0 7 * * MON,WED/12h, probing=off,dormant=30d,denial-burst=9/5s";
         let expected = "denial-burst=9/5s,probing=off,mass-revocation=100/10m,self-expansion=on,break-glass=on,\
                         elevation-hours=0 7 * * MON,WED/12h,dormant=30d";
@@ -187,23 +187,24 @@ mod tests {
     }
 
     #[test]
-    fn what_sets_no_rule_is_named_with_the_remedy() {
+    fn an_invalid_setting_is_reported_with_the_remedy() {
         let told = |text: &str| {
             let error = text.parse::<Rules>().unwrap_err();
             let source = std::error::Error::source(&error).map(|source| format!(": {source}")).unwrap_or_default();
             format!("{error}{source}")
         };
         for (bad, expected) in [
-            ("", "`` sets no rule: give `RULE=VALUE` or `RULE=off`, where the rule is one of denial-burst, probing, "),
-            ("denial-burst", "`denial-burst` sets no rule"),
-            ("bursts=50/1m", "`bursts=50/1m` sets no rule"),
-            ("probing=off,dormant", "probing: `off,dormant` is no limit"),
-            ("probing=many", "probing: `many` is no limit: give a count up to 1000 and a time up to a day"),
+            ("", "`` is not a valid rule setting: give `RULE=VALUE` or `RULE=off`, where the rule is one of \
+             denial-burst, "),
+            ("denial-burst", "`denial-burst` is not a valid rule setting"),
+            ("bursts=50/1m", "`bursts=50/1m` is not a valid rule setting"),
+            ("probing=off,dormant", "probing: `off,dormant` is not a valid limit"),
+            ("probing=many", "probing: `many` is not a valid limit: give a count up to 1000 and a window up to a day"),
             ("self-expansion=2/1m", "self-expansion: `2/1m` is neither `on` nor `off`"),
             ("elevation-hours=09:00-17:00", "elevation-hours: `09:00-17:00` is no schedule: "),
-            ("dormant=0s", "dormant: `0s` is no duration"),
-            ("dormant=36h", "dormant: `36h` is no duration"),
-            ("dormant=1h", "dormant: `1h` is no duration: give whole days, such as `90d`"),
+            ("dormant=0s", "dormant: `0s` is not a valid duration"),
+            ("dormant=36h", "dormant: `36h` is not a valid duration"),
+            ("dormant=1h", "dormant: `1h` is not a valid duration: give whole days, such as `90d`"),
         ] {
             assert!(told(bad).starts_with(expected), "{bad}: {}", told(bad));
         }

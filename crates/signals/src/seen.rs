@@ -1,56 +1,56 @@
-//! What rules look at.
+//! The events that rules process.
 
 use portcullis_model::{GrantId, Object, Subject, TenantId, Timestamp};
 
-/// Somebody was denied something.
+/// A denied check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Denial {
-    /// When.
+    /// The time of the check.
     pub at: Timestamp,
-    /// In which tenant.
+    /// The tenant.
     pub tenant: TenantId,
-    /// Who.
+    /// The subject that was denied.
     pub subject: Subject,
-    /// What it was about.
+    /// The resource that was checked.
     pub resource: Object,
 }
 
-/// Somebody has changed something.
+/// An activity event: a change made by a subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deed {
-    /// When.
+    /// The time of the change.
     pub at: Timestamp,
-    /// In which tenant.
+    /// The tenant.
     pub tenant: TenantId,
-    /// Who: the one for whom a service acts, or the caller.
+    /// The subject that a service acted for, or else the caller.
     pub by: Subject,
-    /// What.
+    /// The kind of change.
     pub what: What,
 }
 
-/// What somebody has done, as far as rules ask.
+/// The kinds of change that rules distinguish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum What {
-    /// Revoked so many grants.
+    /// The subject revoked this many grants.
     Revoked(u64),
-    /// Brought about access that was asked for.
+    /// An access request resulted in a grant.
     Elevated {
-        /// The grant that came of it.
+        /// The resulting grant.
         grant: GrantId,
-        /// Who has it.
+        /// The grant's holder.
         whose: Subject,
-        /// From when on.
+        /// The start of the access.
         from: Timestamp,
-        /// Whether it was taken in an emergency.
+        /// Whether it is emergency access.
         is_emergency: bool,
     },
-    /// Given themself more than they had, by this grant, role or group.
+    /// The subject expanded its own access through this grant, role or group.
     Expanded(Object),
-    /// Anything else.
+    /// Any other change.
     Other,
 }
 
-/// A grant as an object, by which alerts name it.
+/// Returns the object that identifies a grant in alerts.
 pub(crate) fn grant(id: &GrantId) -> Object {
     format!("grant:{id}").parse().expect("INVARIANT: the id of a grant is one of an object, too")
 }

@@ -3,7 +3,7 @@ use portcullis_model::{Alert, AlertRule};
 use crate::detector::once;
 use crate::seen::{Deed, What, grant};
 
-/// Somebody has taken emergency access: each time, since each has to be judged.
+/// Detects emergency access. Every use raises an alert, because each must be reviewed.
 #[derive(Debug)]
 pub(crate) struct BreakGlass;
 
@@ -25,7 +25,7 @@ mod tests {
     use crate::rule::seen::deed;
 
     #[test]
-    fn only_an_emergency_is_one() {
+    fn only_emergency_access_raises_an_alert() {
         for (is_emergency, expected) in [(true, "grant:g-1".parse().ok()), (false, None)] {
             let (grant, whose) = ("g-1".parse().unwrap(), "user:olga".parse().unwrap());
             let from = "2026-12-01T09:00:00Z".parse().unwrap();

@@ -6,7 +6,7 @@ use crate::limit::{Count, Limit};
 use crate::recent::Recent;
 use crate::seen::Denial;
 
-/// Somebody is denied again and again, whatever it is: a program that was not told, or somebody who tries.
+/// Detects repeated denials of one subject on any resources, which suggest a misconfigured program or an attack.
 #[derive(Debug)]
 pub(crate) struct DenialBurst {
     limit: Limit,
@@ -31,7 +31,7 @@ mod tests {
     use crate::rule::seen::denial;
 
     #[test]
-    fn each_subject_is_counted_for_itself() {
+    fn each_subject_is_counted_separately() {
         let mut rule = DenialBurst::new("3/1m".parse().unwrap());
         for (at, subject, expected) in [
             (0, "user:eve", None),

@@ -6,11 +6,11 @@ use crate::detector::once;
 use crate::recent::Recent;
 use crate::seen::Deed;
 
-/// Of how many subjects it is remembered when they last did something. A time is small.
+/// The number of subjects whose last activity is tracked. Each takes only a timestamp.
 const SUBJECTS_MAX: usize = 100_000;
 
-/// Somebody changes something who had not for very long: an account that nobody watches any more. Whoever is seen for the first
-/// time is new, as far as anybody can tell.
+/// Detects a change by a subject that has been inactive for a long time, which suggests an unattended account. A
+/// subject seen for the first time is treated as new.
 #[derive(Debug)]
 pub(crate) struct Dormant {
     after_ms: u64,
@@ -35,7 +35,7 @@ mod tests {
     use crate::seen::What;
 
     #[test]
-    fn whoever_comes_back_after_long_is_seen_once() {
+    fn a_dormant_subject_raises_one_alert_when_it_returns() {
         let mut rule = Dormant::new(Duration::from_hours(90 * 24));
         for (at, by, expected) in [
             ("2026-01-01T09:00:00Z", "user:bob", false),

@@ -3,7 +3,7 @@ use portcullis_model::{Alert, AlertRule, Schedule};
 use crate::detector::once;
 use crate::seen::{Deed, What, grant};
 
-/// Somebody elevates outside of the hours that people work: it counts when the access begins.
+/// Detects elevated access that starts outside working hours.
 #[derive(Debug)]
 pub(crate) struct ElevationHours(pub(crate) Schedule);
 
@@ -21,7 +21,7 @@ mod tests {
     use crate::rule::seen::deed;
 
     #[test]
-    fn it_counts_when_the_access_begins() {
+    fn the_start_time_of_the_access_decides() {
         let rule = ElevationHours("0 7 * * MON-FRI/12h".parse().unwrap());
         // 2026-12-18 is a Friday.
         for (from, expected) in [

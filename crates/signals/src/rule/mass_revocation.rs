@@ -6,7 +6,8 @@ use crate::limit::{Count, Limit};
 use crate::recent::Recent;
 use crate::seen::{Deed, What};
 
-/// Somebody revokes many grants: a mistake, or somebody who locks others out. Grants that end by themselves do not count.
+/// Detects one subject revoking many grants, which suggests a mistake or an attempt to lock others out. Expired grants
+/// are not counted.
 #[derive(Debug)]
 pub(crate) struct MassRevocation {
     limit: Limit,
@@ -31,7 +32,7 @@ mod tests {
     use crate::rule::seen::deed;
 
     #[test]
-    fn grants_count_and_not_calls() {
+    fn grants_are_counted_and_not_calls() {
         let mut rule = MassRevocation::new("100/10m".parse().unwrap());
         for (at, what, expected) in [
             ("2026-12-01T09:00:00Z", What::Revoked(60), None),

@@ -18,13 +18,13 @@ pub(crate) use self_expansion::SelfExpansion;
 
 use portcullis_model::{Subject, TenantId};
 
-/// Somebody in a tenant.
+/// A subject within a tenant.
 type Who = (TenantId, Subject);
 
-/// How many subjects a rule remembers.
+/// The number of subjects that a rule tracks.
 const SUBJECTS_MAX: usize = 10_000;
 
-/// What tests see.
+/// Builds events for tests.
 #[cfg(test)]
 mod seen {
     use portcullis_model::{TenantId, Timestamp};

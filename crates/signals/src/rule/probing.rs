@@ -8,11 +8,12 @@ use crate::limit::Limit;
 use crate::recent::Recent;
 use crate::seen::Denial;
 
-/// Somebody is denied one object after the other, however slowly: they look for what is open.
+/// Detects denials of one subject on many distinct objects, even at a low rate, which suggest a search for accessible
+/// ones.
 #[derive(Debug)]
 pub(crate) struct Probing {
     limit: Limit,
-    /// Each object once, by when it was last denied.
+    /// The distinct objects, ordered by their latest denial.
     denied: Recent<Who, VecDeque<(Timestamp, Object)>>,
 }
 
@@ -40,14 +41,14 @@ mod tests {
     use crate::rule::seen::denial;
 
     #[test]
-    fn the_same_object_counts_once() {
+    fn the_same_object_is_counted_once() {
         let mut rule = Probing::new("3/1m".parse().unwrap());
         for (at, resource, expected) in [
             (0, "document:a", None),
             (1, "document:b", None),
             (2, "document:b", None),
             (59_999, "document:b", None),
-            // The first is over.
+            // The first denial has left the window.
             (60_000, "document:c", None),
             (60_001, "folder:a", Some(3)),
             (60_002, "folder:b", None),

@@ -3,8 +3,8 @@ use portcullis_model::{Alert, AlertRule};
 use crate::detector::once;
 use crate::seen::{Deed, What};
 
-/// Somebody gives themself more than they had: a grant, a permission of a role that they have, or a group that has grants. What
-/// comes of a request is none of it.
+/// Detects a subject expanding its own access: through a grant, a permission added to one of its roles, or a group that
+/// has grants. Access obtained through a request is excluded.
 #[derive(Debug)]
 pub(crate) struct SelfExpansion;
 
@@ -22,7 +22,7 @@ mod tests {
     use crate::rule::seen::deed;
 
     #[test]
-    fn each_role_and_grant_is_an_alert_of_its_own() {
+    fn each_role_and_grant_raises_its_own_alert() {
         let see = |what| SelfExpansion.see(&deed("2026-12-01T09:00:00Z", "user:admin", what));
         for with in ["role:editor", "grant:g-1"] {
             let alert = see(What::Expanded(with.parse().unwrap())).unwrap();
