@@ -30,7 +30,7 @@ impl Bandwidth {
         *self.state() = State { mbit, busy_until: BTreeMap::new() };
     }
 
-    /// How many of `bytes` one write may send.
+    /// Returns how many of `bytes` one write may send.
     pub(crate) fn segment(&self, bytes: usize) -> usize {
         if self.state().mbit.is_some() { bytes.min(SEGMENT_BYTES) } else { bytes }
     }
@@ -49,7 +49,7 @@ impl Bandwidth {
     }
 }
 
-/// How long a link needs for so many bytes.
+/// Returns the time to transmit `bytes` over a link.
 pub fn transmission(bytes: usize, mbit: u32) -> Duration {
     Duration::from_nanos(bytes as u64 * 8_000 / u64::from(mbit))
 }

@@ -52,16 +52,16 @@ pub struct Link {
 /// Relationships that are written to a tenant of their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Import {
-    /// Distinguishes it from other imports of the run.
+    /// Distinguishes this import from the others in the run.
     pub number: u64,
-    /// How many writes it takes.
+    /// The number of writes.
     pub writes: u64,
-    /// How many relationships each holds.
+    /// The number of relationships in each write.
     pub relationships: usize,
 }
 
 impl Import {
-    /// Its size in the log.
+    /// Returns the import's size in the log.
     pub fn bytes(self) -> usize {
         usize::try_from(self.writes).expect("INVARIANT: an import fits in memory")
             * self.relationships

@@ -1,31 +1,32 @@
-//! Is a history possible if every check sees every write that was acknowledged before it, anywhere?
+//! Checks that a history is possible if every check sees every write that was acknowledged before it on any node.
 //!
-//! For each grant: no allow once a revocation has returned, no denial between the return of the grant and the first call to
-//! revoke it, and no way back: what one answer has shown, every answer that was asked for later shows. A grant for a time may begin
-//! late and end early, by as much as clocks may be wrong, and is never allowed outside of its time.
+//! For each grant, there must be no allow after a revocation has returned, and no denial between the return of the
+//! grant and the first call to revoke it. Reads must also be monotonic: a change that one check has observed is
+//! observed by every check invoked later. A time-limited grant may start late and end early by the clock error bound,
+//! but is never allowed outside its window.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::history::{Asked, Call, History, Key, Outcome, Window};
 
-/// An answer that must not have been given.
+/// A decision that must not have been returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// What is wrong.
+    /// A description of the violation.
     pub what: String,
-    /// The calls that contradict each other; the wrong answer is the last.
+    /// The calls that contradict each other. The incorrect one is last.
     pub calls: Vec<Call>,
 }
 
-/// How close it was.
+/// How close a history came to a violation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Margin {
-    /// The shortest time between the call of a check that was answered by an allow and the return of a revocation behind it.
+    /// The shortest time from the invocation of an allowed check to the return of a later revocation.
     pub smallest: Option<Duration>,
 }
 
-/// Everything that is wrong with a history.
+/// Returns all violations in a history, and its margin.
 pub fn check(history: &History) -> (Vec<Violation>, Margin) {
     let mut by_key: BTreeMap<Key, Vec<&Call>> = BTreeMap::new();
     for call in &history.calls {
@@ -47,11 +48,11 @@ fn check_grant(calls: &[&Call], violations: &mut Vec<Violation>, margin: &mut Ma
     let window =
         calls.iter().find_map(|call| if let Asked::GrantTimed(window) = call.asked { Some(window) } else { None });
     let revoked = done(Asked::Revoke).min_by_key(|call| call.returned);
-    // One whose outcome is not known may take effect from its call on, and one that failed never does.
+    // A revocation with an unknown outcome may take effect any time after its invocation. A failed one never does.
     let revoking = writes(Asked::Revoke).filter(|call| call.outcome != Outcome::Nothing).map(|call| call.invoked).min();
 
     let answers: Vec<&Call> = calls.iter().copied().filter(|call| allowed(call).is_some()).collect();
-    // The earliest answer that had seen the grant, and the earliest that had seen it gone.
+    // The earliest check that observed the grant, and the earliest that observed its removal.
     let shows = |call: &&&Call, allow: bool| allowed(call) == Some(allow);
     let shown_granted = answers.iter().filter(|call| shows(call, true)).min_by_key(|call| call.returned);
     let first = [granted, shown_granted.copied()].into_iter().flatten().filter_map(|call| call.returned).min();
@@ -94,7 +95,7 @@ fn check_grant(calls: &[&Call], violations: &mut Vec<Violation>, margin: &mut Ma
         }
     }
     for answer in answers.iter().filter(is_plain).filter(|call| shows(call, false)) {
-        // What ends by itself may be denied once it has begun.
+        // A time-limited grant may be denied at any time, since it may start late and end early.
         if window.is_some() || revoking.is_some_and(|revoking| answer.returned >= Some(revoking)) {
             continue;
         }
@@ -107,7 +108,7 @@ fn check_grant(calls: &[&Call], violations: &mut Vec<Violation>, margin: &mut Ma
     }
 }
 
-/// Whether a check was answered by an allow; `None` if it was not, or if it is no check.
+/// Returns whether a check was allowed; `None` if the call returned no decision or is not a check.
 fn allowed(call: &Call) -> Option<bool> {
     match call.outcome {
         Outcome::Allow(_) => Some(true),
@@ -124,7 +125,7 @@ mod tests {
     const ALLOW: Outcome = Outcome::Allow(By::Lease);
     const DENY: Outcome = Outcome::Deny(By::Lease);
 
-    /// Calls by what is asked, when it is asked and answered, in milliseconds, and what comes of it.
+    /// Returns the violations in calls given as operation, invocation and return times in milliseconds, and outcome.
     fn found(calls: &[(Asked, u64, u64, Outcome)]) -> Vec<String> {
         let mut history = History::default();
         for (asked, invoked, returned, outcome) in calls {
@@ -138,7 +139,7 @@ mod tests {
     const REVOKE: (Asked, u64, u64, Outcome) = (Asked::Revoke, 50, 60, Outcome::Done);
 
     #[test]
-    fn what_is_possible_passes() {
+    fn valid_histories_pass() {
         let check = Asked::Check;
         assert!(
             found(&[GRANT, REVOKE, (check, 20, 21, ALLOW), (check, 60, 61, ALLOW), (check, 61, 62, DENY)]).is_empty()
@@ -172,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_granted_early_may_be_denied_until_it_was_shown() {
+    fn a_quorum_acknowledged_grant_may_be_denied_until_it_is_observed() {
         let (check, early) = (Asked::Check, (Asked::GrantEarly, 0, 10, Outcome::Done));
         assert!(found(&[early, (check, 20, 21, DENY), (check, 22, 23, ALLOW)]).is_empty());
         let back = [early, (check, 20, 21, ALLOW), (check, 22, 23, DENY)];
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_granted_for_a_time_is_allowed_within_it_and_never_again() {
+    fn a_timed_grant_is_allowed_only_within_its_window_and_never_after_it_ends() {
         let (check, timed) = (Asked::Check, Asked::GrantTimed(Window { start_ms: 20, end_ms: 50 }));
         let granted = (timed, 0, 5, Outcome::Done);
         let within =

@@ -1,4 +1,4 @@
-//! Those who ask: at every node, by its own functions, as its listener would.
+//! Simulated clients. They run on every node and call its functions directly, as its listener would.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,14 +20,14 @@ use crate::world::{Phase, World};
 
 /// How long a client waits for a write.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(8);
-/// How long it waits for a check.
+/// How long a client waits for a check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-/// How far ahead a timed grant may begin, and how long it lasts, in milliseconds. That is longer than wall clocks may take from
-/// it at both ends.
+/// How far ahead a timed grant may start, and how long it lasts, in milliseconds. It lasts longer than the wall clock
+/// error can remove from both ends.
 const START_MS_MAX: u64 = 2_000;
 const LASTS_MS: std::ops::RangeInclusive<u64> = 4_500..=9_000;
-/// How often a client tries a write again, if there is one of which it is not known what came of it. Most of them were asked for at
-/// another node.
+/// The probability that a client retries a write with an unknown outcome, if there is one. Most such writes were first
+/// sent to another node.
 const TRIES_AGAIN: f64 = 0.1;
 /// The longest pause between two calls.
 const PAUSE_MS_MAX: u64 = 40;
@@ -40,13 +40,13 @@ pub(crate) fn start(world: &Arc<World>, host: &Arc<Host>, node: &Arc<Node>, seed
     }
 }
 
-/// Asks a node one thing.
+/// Sends one request to a node.
 pub(crate) fn ask(world: &Arc<World>, host: &Arc<Host>, node: &Arc<Node>, key: Key, asked: Asked) {
     let client = Client { world: Arc::clone(world), host: Arc::clone(host), node: Arc::clone(node) };
     tokio::spawn(async move { client.call(key, asked).await });
 }
 
-/// Checks a grant by a node's lease, if that can be done at once: without waiting for time to pass, or for anybody.
+/// Checks a grant under a node's lease, if that completes immediately, without waiting for a timer or another node.
 pub fn check_at_once(node: &Arc<Node>, key: Key) -> Option<bool> {
     let (tenant, question) = (TenantId::default_tenant(), question(key));
     let checked =
@@ -55,20 +55,20 @@ pub fn check_at_once(node: &Arc<Node>, key: Key) -> Option<bool> {
     (served.by == ServedBy::Lease).then_some(answer.decision == Decision::Allow)
 }
 
-/// Changes how long leases last and who may hold them, as an administrator would by way of this node. It may fail.
+/// Changes the lease length or roster through this node, as an administrator would. Failure is ignored.
 pub(crate) fn configure(node: &Arc<Node>, change: ConfigureLeases) {
     let node = Arc::clone(node);
     let draft = Draft { tenant: TenantId::system(), ..draft(Action::ConfigureLeases(change)) };
     tokio::spawn(async move { node.write(draft, Instant::now() + WRITE_TIMEOUT).await });
 }
 
-/// Has a learner vote. It may fail.
+/// Promotes a learner to voter. Failure is ignored.
 pub(crate) fn promote(node: &Arc<Node>, id: u64) {
     let node = Arc::clone(node);
     tokio::spawn(async move { node.promote(NodeId(id), Instant::now() + WRITE_TIMEOUT).await });
 }
 
-/// Has a node removed for good. It may fail.
+/// Removes a node permanently. Failure is ignored.
 pub(crate) fn remove(node: &Arc<Node>, id: u64) {
     let node = Arc::clone(node);
     tokio::spawn(async move { node.remove(NodeId(id), Instant::now() + WRITE_TIMEOUT).await });
@@ -144,7 +144,7 @@ impl Client {
         }
     }
 
-    /// Grants and revokes through this node, and sees both.
+    /// Grants and revokes through this node, and checks that both take effect.
     async fn prove(&self) {
         let key = self.world.new_grant();
         let steps = [Asked::Grant, Asked::Check, Asked::Revoke, Asked::Check];
@@ -162,7 +162,7 @@ impl Client {
         self.world.proved(self.host.id);
     }
 
-    /// Asks the node, and notes what came of it.
+    /// Calls the node and records the outcome.
     async fn call(&self, key: Key, asked: Asked) -> Outcome {
         let place = self.world.call(self.host.id, key, asked);
         let outcome = match asked {
@@ -174,7 +174,7 @@ impl Client {
             Asked::CheckClosed => self.check(key, Freshness::FailClosed).await,
         };
         if self.host.trap.is_dead() {
-            // Whoever asked was never answered.
+            // The machine has crashed, so the caller never gets a reply.
             return std::future::pending().await;
         }
         if outcome == Outcome::Unknown && has_key(key) && asked.is_write() {
@@ -187,7 +187,7 @@ impl Client {
     async fn write(&self, key: Key, action: Action, ack: Ack) -> Outcome {
         let verb = if matches!(action, Action::RevokeGrants(_)) { "revoke" } else { "grant" };
         let mut draft = Draft { ack, ..draft(action) };
-        // Half of the writes have a key, as those of the client library do, by which they are tried again.
+        // Half of the writes have an idempotency key, like those of the client library, so that they can be retried.
         draft.idempotency_key = has_key(key).then(|| parsed(&format!("{verb}-{}", key.0)));
         match self.node.write(draft, Instant::now() + WRITE_TIMEOUT).await {
             Ok(written) => {
@@ -230,12 +230,12 @@ impl Client {
     }
 }
 
-/// Whether what is written about a grant has a key by which it can be tried again.
+/// Whether the writes for a grant have an idempotency key.
 fn has_key(key: Key) -> bool {
     key.0.is_multiple_of(2)
 }
 
-/// A write of an administrator.
+/// Returns a write request from an administrator.
 pub(crate) fn draft(action: Action) -> Draft {
     Draft {
         tenant: TenantId::default_tenant(),
@@ -248,24 +248,24 @@ pub(crate) fn draft(action: Action) -> Draft {
     }
 }
 
-/// Makes the role that is granted.
+/// Returns the action that creates the granted role.
 pub(crate) fn role() -> Action {
     Action::CreateRole { id: parsed("viewer"), permissions: [parsed("document#view")].into(), inherits: [].into() }
 }
 
-/// The question that a grant is the answer to.
+/// Returns the check request that a grant allows.
 pub(crate) fn question(key: Key) -> Question {
     Question { subject: subject(key), permission: parsed("view"), resource: scope(key), context: Context::default() }
 }
 
-/// Makes a grant.
+/// Returns the action that creates a grant.
 pub(crate) fn grant(key: Key) -> Action {
     let id = Some(grant_id(key));
     let (subject, scope) = (subject(key), scope(key));
     Action::CreateGrant { id, subject, role: parsed("viewer"), scope, start: None, end: End::Never }
 }
 
-/// Makes a grant for a time.
+/// Returns the action that creates a time-limited grant.
 fn grant_within(key: Key, window: Window) -> Action {
     let (start, end) = (Some(Clocks::true_wall(window.start_ms)), End::At(Clocks::true_wall(window.end_ms)));
     match grant(key) {
@@ -276,7 +276,7 @@ fn grant_within(key: Key, window: Window) -> Action {
     }
 }
 
-/// The id of a grant.
+/// Returns a grant's ID.
 pub(crate) fn grant_id(key: Key) -> GrantId {
     parsed(&format!("g-{}", key.0))
 }

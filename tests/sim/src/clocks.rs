@@ -1,4 +1,5 @@
-//! The clocks of a simulated machine: they start anywhere, run at rates of their own, are steered, jump, and stand still.
+//! The clocks of a simulated machine. They have arbitrary offsets and their own rates, and can be slewed, stepped and
+//! stopped.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -8,10 +9,10 @@ use portcullis_model::Timestamp;
 
 use crate::time::Truth;
 
-/// How far two machines may run apart is one per cent, so each may be off by half of that, and a little less.
+/// Two machines may drift apart by one percent, so each may be off by slightly less than half of that.
 pub const PPM_MAX: i64 = 4_900;
 
-/// What a wall clock that is right shows when the simulation begins, in milliseconds since 1970.
+/// The true wall time at the start of the simulation, in milliseconds since 1970.
 const WALL_MS: i64 = 1_700_000_000_000;
 
 /// One of the clocks.
@@ -27,12 +28,12 @@ pub enum Hand {
     Wall,
 }
 
-/// How long a machine stood still, by its own clocks.
+/// The kind of pause, which determines the clocks that keep running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stood {
-    /// The process was stopped: all clocks went on.
+    /// The process was stopped: all clocks kept running.
     Process,
-    /// The machine was suspended: only `CLOCK_BOOTTIME` and the wall clock went on.
+    /// The machine was suspended: only `CLOCK_BOOTTIME` and the wall clock kept running.
     Machine,
 }
 
@@ -44,17 +45,17 @@ pub struct Clocks {
 
 #[derive(Clone, Copy)]
 struct State {
-    /// When the hands were as in `hands`.
+    /// The true time at which the clocks had the values in `hands`.
     anchor: Duration,
-    /// Nanoseconds of each hand, in the order of [`Hand`].
+    /// Each clock's value in nanoseconds, in the order of [`Hand`].
     hands: [i128; 4],
-    /// How much faster than true time each hand runs, in parts per million.
+    /// How much faster than true time each clock runs, in parts per million.
     ppm: [i64; 4],
     stands: bool,
 }
 
 impl Clocks {
-    /// Clocks that are off by `offset` and run faster than true time by `ppm`.
+    /// Creates clocks that are offset by `offset` and run faster than true time by `ppm`.
     pub fn new(truth: Arc<Truth>, offset: Duration, ppm: i64) -> Arc<Self> {
         let start = |base: Duration| i128::try_from(base.as_nanos()).expect("INVARIANT: it is small");
         let hands = [start(offset * 3), start(offset * 2), start(offset), i128::from(WALL_MS) * 1_000_000];
@@ -62,49 +63,49 @@ impl Clocks {
         Arc::new(Self { truth, state: Mutex::new(state) })
     }
 
-    /// What a wall clock that is right shows so many milliseconds after the simulation began.
+    /// Returns the true wall time `now_ms` milliseconds after the start of the simulation.
     pub fn true_wall(now_ms: u64) -> Timestamp {
         Timestamp(WALL_MS).plus_ms(now_ms)
     }
 
-    /// Sets the wall clock, so that it is off by so many milliseconds.
+    /// Sets the wall clock so that its error is `off_ms` milliseconds.
     pub fn set_wall(&self, off_ms: i64) {
         let now = i128::try_from(self.truth.now().as_nanos()).expect("INVARIANT: it is small");
         self.at_present().hands[Hand::Wall as usize] = now + i128::from(WALL_MS + off_ms) * 1_000_000;
     }
 
-    /// Changes how fast all hands run.
+    /// Changes the rate of all clocks.
     pub fn run_at(&self, ppm: i64) {
         let mut state = self.at_present();
         state.ppm = [ppm; 4];
     }
 
-    /// Changes how fast `CLOCK_MONOTONIC` runs, as a clock daemon may.
+    /// Changes the rate of `CLOCK_MONOTONIC`, as a time daemon may.
     pub fn steer(&self, ppm: i64) {
         let mut state = self.at_present();
         state.ppm[Hand::Monotonic as usize] = state.ppm[Hand::Raw as usize] + ppm;
     }
 
-    /// Moves one hand.
+    /// Steps one clock.
     pub fn jump(&self, hand: Hand, by_ms: i64) {
         let mut state = self.at_present();
         let hand = &mut state.hands[hand as usize];
         *hand = (*hand + i128::from(by_ms) * 1_000_000).max(0);
     }
 
-    /// Moves all hands that measure elapsed time.
+    /// Steps all elapsed-time clocks.
     pub fn jump_all(&self, by_ms: i64) {
         for hand in [Hand::Boot, Hand::Raw, Hand::Monotonic] {
             self.jump(hand, by_ms);
         }
     }
 
-    /// Whoever reads the clocks sees them stand still until [`Clocks::go_on`].
+    /// Freezes the clock readings until [`Clocks::go_on`].
     pub fn stand_still(&self) {
         self.at_present().stands = true;
     }
 
-    /// The clocks go on, and show for how long they stood still what the machine would.
+    /// Resumes the clocks. Each includes the pause only if it would on a real machine.
     pub fn go_on(&self, stood: Stood) {
         let mut state = self.state();
         let still = state.hands;
@@ -121,7 +122,7 @@ impl Clocks {
         self.state.lock().expect("INVARIANT: nothing panics while holding the clocks")
     }
 
-    /// The state with its hands as they are now.
+    /// Returns the state, advanced to the current time.
     fn at_present(&self) -> MutexGuard<'_, State> {
         let now = self.truth.now();
         let mut state = self.state();
@@ -167,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn hands_run_at_their_rates() {
+    fn clocks_run_at_their_rates() {
         let (truth, clocks) = clocks(4_000);
         let start = clocks.read();
         truth.begin_step(SECOND);
@@ -179,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_suspended_machine_knows_it_by_one_clock() {
+    fn only_the_boot_clock_measures_a_suspension() {
         let (truth, clocks) = clocks(0);
         let start = clocks.read();
         clocks.stand_still();
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn hands_jump() {
+    fn clocks_can_be_stepped() {
         let (_, clocks) = clocks(0);
         let start = clocks.read();
         clocks.jump_all(-500);

@@ -1,4 +1,4 @@
-//! What a run has covered. One that has covered too little proves nothing, and is rejected.
+//! Coverage counters for a run. A run that covers too little proves nothing and is rejected.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,43 +8,43 @@ use crate::fault::LOST;
 use crate::history::{Asked, By, History, Key, Outcome};
 use crate::nemesis::Nemesis;
 
-/// What was covered, in numbers.
+/// The coverage counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
     /// Grants that were acknowledged.
     pub granted: u64,
     /// Revocations that were acknowledged.
     pub revoked: u64,
-    /// Writes whose outcome is not known.
+    /// Writes with an unknown outcome.
     pub unknown: u64,
-    /// Allows by a lease.
+    /// Allows served under a lease.
     pub allowed: u64,
-    /// Denials by a lease.
+    /// Denials served under a lease.
     pub denied: u64,
-    /// Answers that waited for what was under way.
+    /// Checks that waited for pending writes.
     pub waited: u64,
-    /// Answers of nodes without a lease.
+    /// Checks served by nodes without a lease.
     pub led: u64,
-    /// Checks that were not answered.
+    /// Checks that returned no decision.
     pub unanswered: u64,
-    /// Grants with a start and an end that were acknowledged.
+    /// Time-limited grants that were acknowledged.
     pub timed: u64,
-    /// Allows of such grants.
+    /// Allows of time-limited grants.
     pub allowed_in_time: u64,
     /// Snapshots that were installed.
     pub snapshots: u64,
-    /// Machines that lost their power, and with it some of their state that was not synced.
+    /// Power losses that discarded unsynced state.
     pub powerless: u64,
-    /// Faults.
+    /// Faults injected.
     pub faults: u64,
-    /// Faults that met the leader.
+    /// Faults that hit the leader.
     pub met_leader: u64,
-    /// Faults that met a holder of a lease.
+    /// Faults that hit a lease holder.
     pub met_holder: u64,
 }
 
 impl Coverage {
-    /// What a history covers.
+    /// Computes a history's coverage.
     pub fn of(history: &History, nemesis: &Nemesis, snapshots: u64) -> Self {
         let powerless = history.events.iter().filter(|(_, event)| event.contains(LOST)).count() as u64;
         let mut covered = Self { snapshots, powerless, ..Self::default() };
@@ -77,13 +77,13 @@ impl Coverage {
         covered
     }
 
-    /// The counts as one line that [`Coverage::parse`] reads.
+    /// Formats the counters as one line for [`Coverage::parse`].
     pub fn numbers(&self) -> String {
         let mut copy = *self;
         copy.counts().map(|count| count.to_string()).join(" ")
     }
 
-    /// Reads what [`Coverage::numbers`] has written; `None` if it is something else.
+    /// Parses the output of [`Coverage::numbers`]; `None` if it is malformed.
     pub fn parse(numbers: &str) -> Option<Self> {
         let mut covered = Self::default();
         let mut words = numbers.split(' ');
@@ -130,21 +130,21 @@ impl Coverage {
         ]
     }
 
-    /// What is missing for so many runs to prove anything.
+    /// Describes each counter that is too low for this number of runs.
     pub fn missing(&self, runs: u64) -> Vec<String> {
-        // In ten runs.
+        // The minimums per ten runs.
         let least = [
             ("revocations that were acknowledged", self.revoked, 300),
             ("allows by a lease", self.allowed, 1_500),
             ("denials by a lease", self.denied, 1_500),
-            ("allows of grants for a time", self.allowed_in_time, 300),
+            ("allows of time-limited grants", self.allowed_in_time, 300),
             ("snapshots that were installed", self.snapshots, 5),
-            ("states that lost their ends", self.powerless, 8),
-            ("faults that met the leader", self.met_leader, 10),
-            ("faults that met a holder", self.met_holder, 20),
+            ("power losses that discarded state", self.powerless, 8),
+            ("faults that hit the leader", self.met_leader, 10),
+            ("faults that hit a holder", self.met_holder, 20),
         ];
         let missing = least.into_iter().filter(|(_, count, least)| count * 10 < least * runs);
-        missing.map(|(what, count, least)| format!("{count} {what}, and {} are the least", least * runs / 10)).collect()
+        missing.map(|(what, count, least)| format!("{count} {what}, but at least {} are required", least * runs / 10)).collect()
     }
 }
 
@@ -163,9 +163,9 @@ impl fmt::Display for Coverage {
         write!(f, "{allowed} allows and {denied} denials by lease, {waited} waited, {led} by the leader, ")?;
         write!(f, "{unanswered} unanswered; ")?;
         let Self { timed, allowed_in_time, snapshots, powerless, .. } = self;
-        write!(f, "{timed} grants for a time, allowed {allowed_in_time} times; {snapshots} snapshots installed; ")?;
-        write!(f, "{powerless} states lost their ends; ")?;
+        write!(f, "{timed} time-limited grants, allowed {allowed_in_time} times; {snapshots} snapshots installed; ")?;
+        write!(f, "{powerless} power losses discarded state; ")?;
         let Self { faults, met_leader, met_holder, .. } = self;
-        write!(f, "{faults} faults, {met_leader} met the leader, {met_holder} a holder")
+        write!(f, "{faults} faults, {met_leader} hit the leader, {met_holder} a holder")
     }
 }

@@ -1,18 +1,19 @@
-//! The disk of a simulated machine: how long a sync of the log takes, and what is left when the machine dies.
+//! The disk of a simulated machine: how long a log sync takes, and what survives a crash.
 //!
-//! The files are real, in a folder in memory that is gone after the run. What is modelled:
+//! The files are real, in an in-memory directory that is removed after the run. The model covers the following:
 //!
-//! - A machine that dies leaves the files as they are at that very moment, copied byte by byte while the databases are open
-//!   ([`Disk::freeze`]): nothing is closed in order. What the node does later never reaches them.
-//! - An operation on the log whose turn has not come when the machine dies is lost. One whose sync is under way may be there as a
-//!   whole, in part or not at all: its journal is cut anywhere within what that sync writes ([`Disk::tear_sync`]). What was synced
-//!   survives.
-//! - The state is written without syncs, but for snapshots, so its journal is cut anywhere behind the last of them
-//!   ([`Disk::lose_power`]). Parts before the cut are never missing, as in a file that only grows.
+//! - A crash leaves the files exactly as they are at that moment. They are copied while the databases are open
+//!   ([`Disk::freeze`]), so nothing is closed cleanly, and the node's later writes never reach the copy.
+//! - A log operation that has not started at the time of the crash is lost. One whose sync is in progress may survive
+//!   fully, partly or not at all: the write-ahead log is truncated anywhere within what that sync writes
+//!   ([`Disk::tear_sync`]). Synced data survives.
+//! - The state is written without syncs, except for snapshots, so its write-ahead log is truncated anywhere after the
+//!   last sync ([`Disk::lose_power`]). Data before that point is never missing, as in an append-only file.
 //!
-//! What is not: names of files are on disk as soon as they are given, tables and manifests as soon as they are written, and a slot of
-//! `ACKED` is never torn. `crates/storage` has tests for those. RocksDB's own environment in memory (`Env::mem_env`) would not do
-//! better: its binding has no way to drop what was not synced, and the node reads and renames some of the files itself.
+//! The model does not cover the following: file names are durable as soon as they are created, tables and manifests as
+//! soon as they are written, and a slot of `ACKED` is never torn. `crates/storage` has tests for those cases. RocksDB's
+//! in-memory environment (`Env::mem_env`) would be no better: its binding cannot drop unsynced data, and the node reads
+//! and renames some of the files itself.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -26,7 +27,7 @@ use rand::{Rng, SeedableRng};
 use crate::time::pass;
 use crate::trap::Trap;
 
-/// The longest that a sync takes unless the disk is slow.
+/// The maximum duration of a sync, unless the disk is slowed down.
 const SYNC_MS_MAX: u64 = 2;
 
 /// A disk.
@@ -37,23 +38,23 @@ pub struct Disk {
 struct State {
     dice: StdRng,
     sync_ms_max: u64,
-    /// The journal of the log that is being synced, and how long it was before.
+    /// The write-ahead log file that is being synced, and its length before the sync.
     syncing: Option<(PathBuf, u64)>,
 }
 
 impl Disk {
-    /// A disk whose syncs take times drawn from a seed.
+    /// Creates a disk whose sync times are drawn from a seed.
     pub fn new(seed: u64) -> Arc<Self> {
         let state = State { dice: StdRng::seed_from_u64(seed), sync_ms_max: SYNC_MS_MAX, syncing: None };
         Arc::new(Self { state: Mutex::new(state) })
     }
 
-    /// Makes syncs take up to so many milliseconds; `None` is as usual.
+    /// Makes syncs take up to `ms_max` milliseconds; `None` restores the default.
     pub fn slow_down(&self, ms_max: Option<u64>) {
         self.state().sync_ms_max = ms_max.unwrap_or(SYNC_MS_MAX);
     }
 
-    /// Has a log written by tasks of the host that calls, each after the time of a sync.
+    /// Returns a log writer that runs each write as a task of the calling host, after a simulated sync delay.
     pub fn writing(self: &Arc<Self>, trap: &Arc<Trap>) -> Writing {
         let (disk, trap) = (Arc::clone(self), Arc::clone(trap));
         Writing::Turns(Arc::new(move |turn| {
@@ -67,25 +68,25 @@ impl Disk {
         }))
     }
 
-    /// Notes how long the journal of the log is before a sync.
+    /// Records the length of the log store's write-ahead log before a sync.
     pub(crate) fn begins_sync(&self, folder: &Path) {
         self.state().syncing = newest_journal(&folder.join("log").join("entries"));
     }
 
-    /// Keeps what is on the disk now, for [`Disk::thaw`].
+    /// Saves an image of the current disk contents for [`Disk::thaw`].
     pub(crate) fn freeze(folder: &Path) {
         let image = image(folder);
         loop {
             let before = listing(folder);
             remove(&image);
-            // Threads of RocksDB may remove files meanwhile that are not needed any more; then it is done again.
+            // RocksDB's background threads may delete obsolete files during the copy, in which case it is repeated.
             if copy(folder, &image).is_ok() && listing(folder) == before {
                 return;
             }
         }
     }
 
-    /// Cuts off some of what the log was writing when the machine died, in what was kept.
+    /// Truncates, in the saved image, part of what the log was writing at the time of the crash.
     pub(crate) fn tear_sync(&self, folder: &Path) {
         let mut state = self.state();
         let Some((journal, before)) = state.syncing.take() else { return };
@@ -97,16 +98,17 @@ impl Disk {
         }
     }
 
-    /// Has what was kept take the place of what the folder has come to hold since, once nothing runs on it.
+    /// Replaces the directory with the saved image. The node must no longer be running.
     pub(crate) fn thaw(folder: &Path) {
         remove(folder);
         fs::rename(image(folder), folder).expect("INVARIANT: what is on the disk was kept");
     }
 
-    /// Cuts off some of the journal of the state, as a power loss may, once nothing runs on it. Returns how many bytes were lost, if any.
+    /// Truncates the state's write-ahead log, as a power loss may. The node must no longer be running. Returns the
+    /// number of bytes lost, if any.
     ///
-    /// The newest journal holds nothing that was synced: RocksDB begins another one when a database is opened, frozen or
-    /// received.
+    /// The newest write-ahead log file contains no synced data, because RocksDB starts a new one when a database is
+    /// opened, checkpointed or received.
     pub fn lose_power(&self, state: &Path) -> Option<u64> {
         let generation = fs::read_to_string(state.join("GENERATION")).ok()?;
         let (journal, bytes) = newest_journal(&state.join(format!("gen-{}", generation.trim())))?;
@@ -126,7 +128,7 @@ impl Disk {
     }
 }
 
-/// The newest journal of a database, and how long it is.
+/// Returns a database's newest write-ahead log file and its length.
 fn newest_journal(database: &Path) -> Option<(PathBuf, u64)> {
     let files = fs::read_dir(database).ok()?.filter_map(|file| Some(file.ok()?.path()));
     let newest = files.filter(|path| path.extension() == Some("log".as_ref())).max()?;
@@ -149,7 +151,7 @@ fn remove(folder: &Path) {
     }
 }
 
-/// Every file and its length.
+/// Lists every file with its length.
 fn listing(folder: &Path) -> Vec<(PathBuf, u64)> {
     let mut found = Vec::new();
     let mut folders = vec![folder.to_owned()];
@@ -174,7 +176,7 @@ fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
         if file.metadata()?.is_dir() {
             copy(&from, &to)?;
         } else if from.extension() == Some("sst".as_ref()) {
-            // Tables never change.
+            // Table files are immutable.
             fs::hard_link(from, to)?;
         } else {
             fs::copy(from, to)?;

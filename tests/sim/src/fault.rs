@@ -1,4 +1,4 @@
-//! Faults: what they do to the simulation, and how it is undone.
+//! The faults that can be injected into the simulation, and how each is undone.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,55 +13,56 @@ use crate::host::{Order, name};
 use crate::trap::Deed;
 use crate::world::World;
 
-/// What the event says of a machine whose power loss took something.
+/// Identifies the event for a power loss that discarded data.
 pub const LOST: &str = "has lost";
 
-/// Something that goes wrong.
+/// An injected fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// A node is cut off, both ways. What is under way is lost.
+    /// Partitions a node in both directions. Messages in flight are lost.
     Isolate(u64),
-    /// A node hears nothing and is heard.
+    /// A node can send but not receive.
     Deafen(u64),
-    /// A node hears and is not heard.
+    /// A node can receive but not send.
     Mute(u64),
-    /// Two nodes are cut off from each other.
+    /// Partitions two nodes from each other.
     Split(u64, u64),
-    /// What is said to and by a node arrives late, all at once.
+    /// Messages to and from a node are held, then delivered all at once.
     Hold(u64),
-    /// A node dies, and is started again at the end. What its disk had not synced is lost.
+    /// A node crashes, losing its unsynced data, and restarts when the fault ends.
     Crash(u64),
-    /// Something happens to a node when it passes a point, if it does before the end: a machine that died is started again then.
+    /// Triggers an action if a node passes a failpoint before the fault ends. A machine that crashed restarts when the
+    /// fault ends.
     At(u64, Point, Deed, u64),
-    /// A node is stopped in order, and started again at the end.
+    /// A node shuts down gracefully, and restarts when the fault ends.
     Stop(u64),
-    /// A process is stopped, or its machine suspended: it does nothing, and finds time gone when it goes on.
+    /// A process is stopped or its machine is suspended. It does nothing, and time has passed when it resumes.
     Suspend(u64, Stood),
-    /// One hand of a node's clocks jumps by so many milliseconds.
+    /// One of a node's clocks steps by this many milliseconds.
     Jump(u64, Hand, i64),
-    /// A node's wall clock is set, so that it is off by so many milliseconds.
+    /// A node's wall clock is set so that its error is this many milliseconds.
     SetWall(u64, i64),
-    /// All hands that measure elapsed time jump back, by so many milliseconds.
+    /// All of a node's elapsed-time clocks step back by this many milliseconds.
     JumpBack(u64, i64),
     /// A node's clocks run at another rate, in parts per million.
     Rate(u64, i64),
-    /// A clock daemon steers a node's `CLOCK_MONOTONIC`, in parts per million.
+    /// A time daemon slews a node's `CLOCK_MONOTONIC`, in parts per million.
     Steer(u64, i64),
-    /// Syncs take up to so many milliseconds.
+    /// Syncs take up to this many milliseconds.
     SlowDisk(u64, u64),
-    /// A node is asked to hand over leadership.
+    /// A node is asked to transfer leadership.
     Transfer(u64),
-    /// A learner is let vote, if it is one.
+    /// A node is promoted to voter, if it is a learner.
     Promote(u64),
-    /// A node is removed for good.
+    /// A node is removed permanently.
     Remove(u64),
-    /// The length of leases is changed by way of a node, to so many milliseconds.
+    /// The lease length is set to this many milliseconds through a node.
     Length(u64, u64),
-    /// A node may hold no leases, until the end.
+    /// A node is removed from the roster until the fault ends.
     Unroster(u64),
 }
 
-/// What a fault does to what nodes say to each other.
+/// A fault's effect on the messages between nodes.
 enum Way {
     CutOff(u64),
     CutTo(u64),
@@ -71,7 +72,7 @@ enum Way {
 }
 
 impl Fault {
-    /// The node that it is aimed at.
+    /// Returns the target node.
     pub fn node(self) -> u64 {
         match self {
             Self::Isolate(node)
@@ -97,7 +98,7 @@ impl Fault {
         }
     }
 
-    /// Whether it loses what one node says to another.
+    /// Whether the fault drops the messages from one node to another.
     pub fn cuts(self, from: u64, to: u64) -> bool {
         match self.on_the_way() {
             Some(Way::CutOff(node)) => node == from || node == to,
@@ -108,7 +109,7 @@ impl Fault {
         }
     }
 
-    /// Whether it has what two nodes say to each other wait.
+    /// Whether the fault holds the messages between two nodes.
     pub fn holds(self, one: u64, other: u64) -> bool {
         matches!(self.on_the_way(), Some(Way::Held(node)) if node == one || node == other)
     }
@@ -137,7 +138,7 @@ impl Fault {
         }
     }
 
-    /// Makes it happen, but for what it does to the network.
+    /// Injects the fault, except for its effect on the network.
     pub fn begin(self, sim: &mut turmoil::Sim<'_>, world: &Arc<World>) {
         let host = &world.hosts[&self.node()];
         match self {
@@ -162,7 +163,7 @@ impl Fault {
             Self::Promote(node) => host.order(Order::Promote(node)),
             Self::Remove(node) => {
                 world.remove(node);
-                // Whoever goes is in no position to ask for it.
+                // The removed node cannot request its own removal.
                 world.hosts[&world.members()[0]].order(Order::Remove(node));
             }
             Self::Length(_, ms) => {
@@ -178,7 +179,7 @@ impl Fault {
         }
     }
 
-    /// Undoes it, where it does not pass by itself.
+    /// Undoes the fault, unless it ends by itself.
     pub fn end(self, sim: &mut turmoil::Sim<'_>, world: &Arc<World>) {
         let host = &world.hosts[&self.node()];
         match self {
@@ -196,7 +197,7 @@ impl Fault {
             Self::SlowDisk(..) => host.disk.slow_down(None),
             Self::Steer(..) => host.clocks.steer(0),
             Self::Unroster(_) => host.order(Order::Configure(roster(Roster::Everyone))),
-            // The network is not its affair, and a clock that has jumped stays where it is.
+            // The network is handled elsewhere, and a stepped clock is not set back.
             Self::Isolate(_)
             | Self::Deafen(_)
             | Self::Mute(_)
@@ -214,7 +215,7 @@ impl Fault {
     }
 }
 
-/// Takes a machine that has died out of the simulation.
+/// Removes a crashed machine from the simulation.
 pub(crate) fn bury(sim: &mut turmoil::Sim<'_>, world: &Arc<World>, node: u64) {
     sim.crash(name(node));
     if let Some(lost) = world.hosts[&node].lose_power() {

@@ -1,4 +1,4 @@
-//! The nodes of a simulation become a cluster, as an operator would have them become one.
+//! Forms a cluster from the simulated nodes, as an operator would.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +15,12 @@ use crate::network::PEER_PORT;
 use crate::time::pass;
 use crate::world::{Phase, World};
 
-/// How long one step may take before it is tried again.
+/// The timeout for one step before it is retried.
 const STEP: Duration = Duration::from_secs(2);
-/// How often it is looked whether there is a cluster to join.
+/// The polling interval while waiting for a cluster to join.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// Has a node take part in making the cluster, if there is none yet.
+/// Makes a node take part in forming the cluster, if it is not yet formed.
 pub(crate) fn take_part(world: &Arc<World>, host: &Arc<Host>, node: &Arc<Node>) {
     if world.phase() != Phase::Forming {
         return;
@@ -57,13 +57,13 @@ async fn lead(world: &World, node: &Node) {
         };
         let joined = node.join(newcomer, deadline()).await;
         joined.expect("a new node is let in");
-        // From here on it may answer, and the next can only be let in once it does.
+        // The new node may reply from here on, and the next one can join only after it does.
         world.formed_as(cluster);
     }
     world.formed_as(cluster);
     for id in 2..=world.shape.voters {
         while !votes(node, id) {
-            // Only one change can be under way, and a node that has not caught up is refused.
+            // Only one change can be in progress, and a node that has not caught up is refused.
             let _ = node.promote(NodeId(id), deadline()).await;
             pass(LOOK_EVERY).await;
         }

@@ -1,41 +1,41 @@
-//! What was asked of which node when, and what came of it, by true time.
+//! The history of a run: each call to a node and its outcome, in true time.
 
 use std::fmt;
 use std::time::Duration;
 
-/// One grant, by its number. Every grant is of a subject and a scope of its own, so that an allow has one reason, and it is
+/// Identifies one grant. Each grant has its own subject and scope, so that an allow has exactly one cause. It is
 /// granted once and revoked once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(pub u64);
 
-/// When a grant holds, by true time, in milliseconds since the simulation began.
+/// A grant's validity period in true time, in milliseconds since the start of the simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
-    /// From when.
+    /// The start.
     pub start_ms: u64,
-    /// Until when.
+    /// The end.
     pub end_ms: u64,
 }
 
-/// A question to a node.
+/// An operation on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Asked {
-    /// Grant.
+    /// Creates the grant.
     Grant,
-    /// Grant, and be answered once it cannot be lost; nodes may deny for a moment what it allows.
+    /// Creates the grant with a quorum acknowledgement. Nodes may briefly still deny what it allows.
     GrantEarly,
-    /// Grant from a time on, until another. It is not revoked.
+    /// Creates a time-limited grant, which is never revoked.
     GrantTimed(Window),
-    /// Revoke.
+    /// Revokes the grant.
     Revoke,
-    /// May the subject of the grant do what it is for? Linearizable.
+    /// A linearizable check of the access that the grant gives.
     Check,
-    /// The same, where what is being changed counts as no.
+    /// The same check in fail-closed mode, which denies if a pending write affects the result.
     CheckClosed,
 }
 
 impl Asked {
-    /// Whether it changes something.
+    /// Whether the operation is a write.
     pub fn is_write(self) -> bool {
         match self {
             Self::Grant | Self::GrantEarly | Self::GrantTimed(_) | Self::Revoke => true,
@@ -44,88 +44,88 @@ impl Asked {
     }
 }
 
-/// What came of it.
+/// The outcome of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Nothing was heard, so anything may have.
+    /// No result arrived, so the operation may or may not have taken effect.
     Unknown,
-    /// It was carried out.
+    /// The write was applied.
     Done,
-    /// It was not carried out.
+    /// The write was not applied.
     Nothing,
-    /// Yes.
+    /// The check was allowed.
     Allow(By),
-    /// No.
+    /// The check was denied.
     Deny(By),
 }
 
-/// What made an answer fresh.
+/// The source of a decision's freshness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum By {
-    /// The lease of the node.
+    /// The node's lease.
     Lease,
-    /// The lease, after waiting.
+    /// The node's lease, after waiting for pending writes.
     Waiting,
-    /// The leader.
+    /// A read index from the leader.
     Leader,
 }
 
 /// A call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// Of which node it was asked.
+    /// The node that was called.
     pub node: u64,
-    /// About what.
+    /// The grant concerned.
     pub key: Key,
-    /// What was asked.
+    /// The operation.
     pub asked: Asked,
-    /// When.
+    /// The invocation time.
     pub invoked: Duration,
-    /// When it was answered; `None` if it never was.
+    /// The return time; `None` if the call never returned.
     pub returned: Option<Duration>,
-    /// What came of it.
+    /// The outcome.
     pub outcome: Outcome,
 }
 
-/// Everything that happened, in the order in which it began.
+/// All calls and events, in the order in which they began.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     /// The calls.
     pub calls: Vec<Call>,
-    /// What the simulation did, and when.
+    /// The simulation's own actions, with their times.
     pub events: Vec<(Duration, String)>,
 }
 
 impl History {
-    /// Notes that a call begins; the place is where its outcome goes.
+    /// Records the start of a call, and returns the index for recording its outcome.
     pub fn begin(&mut self, node: u64, key: Key, asked: Asked, now: Duration) -> usize {
         self.calls.push(Call { node, key, asked, invoked: now, returned: None, outcome: Outcome::Unknown });
         self.calls.len() - 1
     }
 
-    /// Notes what came of a call.
+    /// Records a call's outcome.
     pub fn end(&mut self, place: usize, outcome: Outcome, now: Duration) {
         let call = &mut self.calls[place];
         call.returned = Some(now);
         call.outcome = outcome;
     }
 
-    /// A number that differs between histories that do.
+    /// Returns a hash of the history.
     pub fn digest(&self) -> u64 {
         let told = self.calls.iter().map(Call::to_string).chain(self.events.iter().map(|event| format!("{event:?}")));
-        // FNV-1a: it is the same in every process.
+        // FNV-1a gives the same hash in every process.
         told.flat_map(String::into_bytes)
             .fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
     }
 
-    /// Notes an event.
+    /// Records an event.
     pub fn event(&mut self, now: Duration, text: impl Into<String>) {
         self.events.push((now, text.into()));
     }
 }
 
 impl Call {
-    /// How long it took.
+    /// Returns the call's duration, if it returned.
     pub fn took(&self) -> Option<Duration> {
         self.returned?.checked_sub(self.invoked)
     }

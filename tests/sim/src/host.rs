@@ -1,4 +1,4 @@
-//! One simulated machine, and the real node on it.
+//! A simulated machine that runs the real node.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -26,36 +26,36 @@ use crate::trap::Trap;
 use crate::world::World;
 use crate::{client, formation, watcher};
 
-/// How far a wall clock may be wrong. By its rate alone it never is in a run, and the nemesis sets it no further off than leaves
-/// room for that.
+/// The wall clock error bound. Drift alone never exceeds it within a run, and the nemesis leaves room for drift when it
+/// sets a clock.
 const CLOCK_ERROR_MS: u64 = 1_500;
-/// How long the past can be read: less than a run, so that history goes while faults happen.
+/// The history retention. It is shorter than a run, so that compaction happens during faults.
 const HISTORY_RETENTION: Duration = Duration::from_secs(5);
-/// How much of the log and of the state is written before it is merged into tables: more than a run writes, since when that
-/// happens depends on numbers that RocksDB draws.
+/// The write buffer size of the log and the state. It exceeds what a run writes, because the timing of a flush depends
+/// on RocksDB's own random numbers.
 const BUFFER_BYTES: usize = 8 * 1_024 * 1_024;
-/// How much is set aside for a journal: little, because the files are in memory, and to set it aside at each start took more than half
-/// of a run.
+/// The space preallocated for a write-ahead log. It is small because the files are in memory, where a large
+/// preallocation at each start takes more than half of the run time.
 const JOURNAL_BYTES: u64 = 64 * 1_024;
-/// How long a leader that stops waits for another to take over.
+/// How long a stopping leader waits for another to take over.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a host is told to do.
+/// A command for a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// Have leadership handed to another voter, or to this one.
+    /// Transfers leadership to the given voter, or to any other if none is given.
     Transfer(Option<u64>),
-    /// Stop in order.
+    /// Shuts down gracefully.
     Stop,
-    /// Have its node asked this.
+    /// Sends this operation to the host's node.
     Ask(Key, Asked),
-    /// Have a learner vote.
+    /// Promotes a learner to voter.
     Promote(u64),
-    /// Have a node removed for good.
+    /// Removes a node permanently.
     Remove(u64),
-    /// Have leases changed through its node.
+    /// Changes the lease configuration through the host's node.
     Configure(ConfigureLeases),
-    /// Import relationships through its node.
+    /// Imports relationships through the host's node.
     Import(Import),
 }
 
@@ -67,7 +67,7 @@ pub struct Host {
     pub clocks: Arc<Clocks>,
     /// Its disk.
     pub disk: Arc<Disk>,
-    /// The points that its node passes.
+    /// Its node's failpoint hook.
     pub trap: Arc<Trap>,
     /// How many messages its node has sent to others.
     pub sent: AtomicU64,
@@ -80,11 +80,11 @@ pub struct Host {
     starts: AtomicU64,
     node: Mutex<Weak<Node>>,
     orders: Mutex<VecDeque<Order>>,
-    /// Whether the process is stopped: nothing is asked of it meanwhile.
+    /// Whether the process is stopped, during which clients do not call it.
     suspended: AtomicBool,
 }
 
-/// Randomness from a seed.
+/// A seeded random number generator.
 struct Dice(Mutex<StdRng>);
 
 impl Entropy for Dice {
@@ -96,7 +96,7 @@ impl Entropy for Dice {
 }
 
 impl Host {
-    /// A machine that was never started.
+    /// Creates a machine that has not yet been started.
     pub fn new(id: u64, folder: PathBuf, clocks: Arc<Clocks>, seed: u64) -> Arc<Self> {
         let disk = Disk::new(seed ^ 0xD15C);
         Arc::new(Self {
@@ -116,17 +116,17 @@ impl Host {
         })
     }
 
-    /// Its name in the network.
+    /// Returns the host name.
     pub fn name(&self) -> String {
         name(self.id)
     }
 
-    /// The node, while it runs.
+    /// Returns the node, while it is running.
     pub fn node(&self) -> Option<Arc<Node>> {
         self.node.lock().expect("INVARIANT: nothing panics while holding the node").upgrade()
     }
 
-    /// Tells it to do something.
+    /// Queues a command.
     pub fn order(&self, order: Order) {
         self.orders.lock().expect("INVARIANT: nothing panics while holding the orders").push_back(order);
     }
@@ -141,19 +141,20 @@ impl Host {
         self.suspended.store(suspended, Ordering::Relaxed);
     }
 
-    /// Its disk comes to hold what it held when the machine died, without what a power loss may take, once nothing runs on it. Returns
-    /// how many bytes of the state were lost, if any.
+    /// Restores the disk as of the crash, minus what a power loss may discard. The node must no longer be running.
+    /// Returns the number of state bytes lost, if any.
     pub fn lose_power(&self) -> Option<u64> {
         Disk::thaw(&self.folder);
         self.disk.lose_power(&self.folder.join("state"))
     }
 
-    /// All of its state is gone, which is the most that a power loss can take before the first snapshot. Nothing may run on it.
+    /// Deletes the whole state, which is the most that a power loss can discard before the first snapshot. The node
+    /// must not be running.
     pub fn lose_state(&self) -> std::io::Result<()> {
         std::fs::remove_dir_all(self.folder.join("state"))
     }
 
-    /// How many snapshots it has installed.
+    /// Returns the number of snapshots that the node has installed.
     pub fn snapshots(&self) -> u64 {
         let generation = std::fs::read_to_string(self.folder.join("state").join("GENERATION"));
         generation.ok().and_then(|text| text.trim().parse().ok()).map_or(0, |generation: u64| generation - 1)
@@ -163,7 +164,7 @@ impl Host {
         self.orders.lock().expect("INVARIANT: nothing panics while holding the orders").pop_front()
     }
 
-    /// Starts the machine: the node, its listener for others, and those who ask it. Ends when it is told to stop.
+    /// Runs the machine: the node, its peer listener and its clients. Returns when it is ordered to stop.
     pub async fn run(self: Arc<Self>, world: Arc<World>) -> turmoil::Result {
         self.trap.revive();
         let start = self.starts.fetch_add(1, Ordering::Relaxed);
@@ -197,7 +198,7 @@ impl Host {
                 match self.take_order() {
                     Some(Order::Stop) => return,
                     Some(Order::Transfer(to)) => {
-                        // It may fail: there may be nobody to hand it to.
+                        // The transfer may fail if there is no suitable voter.
                         let _ = node.transfer_leader(to.map(NodeId), Instant::now() + DRAIN_TIMEOUT).await;
                     }
                     Some(Order::Ask(key, asked)) => client::ask(&world, &self, &node, key, asked),
@@ -212,7 +213,7 @@ impl Host {
         tokio::select! {
             biased;
             why = node.failed() => {
-                // One that was removed hears so, and ends in order.
+                // A removed node learns of its removal and shuts down gracefully.
                 if world.removed() != Some(self.id) || self.trap.failed_at().is_some() {
                     return self.ended(why.into()).await;
                 }
@@ -221,13 +222,14 @@ impl Host {
         }
         node.drain(DRAIN_TIMEOUT).await;
         stop.send_replace(true);
-        // Connections of others may stay open; they are cut off.
+        // Peers may keep their connections open; those are dropped after the timeout.
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, serving).await;
         node.stop().await;
         Ok(())
     }
 
-    /// The node has ended by itself. It may only where something has failed on purpose; then the machine is as good as dead.
+    /// Handles a node that exited by itself. That is allowed only after an injected failure, and is then treated as a
+    /// crash.
     async fn ended(&self, why: Box<dyn std::error::Error>) -> turmoil::Result {
         if !self.trap.is_dead() {
             let Some(point) = self.trap.failed_at() else {
@@ -247,7 +249,7 @@ impl Host {
             client: format!("{}:{}", self.name(), PEER_PORT + 1),
             max_clock_error_ms: CLOCK_ERROR_MS,
             clock_sync: ClockSync::Ignore,
-            // Where no clients are, something is measured, with nothing beside it.
+            // A run without clients is a measurement, so it has no background compaction.
             active_version_max: None,
             history_retention: if world.shape.clients > 0 { HISTORY_RETENTION } else { Duration::MAX },
             disk_reserve_bytes: 0,
@@ -266,7 +268,7 @@ impl Host {
     }
 }
 
-/// The name of a node's host in the network.
+/// Returns a node's host name.
 pub fn name(id: u64) -> String {
     format!("node-{id}")
 }

@@ -1,28 +1,29 @@
-//! What arrives for a call that the serving end has ended already is kept from it.
+//! Hides late data frames from the server if it has already reset their stream.
 //!
-//! The crate `h2` ignores such data for a second and complains of it afterwards. That second is one of the system's clock, and `hyper`
-//! has no setting for it, so a slow machine would send a packet that a fast one does not, and the run would go another way.
+//! The `h2` crate ignores such data for one second and responds with an error after that. It measures that second by
+//! the system clock, and `hyper` has no setting for it, so a slow machine would send a packet that a fast one does not
+//! and the run would diverge.
 //!
-//! Such a frame is given a type that nobody knows, and is ignored for that (RFC 9113, 4.1). What it took of its connection's window is
-//! not given back: the rest of one call, of some megabytes.
+//! Such a frame is rewritten to an unknown type, which the receiver must ignore (RFC 9113, 4.1). Its share of the
+//! connection's flow-control window is not returned; that is the remainder of one call, out of several megabytes.
 
 use std::collections::{BTreeSet, VecDeque};
 
-/// What a caller sends before its first frame.
+/// The HTTP/2 connection preface that a client sends before its first frame.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// A frame begins with three bytes of length, its type, its flags, and four bytes that name its stream.
+/// A frame header has three bytes of length, a type, flags, and four bytes of stream ID.
 const HEAD_BYTES: usize = 9;
 const TYPE_AT: usize = 3;
 const DATA: u8 = 0;
 const RST_STREAM: u8 = 3;
 const UNKNOWN: u8 = 0xff;
 
-/// Follows both directions of a connection at its serving end.
+/// Tracks the frames in both directions at the server end of a connection.
 pub(crate) struct Sieve {
     incoming: Frames,
     outgoing: Frames,
     ended: BTreeSet<u32>,
-    /// What has arrived and may be read.
+    /// The filtered incoming bytes, ready to be read.
     pub(crate) sifted: VecDeque<u8>,
 }
 
@@ -57,12 +58,12 @@ impl Sieve {
     }
 }
 
-/// Where one direction stands among its frames.
+/// The frame parser for one direction.
 #[derive(Default)]
 struct Frames {
-    /// Bytes until the next head.
+    /// The bytes until the next frame header.
     rest: usize,
-    /// What has come of that head.
+    /// The part of that header received so far.
     begun: Vec<u8>,
 }
 
@@ -72,7 +73,7 @@ enum Piece<'a> {
 }
 
 impl Frames {
-    /// Takes the next piece off `bytes`; none once they are used up.
+    /// Takes the next piece from `bytes`; `None` once they are used up.
     fn next<'a>(&mut self, bytes: &mut &'a [u8]) -> Option<Piece<'a>> {
         if self.rest > 0 {
             let payload = bytes.split_off(..self.rest.min(bytes.len())).filter(|payload| !payload.is_empty())?;
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn only_data_of_calls_that_were_ended_is_hidden_however_it_is_cut() {
+    fn only_data_on_reset_streams_is_hidden_however_the_bytes_are_split() {
         let sent = [frame(DATA, 1, 20), frame(RST_STREAM, 3, 4)].concat();
         let incoming = |late| {
             [PREFACE.to_vec(), frame(late, 3, 11), frame(DATA, 1, 5), frame(late, 3, 0), frame(RST_STREAM, 3, 4)]

@@ -1,14 +1,15 @@
-//! The real node in a simulated world: the code that production runs, over a simulated network, clocks and disks, in one
-//! thread, with everything that is drawn at random drawn from one seed. A seed replays a run exactly.
+//! Deterministic simulation of the real node. Production code runs in one thread over a simulated network, clocks and
+//! disks, with all randomness drawn from one seed. A seed replays a run exactly.
 //!
-//! What is simulated is behind the seams that the crates have: connections ([`network`]), clocks ([`clocks`]), randomness
-//! and the syncs of the log ([`host`], [`disk`]). The runtime is turmoil's: hosts take turns, a millisecond each.
+//! The simulation plugs into the crates' own interfaces for connections ([`network`]), clocks ([`clocks`]), randomness
+//! and log syncs ([`host`], [`disk`]). It uses turmoil's runtime, in which hosts run in turn for one millisecond each.
 //!
-//! Faults come from outside ([`fault`]), and at the points that a node passes ([`trap`]). One seed in ten checks liveness on slow
+//! Faults are injected from outside ([`fault`]) and at failpoints ([`trap`]). One seed in ten checks liveness on slow
 //! links instead ([`bulk`]).
 //!
-//! What is left out: of what a power loss may do to files only lost ends are covered ([`disk`]); clients call the node itself and
-//! not its listener, so the last look at an answer before it leaves (`crates/server/src/emission.rs`) is not.
+//! Two things are not covered. A power loss only truncates files ([`disk`]). Clients call the node directly and not
+//! through its listener, so the revalidation of a response before it is sent (`crates/server/src/emission.rs`) is not
+//! exercised.
 
 pub mod bandwidth;
 pub mod bulk;

@@ -1,24 +1,24 @@
-//! What the faults that last at the same time do to the network. Of each pair of nodes it is decided anew, because one fault
-//! may end while another lasts: a process that is stopped must not be heard because its neighbour goes on.
+//! The combined effect of concurrent faults on the network. Each link's state is recomputed from all active faults,
+//! because one may end while another continues: a stopped process must stay silent when its peer resumes.
 
 use std::collections::BTreeMap;
 
 use crate::fault::Fault;
 use crate::host::name;
 
-/// What happens to messages between two nodes.
+/// The state of the link between two nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Link {
-    /// They arrive.
+    /// Messages are delivered.
     #[default]
     Whole,
-    /// They wait.
+    /// Messages are held.
     Held,
-    /// They are lost, both ways.
+    /// Messages are dropped in both directions.
     Cut,
-    /// They are lost from the first to the second.
+    /// Messages from the first node to the second are dropped.
     CutThere,
-    /// They are lost from the second to the first.
+    /// Messages from the second node to the first are dropped.
     CutBack,
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    /// Has the network be as the faults say that last.
+    /// Updates the network to match the active faults.
     pub(crate) fn follow(
         &mut self,
         sim: &mut turmoil::Sim<'_>,
@@ -80,7 +80,7 @@ mod tests {
     use crate::clocks::Stood;
 
     #[test]
-    fn a_fault_that_ends_leaves_those_that_last() {
+    fn ending_one_fault_leaves_the_others_in_effect() {
         let stopped = Fault::Suspend(2, Stood::Process);
         assert_eq!(link(2, 3, &[stopped, Fault::Suspend(3, Stood::Machine)]), Link::Held);
         assert_eq!(link(2, 3, &[stopped]), Link::Held);

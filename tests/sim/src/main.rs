@@ -1,4 +1,4 @@
-//! Runs seeds of the simulation, each in a process of its own: what a process did before must not reach into a run.
+//! Runs simulation seeds, each in its own process so that no state leaks from one run into the next.
 
 mod mutants;
 mod sweep;
@@ -13,36 +13,36 @@ use portcullis_sim::run::{Report, run};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
-/// A node makes and drops many small values, which the system's allocator is slow at.
+/// A node allocates and frees many small values, which is slow with the system allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Runs the real node in a simulated world, and looks for answers that must not be given.
+/// Runs the real node in a deterministic simulation and checks for incorrect decisions.
 #[derive(Debug, Parser)]
 #[command(name = "sim")]
 struct Flags {
-    /// Run this seed, and tell what happened.
+    /// Run this seed and print what happened.
     #[arg(long, conflicts_with_all = ["seeds", "from"])]
     seed: Option<u64>,
     /// Measure how long revocations take between regions, and print tables.
     #[arg(long, conflicts_with_all = ["seed", "seeds", "from"])]
     regions: bool,
-    /// Break rules of leases, one after another, and look whether it is noticed.
+    /// Enable lease mutants one at a time and check that each is detected.
     #[arg(long, conflicts_with_all = ["seed", "seeds", "from", "regions"])]
     mutants: bool,
-    /// Break this rule of leases, by its name.
+    /// Enable the lease mutant with this name.
     #[arg(long, requires = "seed")]
     fault: Option<String>,
     /// How many seeds to run.
     #[arg(long, default_value_t = 60)]
     seeds: u64,
-    /// Run more of them until so many seconds have passed.
+    /// Keep running more seeds until this many seconds have passed.
     #[arg(long, default_value_t = 0, conflicts_with = "seed")]
     budget: u64,
-    /// The first of them.
+    /// The first seed.
     #[arg(long, default_value_t = 1)]
     from: u64,
-    /// For how many simulated seconds faults happen.
+    /// The number of simulated seconds during which faults are injected.
     #[arg(long, default_value_t = 30)]
     seconds: u64,
     /// Log what matches this filter, such as `info`, to standard error.
@@ -72,7 +72,7 @@ fn main() -> Result<ExitCode> {
     Ok(if report.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Has log lines begin with simulated time.
+/// Prefixes log lines with the simulated time.
 struct Simulated;
 
 impl FormatTime for Simulated {
@@ -81,7 +81,7 @@ impl FormatTime for Simulated {
     }
 }
 
-/// Tells what happened in a run. The last lines are the same for every replay.
+/// Prints the report of a run. The last lines are the same for every replay.
 fn tell(report: &Report) {
     let Report { seed, shape, history, violations, margin, coverage, passed, agreed, lasted } = report;
     for (at, event) in &history.events {
@@ -97,7 +97,7 @@ fn tell(report: &Report) {
     println!("seed {seed}: {voters} voters and {learners} learners, up to {way_ms_max} ms apart, {lasted:?} simulated");
     println!("{coverage}");
     if let Some(margin) = margin.smallest {
-        println!("closest allow: asked {margin:?} before its revocation returned");
+        println!("closest allow: invoked {margin:?} before its revocation returned");
     }
     println!("revision {} is {} on every node; history {:016x}", agreed.0, agreed.1, history.digest());
     println!("{}{}", sweep::COUNTS, coverage.numbers());

@@ -1,5 +1,5 @@
-//! Rules of leases that are broken on purpose, and whether the simulation notices. It has to notice those that a handful of random
-//! runs can come upon; the model check (`crates/lease`) goes through all orders of events, and notices every one.
+//! Checks that the simulation detects lease mutants. It must detect those that a few random runs can hit; the model
+//! check (`crates/lease`) explores all orders of events and detects every one.
 
 #[cfg(feature = "mutants")]
 mod planted {
@@ -9,8 +9,8 @@ mod planted {
     use anyhow::{Context, Result};
     use portcullis_lease::{Fault, Faults};
 
-    /// Rules that, broken, have to be noticed. That a voter's word of another term counts (`StoredOfAnyEpoch`) is not among them:
-    /// it takes two elections around one write, and 30 seeds came upon none that mattered.
+    /// The mutants that must be detected. `StoredOfAnyEpoch` is not among them: it requires two elections around one
+    /// write, and 30 seeds hit no case in which it matters.
     const NOTICED: [Fault; 6] = [
         Fault::NoSessions,
         Fault::NoExpiry,
@@ -19,17 +19,17 @@ mod planted {
         Fault::GrantWithoutProof,
         Fault::NoBarrier,
     ];
-    /// Within how many seeds.
+    /// The number of seeds within which each must be detected.
     const SEEDS_MAX: u64 = 30;
 
-    /// The rule of this name, broken; none without one.
+    /// Returns the mutant with this name, or none if no name is given.
     pub(crate) fn named(name: Option<&str>) -> Result<Faults> {
         let Some(name) = name else { return Ok(Faults::default()) };
         let fault = Fault::ALL.iter().find(|(fault, _)| format!("{fault:?}") == name);
-        fault.map(|(fault, _)| Faults::plant(*fault)).with_context(|| format!("no rule is called `{name}`"))
+        fault.map(|(fault, _)| Faults::plant(*fault)).with_context(|| format!("no mutant is named `{name}`"))
     }
 
-    /// Breaks each of the rules in turn, and runs seeds until one finds an answer that must not be given.
+    /// Enables each mutant in turn and runs seeds until one finds an incorrect decision.
     pub(crate) fn run(seconds: u64) -> Result<ExitCode> {
         let (next, all_noticed) = (AtomicUsize::new(0), AtomicBool::new(true));
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
@@ -58,7 +58,7 @@ mod planted {
         Ok(if all_noticed.into_inner() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
-    /// Runs a seed with a rule broken, and returns the first thing that is wrong with its answers.
+    /// Runs a seed with a mutant and returns the first violation.
     fn noticed(name: &str, seed: u64, seconds: u64) -> Result<Option<String>> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["--seed", &seed.to_string(), "--seconds", &seconds.to_string(), "--fault", name]);
@@ -75,7 +75,7 @@ mod planted {
     use anyhow::{Result, bail, ensure};
     use portcullis_lease::Faults;
 
-    const WHY: &str = "this build cannot break rules: use `cargo xtask sim`";
+    const WHY: &str = "this build cannot enable mutants: use `cargo xtask sim`";
 
     pub(crate) fn named(name: Option<&str>) -> Result<Faults> {
         ensure!(name.is_none(), WHY);

@@ -1,4 +1,4 @@
-//! Which faults happen when: drawn from the seed, and aimed at those that matter.
+//! Schedules faults at random from the seed, biased towards the nodes and moments that matter.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,20 +16,20 @@ use crate::trap::Deed;
 use crate::watcher::WATCHERS;
 use crate::world::World;
 
-/// How many faults last at the same time.
+/// The maximum number of concurrent faults.
 const FAULTS_MAX: usize = 2;
 
-/// How many of the faults are at points.
+/// The share of faults that are injected at failpoints.
 const AT_POINTS: f64 = 0.3;
-/// How many of those are at points that were chosen.
+/// The share of those that use a failpoint from `AIMED_AT`.
 const AIMED: f64 = 0.4;
 
-/// How often something happens to a node that was away, as it catches up.
+/// The probability of injecting a fault into a node that is catching up after an outage.
 const MET_AGAIN: f64 = 0.5;
-/// A point that was passed more often than this at a node will be passed again soon.
+/// A failpoint that a node has passed more often than this is expected to be passed again soon.
 const PASSED_OFTEN: u64 = 200;
 
-/// What a node passes that was away.
+/// The failpoints that a node passes when it returns from an outage.
 const WHEN_BACK: &[Point] = &[
     Point::LogOpenRead,
     Point::LogOpenAcked,
@@ -51,14 +51,14 @@ const WHEN_BACK: &[Point] = &[
     Point::SnapshotInstallShown,
 ];
 
-/// Who it is that has to pass a point.
+/// The role of the node that must pass a failpoint.
 #[derive(Clone, Copy)]
 enum Who {
     Leads,
     Follows,
 }
 
-/// Moments that matter.
+/// The failpoints at the most critical moments.
 const AIMED_AT: &[(Who, Point)] = &[
     // Between registration and acknowledgement.
     (Who::Follows, Point::LogAppendRegistered),
@@ -66,7 +66,7 @@ const AIMED_AT: &[(Who, Point)] = &[
     (Who::Follows, Point::LogAckedWritten),
     (Who::Follows, Point::LogAppendBeforeCallback),
     (Who::Follows, Point::LeaseRegistrationBeforeSend),
-    // Between commit and declaration.
+    // Between commit and visibility.
     (Who::Leads, Point::LeaseCommitNoted),
     (Who::Leads, Point::LeaseVisibleDeclared),
     (Who::Leads, Point::StateEntryBeforeApply),
@@ -79,26 +79,26 @@ const AIMED_AT: &[(Who, Point)] = &[
     (Who::Follows, Point::LeaseGrantReceived),
 ];
 
-/// Makes faults happen.
+/// Injects faults.
 pub struct Nemesis {
     dice: StdRng,
     next: Duration,
-    /// When a watcher goes to another node next.
+    /// When a watcher next moves to another node.
     next_move: Duration,
-    /// Faults and when they end.
+    /// The active faults and their end times.
     lasting: Vec<(Duration, Fault)>,
-    /// Faults that were begun, and whether they met the leader, and a holder of a lease.
+    /// The faults injected so far, with whether each hit the leader and whether it hit a lease holder.
     pub met: Vec<(Fault, bool, bool)>,
 }
 
 impl Nemesis {
-    /// A nemesis that acts by a seed.
+    /// Creates a nemesis from a seed.
     pub fn new(seed: u64) -> Self {
         let dice = StdRng::seed_from_u64(seed ^ 0x00BA_DBAD);
         Self { dice, next: Duration::ZERO, next_move: Duration::ZERO, lasting: Vec::new(), met: Vec::new() }
     }
 
-    /// Ends what is over, and begins what is due.
+    /// Ends the faults that have expired and starts those that are due.
     pub fn act(&mut self, run: &mut Run) {
         let now = run.world.now();
         let (over, lasting) = self.lasting.drain(..).partition(|(end, _)| *end <= now);
@@ -123,16 +123,16 @@ impl Nemesis {
         }
     }
 
-    /// Begins a fault; it lasts for a time that is drawn.
+    /// Starts a fault with a random duration.
     fn begin(&mut self, fault: Fault, run: &mut Run) {
         let lasts = match fault {
-            // Long enough for leases to run out, more often than not.
+            // Usually long enough for leases to expire.
             Fault::Suspend(..) | Fault::Isolate(_) | Fault::Deafen(_) | Fault::Mute(_) => self.ms(300, 5_000),
             Fault::Split(..) | Fault::Hold(_) | Fault::SlowDisk(..) | Fault::Steer(..) => self.ms(200, 3_000),
             Fault::Crash(_) | Fault::Unroster(_) => self.ms(10, 3_000),
-            // The point has to be passed first.
+            // The node must reach the failpoint first.
             Fault::At(..) => self.ms(800, 5_000),
-            // It takes its time to stop.
+            // A graceful shutdown takes time.
             Fault::Stop(_) => self.ms(6_000, 7_000),
             Fault::Jump(..)
             | Fault::SetWall(..)
@@ -154,7 +154,7 @@ impl Nemesis {
         self.lasting.push((run.world.now() + lasts, fault));
     }
 
-    /// Has something happen to a node that was away while it catches up.
+    /// Sometimes injects a fault into a node that is catching up after an outage.
     fn meet_again(&mut self, over: Fault, run: &mut Run) {
         let was_away = match over {
             Fault::Isolate(node) | Fault::Deafen(node) | Fault::Crash(node) | Fault::Suspend(node, _) => Some(node),
@@ -181,25 +181,25 @@ impl Nemesis {
         self.begin(Fault::At(node, point, deed, 0), run);
     }
 
-    /// Has a watcher go on at another node.
+    /// Moves a watcher to a random node.
     fn move_watcher(&mut self, nth: usize, world: &World) {
         let node = *world.members().choose(&mut self.dice).expect("INVARIANT: somebody stays");
         world.watchers.send(nth, node);
     }
 
-    /// Ends everything that lasts.
+    /// Ends all active faults.
     pub fn heal(&mut self, run: &mut Run) {
         for (_, fault) in std::mem::take(&mut self.lasting) {
             run.end(fault);
         }
-        // Wherever they are, they may not be able to stay.
+        // The watchers' current nodes may no longer be able to serve them.
         for nth in 0..WATCHERS {
             self.move_watcher(nth, &run.world);
         }
     }
 
     fn draw(&mut self, world: &Arc<World>) -> Option<Fault> {
-        // Whoever is out of order already is left alone.
+        // Skip nodes that already have an active fault.
         let busy: Vec<u64> = self.lasting.iter().map(|(_, fault)| fault.node()).collect();
         let free: Vec<u64> = world.shape.nodes().filter(|node| !busy.contains(node)).collect();
         let any = *free.choose(&mut self.dice)?;
@@ -240,12 +240,12 @@ impl Nemesis {
         })
     }
 
-    /// Whether a node can be removed: one in a run, and not of three.
+    /// Whether a node can be removed: at most one per run, and only from more than three nodes.
     fn may_remove(world: &World) -> bool {
         world.removed().is_none() && world.shape.nodes().count() > 3
     }
 
-    /// Something that happens when a point is passed.
+    /// Draws a fault at a failpoint.
     fn draw_point(&mut self, world: &World, node: u64, leader: Option<u64>, any: u64) -> Fault {
         let (node, point) = if self.dice.random_bool(AIMED) {
             let (at, point) = *AIMED_AT.choose(&mut self.dice).expect("INVARIANT: it is not empty");
@@ -258,7 +258,7 @@ impl Nemesis {
             (node, *Point::ALL.choose(&mut self.dice).expect("INVARIANT: there are points"))
         };
         let deed = self.draw_deed(point);
-        // Some points are passed many times a second, some once in a run.
+        // Some failpoints are passed many times a second, others once per run.
         let often = world.hosts[&node].trap.counts().count(point).passed > PASSED_OFTEN;
         let skips = [0, 1, 7, 40].choose(&mut self.dice).copied().filter(|_| often).unwrap_or_default();
         Fault::At(node, point, deed, skips)
@@ -277,7 +277,7 @@ impl Nemesis {
     }
 }
 
-/// Who leads, as most recently elected.
+/// Returns the most recently elected leader.
 pub fn leader(world: &World) -> Option<u64> {
     let nodes = world.hosts.values().filter_map(|host| host.node());
     let leading = nodes.map(|node| node.group_status()).filter(|status| status.leads);

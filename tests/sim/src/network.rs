@@ -1,5 +1,5 @@
-//! The network between nodes: the server's own connections, over turmoil's sockets, with what is sent counted. Of a machine that has
-//! died nothing is heard any more, and it hears nothing.
+//! The network between nodes: the server's own transport over turmoil's sockets, with a count of the messages sent. A
+//! crashed machine neither sends nor receives.
 
 use std::io::{self, Read as _};
 use std::pin::Pin;
@@ -22,10 +22,10 @@ use crate::late::Sieve;
 use crate::time::pass;
 use crate::trap::Trap;
 
-/// Where a node listens for others.
+/// The port of a node's peer listener.
 pub(crate) const PEER_PORT: u16 = 7_001;
 
-/// Sends as the server does, and counts.
+/// The server's transport, with a message counter.
 pub(crate) struct Counted {
     pub(crate) transport: Arc<GrpcTransport>,
     pub(crate) host: Arc<Host>,
@@ -64,14 +64,14 @@ impl Transport for Counted {
     }
 }
 
-/// Connects to `host:port` by the names of the simulation.
+/// Returns a dialer that resolves `host:port` within the simulation.
 pub(crate) fn dial(host: &Arc<Host>) -> Dial {
     let host = Arc::clone(host);
     Arc::new(move |address: String| {
         let from = Arc::clone(&host);
         async move {
             let place = address.rsplit_once(':').and_then(|(host, port)| Some((host.to_owned(), port.parse().ok()?)));
-            let place: (String, u16) = place.ok_or_else(|| io::Error::other("it is no `host:port`"))?;
+            let place: (String, u16) = place.ok_or_else(|| io::Error::other("the address is not `host:port`"))?;
             let stream = TcpStream::connect(place).await?;
             Ok(Box::new(Wire::new(stream, &from, None)) as Box<dyn Connection>)
         }
@@ -79,7 +79,7 @@ pub(crate) fn dial(host: &Arc<Host>) -> Dial {
     })
 }
 
-/// Connections that come in at a port of the host that calls.
+/// Returns the incoming connections on a port of the calling host.
 pub(crate) async fn listen(
     port: u16,
     host: &Arc<Host>,
@@ -92,11 +92,11 @@ pub(crate) async fn listen(
     }))
 }
 
-/// A connection, for as long as the machine lives.
+/// A connection that works until the machine crashes.
 pub(crate) struct Wire {
     stream: TcpStream,
     trap: Arc<Trap>,
-    /// At the end that serves.
+    /// Set at the server end.
     sieve: Option<Sieve>,
     bandwidth: Arc<Bandwidth>,
     /// Lasts until the link has carried the last write.
@@ -109,7 +109,8 @@ impl Wire {
         Self { stream, trap, sieve, bandwidth, transmitting: None }
     }
 
-    /// The connection; none once the machine has died. Whoever waits is then gone before it could be woken.
+    /// Returns the connection, or `Pending` once the machine has crashed. No waker is needed, because the waiting task
+    /// is about to be dropped.
     fn alive(self: Pin<&mut Self>) -> Poll<Pin<&mut TcpStream>> {
         let wire = self.get_mut();
         if wire.trap.is_dead() { Poll::Pending } else { Poll::Ready(Pin::new(&mut wire.stream)) }

@@ -1,4 +1,5 @@
-//! Which points nodes passed, and at which something was done. Many seeds that together leave one out prove nothing of it.
+//! Failpoint coverage: which failpoints nodes passed, and at which a fault was injected. A sweep proves nothing about a
+//! failpoint that none of its seeds reached.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -6,29 +7,29 @@ use std::ops::AddAssign;
 
 use portcullis_fault::Point;
 
-/// Points that no run passes, and why.
+/// The failpoints that no run reaches, with the reason.
 const NEVER: &[(Point, &str)] = &[];
 
-/// How often a point was passed, and how often something was done there.
+/// The counters for one failpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Count {
-    /// Passed.
+    /// How often it was passed.
     pub passed: u64,
-    /// Something was done.
+    /// How often a fault was injected there.
     pub struck: u64,
 }
 
-/// The points that were passed.
+/// The failpoints that were passed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Passed(BTreeMap<Point, Count>);
 
 impl Passed {
-    /// Counts a point, and returns its count.
+    /// Returns a failpoint's counters, creating them if needed.
     pub(crate) fn count(&mut self, point: Point) -> &mut Count {
         self.0.entry(point).or_default()
     }
 
-    /// As one line that [`Passed::parse`] reads.
+    /// Formats the counters as one line for [`Passed::parse`].
     pub fn line(&self) -> String {
         let mut line = String::new();
         for (point, Count { passed, struck }) in &self.0 {
@@ -38,7 +39,7 @@ impl Passed {
         line
     }
 
-    /// Reads what [`Passed::line`] has written; `None` if it is something else.
+    /// Parses the output of [`Passed::line`]; `None` if it is malformed.
     pub fn parse(line: &str) -> Option<Self> {
         let words = line.split(' ').filter(|word| !word.is_empty()).map(|word| {
             let (point, counts) = word.split_once('=')?;
@@ -49,14 +50,14 @@ impl Passed {
         words.collect::<Option<_>>().map(Self)
     }
 
-    /// The points that should have been passed and were not.
+    /// Returns the failpoints that should have been passed but were not.
     pub fn missing(&self) -> Vec<Point> {
         let is_expected = |point: &&Point| !NEVER.iter().any(|(never, _)| never == *point);
         let missing = Point::ALL.iter().filter(is_expected).filter(|point| !self.0.contains_key(point));
         missing.copied().collect()
     }
 
-    /// How many points were passed, and at how many something was done.
+    /// Returns the number of failpoints passed, and the number at which a fault was injected.
     pub fn numbers(&self) -> (usize, usize) {
         (self.0.len(), self.0.values().filter(|count| count.struck > 0).count())
     }
@@ -77,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_read_as_it_was_written() {
+    fn a_line_round_trips() {
         let mut passed = Passed::default();
         *passed.count(Point::VoteSaved) = Count { passed: 3, struck: 1 };
         *passed.count(Point::LogOpenRead) = Count { passed: 7, struck: 0 };

@@ -1,5 +1,5 @@
-//! Nodes in regions that are far apart: how long a revocation takes until no node anywhere says yes any more, and how long a
-//! check takes meanwhile.
+//! Multi-region measurements: how long a revocation takes until no node allows the access, and how long checks take
+//! meanwhile.
 
 use std::time::Duration;
 
@@ -14,19 +14,19 @@ use crate::nemesis::leader;
 use crate::run::Run;
 use crate::world::Shape;
 
-/// How long a cluster may take until it has got used to the distances.
+/// The time allowed for a cluster to stabilise after the latencies change.
 const SETTLING_MAX: Duration = Duration::from_secs(30);
 
-/// How long nothing goes on, so that what was written is known everywhere.
+/// An idle period that lets all writes reach every node.
 const QUIET: Duration = Duration::from_secs(1);
-/// How often each node is asked after the leader has died.
+/// The interval between checks on each node after the leader has crashed.
 const ASK_EVERY: Duration = Duration::from_millis(20);
 
-/// Regions, and how long a message takes between two of them, one way, in milliseconds.
+/// Regions and the one-way latencies between them.
 pub struct Map {
-    /// Their names.
+    /// The region names.
     pub names: &'static [&'static str],
-    /// From one to another.
+    /// The latency from each region to each other, in milliseconds.
     pub one_way_ms: &'static [&'static [u64]],
 }
 
@@ -46,22 +46,23 @@ pub const FIVE: Map = Map {
     ],
 };
 
-/// What callers in one region see.
+/// The latencies that callers in one region observe.
 #[derive(Clone, Debug)]
 pub struct Row {
-    /// Their region.
+    /// The callers' region.
     pub caller: &'static str,
-    /// The least that is possible when holders acknowledge to the leader, and the leader to the caller.
+    /// The lower bound when holders acknowledge to the leader, and the leader to the caller.
     pub by_leader: Duration,
-    /// The least that any protocol could take: from the caller to the leader, to the holder where that is longest, to the caller.
+    /// The lower bound for any protocol: the longest path from the caller through the leader and a holder back to the
+    /// caller.
     pub direct: Duration,
-    /// How long revocations took, from the call until the caller had the answer, while nothing else went on; shortest first.
+    /// Revocation latencies in an otherwise idle cluster, from call to reply, in ascending order.
     pub alone: Vec<Duration>,
-    /// The same for revocations right behind another write.
+    /// The same for revocations immediately after another write.
     pub behind: Vec<Duration>,
-    /// How long checks took at this node that were asked right then, of another grant.
+    /// Checks of another grant on this node, made immediately after a revocation.
     pub others: Vec<Call>,
-    /// How long those took that were asked of the very grant.
+    /// Checks of the revoked grant, made at the same time.
     pub same: Vec<Call>,
 }
 
@@ -70,14 +71,14 @@ impl Map {
         Duration::from_millis(self.one_way_ms[from][to])
     }
 
-    /// The least that a revocation can take.
+    /// Returns the lower bound on a revocation's latency.
     pub fn direct(&self, caller: usize, leader: usize) -> Duration {
         let holders = 0..self.names.len();
         let way = |holder| self.delay(caller, leader) + self.delay(leader, holder) + self.delay(holder, caller);
         holders.map(way).max().unwrap_or_default()
     }
 
-    /// The least that it can take when each holder acknowledges to the leader.
+    /// Returns the lower bound when each holder acknowledges to the leader.
     pub fn by_leader(&self, caller: usize, leader: usize) -> Duration {
         let holders = 0..self.names.len();
         let farthest = holders.map(|holder| self.delay(leader, holder) + self.delay(holder, leader)).max();
@@ -85,12 +86,12 @@ impl Map {
     }
 }
 
-/// A cluster with a node in each region, all of them holders of leases of this length. The first `voters` of them vote, and
-/// the node in region `leading` leads.
+/// Starts a cluster with one node in each region, all holding leases of the given length. The first `voters` nodes
+/// vote, and the node in region `leading` is the leader.
 pub fn spread(seed: u64, map: &Map, voters: usize, leading: usize, length: Duration) -> Result<Run> {
     let (voters, learners) = (voters as u64, (map.names.len() - voters) as u64);
     let mut run = Run::new(seed, Shape { voters, learners, timing: Timing::WAN, ..Shape::plain() })?;
-    // Wall clocks that nobody sets would be far apart at the end of such a long run.
+    // Unsynchronised wall clocks would drift far apart during such a long run.
     run.world.hosts.values().for_each(|host| host.clocks.run_at(0));
     run.form()?;
     let change = ConfigureLeases { length: Some(length), renewal: Some(length / 20), ..ConfigureLeases::default() };
@@ -104,7 +105,7 @@ pub fn spread(seed: u64, map: &Map, voters: usize, leading: usize, length: Durat
     let wanted = id(leading);
     run.pass(Duration::from_secs(1))?;
     while leader(&run.world) != Some(wanted) {
-        ensure!(run.sim.elapsed() < SETTLING_MAX, "node {wanted} does not lead");
+        ensure!(run.sim.elapsed() < SETTLING_MAX, "node {wanted} did not become the leader");
         run.world.hosts[&wanted].order(Order::Transfer(Some(wanted)));
         run.pass(Duration::from_secs(3))?;
     }
@@ -114,8 +115,7 @@ pub fn spread(seed: u64, map: &Map, voters: usize, leading: usize, length: Durat
     Ok(run)
 }
 
-/// Revokes grants from every region, `rounds` from each, one after another, and checks at every node once it was
-/// acknowledged.
+/// Revokes `rounds` grants from each region, one at a time, and checks on every node after each acknowledgement.
 pub fn measure(run: &mut Run, map: &Map, leading: usize, rounds: u64) -> Result<Vec<Row>> {
     let mut rows: Vec<Row> = (0..map.names.len())
         .map(|caller| Row {
@@ -137,7 +137,7 @@ pub fn measure(run: &mut Run, map: &Map, leading: usize, rounds: u64) -> Result<
                 done(run.ask(id(caller), key, Asked::Grant)?)?;
             }
             run.pass(QUIET + Duration::from_millis(round * 7))?;
-            ensure!(leader(&run.world) == Some(id(leading)), "leadership went elsewhere");
+            ensure!(leader(&run.world) == Some(id(leading)), "the leader changed");
             let [alone, behind] = keys;
             rows[caller].alone.push(done(run.ask(id(caller), alone, Asked::Revoke)?)?);
             check_all(run, (standing, alone), &mut rows)?;
@@ -151,12 +151,12 @@ pub fn measure(run: &mut Run, map: &Map, leading: usize, rounds: u64) -> Result<
     Ok(rows)
 }
 
-/// What the death of the leader costs.
+/// The impact of a leader crash.
 #[derive(Clone, Copy, Debug)]
 pub struct Loss {
-    /// How long after it a write was acknowledged again.
+    /// The time until a write was acknowledged again.
     pub writes_pause: Duration,
-    /// For how long checks were not answered, at the node where that took longest.
+    /// The longest time for which any node served no checks.
     pub checks_pause: Duration,
 }
 
@@ -168,7 +168,7 @@ pub fn lose_leader(run: &mut Run, leading: usize) -> Result<Loss> {
     run.pass(QUIET)?;
     run.begin(Fault::Crash(id(leading)));
     let died = run.sim.elapsed();
-    // One with an idempotency key, which is tried again until it is known to be carried out.
+    // Use a grant with an idempotency key, so that the write is retried until it is known to be applied.
     let key = std::iter::repeat_with(|| run.world.new_grant()).find(|key| key.0.is_multiple_of(2));
     let key = key.expect("INVARIANT: every other number is even");
     run.world.hosts[&survivors[0]].order(Order::Ask(key, Asked::Grant));
@@ -179,7 +179,7 @@ pub fn lose_leader(run: &mut Run, leading: usize) -> Result<Loss> {
         run.pass(ASK_EVERY)?;
         match run.world.answer_to(key, Asked::Grant) {
             Some(answer) => break done(answer)?,
-            None => ensure!(run.sim.elapsed() < died + SETTLING_MAX, "writes do not come back"),
+            None => ensure!(run.sim.elapsed() < died + SETTLING_MAX, "writes did not resume"),
         }
     };
     run.pass(SETTLING_MAX)?;
@@ -192,26 +192,26 @@ pub fn lose_leader(run: &mut Run, leading: usize) -> Result<Loss> {
     Ok(Loss { writes_pause: written, checks_pause: survivors.iter().map(pause).max().unwrap_or_default() })
 }
 
-/// Asks every node of a grant that stands and of one that was just revoked.
+/// Checks a valid grant and a just revoked one on every node.
 fn check_all(run: &mut Run, (standing, revoked): (Key, Key), rows: &mut [Row]) -> Result<()> {
     for (node, row) in rows.iter_mut().enumerate() {
         let other = run.ask(id(node), standing, Asked::Check)?;
-        ensure!(matches!(other.outcome, Outcome::Allow(_)), "not what was expected: {other}");
+        ensure!(matches!(other.outcome, Outcome::Allow(_)), "unexpected outcome: {other}");
         row.others.push(other);
         let same = run.ask(id(node), revoked, Asked::Check)?;
-        ensure!(matches!(same.outcome, Outcome::Deny(_)), "not what was expected: {same}");
+        ensure!(matches!(same.outcome, Outcome::Deny(_)), "unexpected outcome: {same}");
         row.same.push(same);
     }
     Ok(())
 }
 
-/// How long a write took that has to have been carried out.
+/// Returns the duration of a write, which must have been applied.
 fn done(call: Call) -> Result<Duration> {
-    ensure!(call.outcome == Outcome::Done, "not what was expected: {call}");
+    ensure!(call.outcome == Outcome::Done, "unexpected outcome: {call}");
     Ok(call.took().unwrap_or_default())
 }
 
-/// The node in a region.
+/// Returns the ID of a region's node.
 fn id(region: usize) -> u64 {
     region as u64 + 1
 }

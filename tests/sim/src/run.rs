@@ -1,4 +1,4 @@
-//! One run: a cluster is formed, asked without pause while faults happen, healed, and looked at.
+//! One run: forms a cluster, keeps it under load while injecting faults, heals it, and checks the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,46 +28,47 @@ use crate::trap::{Deed, Sprung};
 use crate::watcher;
 use crate::world::{NEVER, Phase, Shape, World};
 
-/// Entries between two snapshots, where there are any: few, so that a node that was away for seconds needs one.
+/// The snapshot interval in entries, if snapshots are enabled. It is small so that a node that was down for seconds
+/// needs a snapshot.
 const SNAPSHOT_EVERY: u64 = 20;
 /// How long a cluster may take to form.
 const FORMING_MAX: Duration = Duration::from_secs(20);
-/// How long a question may take.
+/// How long a call may take.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
-/// How long a healed cluster may take until every node has carried out a write of its own, and all are equal.
+/// How long a healed cluster may take until a write has succeeded through every node and all states are equal.
 const HEALING_MAX: Duration = Duration::from_secs(30);
 
-/// After how many steps a removal is asked for again.
+/// The number of steps after which a removal is requested again.
 const REMOVE_AGAIN_STEPS: u64 = 3_000;
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// What everything was drawn from.
+    /// The seed of all randomness.
     pub seed: u64,
-    /// Who took part.
+    /// The cluster's configuration.
     pub shape: Shape,
-    /// What happened.
+    /// The calls and events.
     pub history: History,
-    /// What is wrong with it.
+    /// The violations found.
     pub violations: Vec<Violation>,
-    /// How close it was.
+    /// How close the history came to a violation.
     pub margin: Margin,
-    /// What was covered.
+    /// The coverage counters.
     pub coverage: Coverage,
-    /// The points that nodes passed.
+    /// The failpoints that nodes passed.
     pub passed: Passed,
     /// The state hash that all nodes agree on, and its revision.
     pub agreed: (u64, String),
-    /// How long it lasted, simulated.
+    /// The simulated duration.
     pub lasted: Duration,
 }
 
-/// A simulation that is under way.
+/// A simulation in progress.
 pub struct Run {
     /// The simulation itself.
     pub sim: turmoil::Sim<'static>,
-    /// What everything shares.
+    /// The shared state.
     pub world: Arc<World>,
     links: Links,
     lasting: Vec<Fault>,
@@ -75,7 +76,7 @@ pub struct Run {
 }
 
 impl Shape {
-    /// Draws who takes part.
+    /// Draws a cluster configuration from a seed.
     pub fn draw(seed: u64) -> Self {
         let mut dice = StdRng::seed_from_u64(seed ^ 0x5AFE);
         let (voters, learners) = [(3, 0), (3, 0), (3, 1), (3, 2), (5, 0)][dice.random_range(0..5)];
@@ -86,11 +87,11 @@ impl Shape {
 }
 
 impl Run {
-    /// Sets up machines that were never started, and a network between them.
+    /// Sets up the machines, not yet started, and the network between them.
     pub fn new(seed: u64, shape: Shape) -> Result<Self> {
         let mut dice = StdRng::seed_from_u64(seed);
         let mut builder = turmoil::Builder::new();
-        // Below one step, a message could arrive before it was sent.
+        // With a latency below one step, a message could arrive before it was sent.
         builder
             .tick_duration(TICK)
             .min_message_latency(TICK)
@@ -116,7 +117,7 @@ impl Run {
         Ok(Self { sim, world, links: Links::default(), lasting: Vec::new(), _folder: folder })
     }
 
-    /// Lets one step of time pass.
+    /// Advances the simulation by one step.
     pub fn step(&mut self) -> Result<()> {
         self.world.truth.begin_step(self.sim.elapsed());
         self.sim.step().map_err(|error| anyhow!("{error}"))?;
@@ -125,7 +126,7 @@ impl Run {
         Ok(())
     }
 
-    /// Sees to what has happened at points within a step.
+    /// Handles the failpoints that fired during a step.
     fn see_to_points(&mut self) {
         let world = Arc::clone(&self.world);
         for (node, host) in &world.hosts {
@@ -139,7 +140,7 @@ impl Run {
         }
     }
 
-    /// Lets time pass until something is so; fails when that takes too long.
+    /// Advances the simulation until a condition holds. Fails if that takes longer than `most`.
     pub fn until(&mut self, what: &str, most: Duration, mut is_so: impl FnMut(&Arc<World>) -> bool) -> Result<()> {
         let deadline = self.sim.elapsed() + most;
         while !is_so(&self.world) {
@@ -149,7 +150,7 @@ impl Run {
         Ok(())
     }
 
-    /// Lets so much time pass.
+    /// Advances the simulation by `time`.
     pub fn pass(&mut self, time: Duration) -> Result<()> {
         let end = self.sim.elapsed() + time;
         while self.sim.elapsed() < end {
@@ -170,7 +171,7 @@ impl Run {
     pub fn end(&mut self, fault: Fault) {
         let suspended = Fault::Suspend(fault.node(), Stood::Process);
         if matches!(fault, Fault::At(..)) && self.lasting.contains(&suspended) {
-            // A point held its process.
+            // A failpoint has paused the node's process.
             self.end(suspended);
         }
         self.world.event(format!("end of {fault:?}"));
@@ -179,7 +180,7 @@ impl Run {
         self.links.follow(&mut self.sim, self.world.shape.nodes(), &self.lasting);
     }
 
-    /// Asks a node, and waits for what comes of it.
+    /// Calls a node and waits for the outcome.
     pub fn ask(&mut self, node: u64, key: Key, asked: Asked) -> Result<Call> {
         let place = self.world.calls();
         self.world.hosts[&node].order(Order::Ask(key, asked));
@@ -191,22 +192,23 @@ impl Run {
         answered.context("it was waited for")
     }
 
-    /// Waits until the nodes are a cluster, all hold leases, and clients ask.
+    /// Waits until the cluster has formed, all nodes hold leases, and clients have started.
     pub fn form(&mut self) -> Result<()> {
         self.until("the cluster to form", FORMING_MAX, |world| world.phase() != Phase::Forming)
     }
 
-    /// Once nothing fails any more: every node must carry out a write, and all must agree. Returns on what.
+    /// After all faults have ended, checks that a write succeeds through every node and that all nodes agree. Returns
+    /// the agreed revision and state hash.
     pub fn converge(&mut self) -> Result<(u64, String)> {
         self.finish_removal()?;
         self.world.begin(Phase::Proving);
         let all = |world: &Arc<World>| world.members().iter().all(|node| world.has_proved(*node));
-        self.until("every node to carry out a write of its own", HEALING_MAX, all)?;
+        self.until("a write to succeed through every node", HEALING_MAX, all)?;
         self.world.begin(Phase::Quiet);
         self.agree()
     }
 
-    /// Has a removal carried out that may have been broken off.
+    /// Completes a removal that may have been interrupted.
     fn finish_removal(&mut self) -> Result<()> {
         let Some(removed) = self.world.removed() else { return Ok(()) };
         let mut steps = 0_u64;
@@ -221,11 +223,13 @@ impl Run {
         })
     }
 
-    /// Once nobody asks: all nodes must come to show the same, with a leaf of every write that was acknowledged. Returns what.
+    /// After clients have stopped, checks that all nodes reach the same state, with an audit leaf for every
+    /// acknowledged write. Returns the revision and state hash.
     pub fn agree(&mut self) -> Result<(u64, String)> {
         let mut agreed = None;
-        self.until("all nodes to show the same", HEALING_MAX, |world| {
-            // A write may be acknowledged a moment before any node shows it: reads wait for it meanwhile, and so does this.
+        self.until("all nodes to reach the same revision", HEALING_MAX, |world| {
+            // A write may be acknowledged just before any node has published it. Reads wait for it, and so does this
+            // check.
             agreed = same_revision(world).filter(|shown| world.written().iter().all(|written| written <= shown));
             agreed.is_some()
         })?;
@@ -239,14 +243,14 @@ impl Run {
             bail!("the states differ at revision {revision}: {hashes:?}");
         }
         let hash = first.map(|sum| format!("{sum:?}")).unwrap_or_default();
-        let node = self.world.hosts[&members[0]].node().context("it has just told its hash")?;
+        let node = self.world.hosts[&members[0]].node().context("it has just reported its hash")?;
         let leafless = leafless(&node, self.world.written())?;
-        ensure!(leafless.is_empty(), "the change log has no leaf of the writes at the revisions {leafless:?}");
+        ensure!(leafless.is_empty(), "the audit log has no leaves for the writes at revisions {leafless:?}");
         Ok((revision, hash))
     }
 }
 
-/// Runs a seed: faults for `chaos`, then healing. A rule of leases may be broken all the time.
+/// Runs a seed: injects faults for `chaos`, then heals the cluster. `faults` may enable a mutant for the whole run.
 pub fn run(seed: u64, chaos: Duration, faults: Faults) -> Result<Report> {
     let mut run = Run::new(seed, Shape { faults, ..Shape::draw(seed) })?;
     run.form()?;
@@ -259,12 +263,12 @@ pub fn run(seed: u64, chaos: Duration, faults: Faults) -> Result<Report> {
     }
     nemesis.heal(&mut run);
     let converged = live.and_then(|()| run.converge()).and_then(|agreed| {
-        run.until("all watchers to be told", HEALING_MAX, |world| world.watchers.have_reached(agreed.0))?;
+        run.until("all watchers to catch up", HEALING_MAX, |world| world.watchers.have_reached(agreed.0))?;
         Ok(agreed)
     });
     let history = run.world.history();
     let (mut violations, margin) = check(&history);
-    // A wrong answer is worse than a cluster that stands still, and must not be hidden by it.
+    // An incorrect decision is worse than a stalled cluster, so a stall must not hide it.
     let agreed = converged.with_context(|| {
         let wrong: Vec<&str> = violations.iter().map(|violation| violation.what.as_str()).collect();
         format!("the cluster stalled or did not heal, and {} answers were wrong: {wrong:?}", wrong.len())
@@ -279,7 +283,7 @@ pub fn run(seed: u64, chaos: Duration, faults: Faults) -> Result<Report> {
     Ok(Report { seed, shape, history, violations, margin, coverage, passed, agreed, lasted })
 }
 
-/// Those of some revisions of which the change log of a node does not tell.
+/// Returns those of `revisions` that have no leaf in a node's audit log.
 fn leafless(node: &Node, mut revisions: Vec<u64>) -> Result<Vec<u64>> {
     let evidence = node.evidence()?;
     let leaves = evidence.leaves(0, usize::try_from(evidence.size_of(None)?)?)?;
@@ -289,7 +293,7 @@ fn leafless(node: &Node, mut revisions: Vec<u64>) -> Result<Vec<u64>> {
     Ok(revisions)
 }
 
-/// The revision that all nodes show, if it is the same at all.
+/// Returns the nodes' visible revision, if it is the same on all of them.
 fn same_revision(world: &World) -> Option<u64> {
     let visible = |node: &u64| world.hosts[node].node().map(|node| node.visible().0);
     let shown: Option<Vec<u64>> = world.members().iter().map(visible).collect();
@@ -298,9 +302,9 @@ fn same_revision(world: &World) -> Option<u64> {
     shown.iter().all(|revision| *revision == first).then_some(first)
 }
 
-/// A folder for the files of the machines, in memory where there is such a place: what counts as synced is simulated.
+/// Creates a directory for the machines' files, in memory if possible, since durability is simulated.
 fn folder() -> Result<TempDir> {
     let memory = std::path::Path::new("/dev/shm");
     let made = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
-    made.context("no folder for the files of the machines")
+    made.context("cannot create a directory for the machines' files")
 }

@@ -1,4 +1,4 @@
-//! Many seeds, as many at a time as there are processors.
+//! Runs many seeds in parallel, one per processor.
 
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::Mutex;
@@ -10,32 +10,32 @@ use portcullis_fault::Points;
 use portcullis_sim::coverage::Coverage;
 use portcullis_sim::passed::Passed;
 
-/// How a run begins the line that says what it has covered.
+/// The prefix of a run's coverage line.
 pub(crate) const COUNTS: &str = "covered: ";
-/// How it begins the line that says which points were passed.
+/// The prefix of a run's failpoint line.
 pub(crate) const POINTS: &str = "points: ";
 
-/// One seed of so many is run twice, to see that it tells the same.
+/// One seed in this many is run twice, to check that its output is the same.
 const REPLAYED: u64 = 25;
-/// Of fewer seeds than these it is not asked that every point was passed.
+/// The minimum number of seeds for which every failpoint must have been passed.
 const ALL_POINTS_WITHIN: u64 = 50;
 
-/// Which seeds are run.
+/// The seeds to run.
 pub(crate) struct Seeds {
     pub(crate) from: u64,
-    /// How many at least.
+    /// The minimum number of seeds.
     pub(crate) least: u64,
-    /// For how long more of them are begun.
+    /// How long to keep starting further seeds.
     pub(crate) budget: Duration,
 }
 
-/// What came of a seed.
+/// The result of one seed.
 enum Ran {
     Held(Coverage, Passed),
     Failed(String),
 }
 
-/// What came of all seeds.
+/// The result of all seeds.
 #[derive(Default)]
 struct Outcome {
     seeds: u64,
@@ -44,7 +44,7 @@ struct Outcome {
     passed: Passed,
 }
 
-/// Runs seeds, tells of those that fail, and rejects runs that together cover too little.
+/// Runs the seeds and reports those that fail. Also fails if their combined coverage is too low.
 pub(crate) fn run(seeds: &Seeds, seconds: u64) -> Result<ExitCode> {
     let (next, started) = (AtomicU64::new(seeds.from), Instant::now());
     let outcome: Mutex<Outcome> = Mutex::default();
@@ -84,31 +84,31 @@ impl Outcome {
         }
     }
 
-    /// Tells of everything, and returns whether nothing is wrong with it.
+    /// Prints the summary and returns whether the sweep passed.
     fn tell(&self, took: Duration) -> bool {
         let Self { seeds, failed, covered, passed } = self;
         let (points, struck) = passed.numbers();
         println!("{seeds} seeds in {} s, {failed} failed: {covered}", took.as_secs());
-        println!("{points} points passed, at {struck} of them something was done");
+        println!("{points} failpoints passed, faults injected at {struck} of them");
         println!("{POINTS}{}", passed.line());
         let mut missing = covered.missing(seeds - failed);
         if Points::CAN_BE_TOLD && seeds - failed >= ALL_POINTS_WITHIN {
             missing.extend(passed.missing().into_iter().map(|point| format!("`{point}` was never passed")));
         }
         for missing in &missing {
-            eprintln!("too little was covered to prove anything: {missing}");
+            eprintln!("coverage is too low to prove anything: {missing}");
         }
         *failed == 0 && missing.is_empty()
     }
 }
 
-/// Runs a seed in a process of its own; some of them twice.
+/// Runs a seed in its own process, and some seeds twice.
 fn run_apart(seed: u64, seconds: u64) -> Result<Ran> {
     let (told, ran) = run_once(seed, seconds)?;
     if seed.is_multiple_of(REPLAYED) && matches!(ran, Ran::Held(..)) {
         let (again, _) = run_once(seed, seconds)?;
         if again != told {
-            return Ok(Ran::Failed("a seed that is run again does not tell the same".to_owned()));
+            return Ok(Ran::Failed("a replay of the seed produced different output".to_owned()));
         }
     }
     Ok(ran)

@@ -1,4 +1,4 @@
-//! Tables of what was measured between regions, in Markdown.
+//! Prints the multi-region measurements as Markdown tables.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use anyhow::Result;
 use portcullis_sim::history::{By, Call, Outcome};
 use portcullis_sim::regions::{FIVE, Loss, Row, THREE, lose_leader, measure, spread};
 
-/// How many grants are revoked from each region.
+/// The number of revocation rounds for each region.
 const ROUNDS: u64 = 40;
 
-/// The lengths of leases that the loss of a leader is measured with.
+/// The lease lengths with which a leader crash is measured.
 const LENGTHS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(5)];
-/// From how many runs.
+/// The number of runs for each such measurement.
 const LOSSES: u64 = 5;
 
 /// Measures and prints all tables.
@@ -73,7 +73,7 @@ fn ms(time: Duration) -> String {
     format!("{} ms", time.as_millis())
 }
 
-/// How many checks were answered at once by the node's own lease, and how long the others waited at most.
+/// Formats how many checks were served immediately under the node's own lease, and the longest check latency.
 fn checks(calls: &[Call]) -> String {
     let at_once = |call: &&Call| matches!(call.outcome, Outcome::Allow(By::Lease) | Outcome::Deny(By::Lease));
     let longest = calls.iter().filter_map(Call::took).max().unwrap_or_default();

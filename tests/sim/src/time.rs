@@ -1,9 +1,9 @@
-//! Simulated time. The only place of the simulation where a task lets time pass: none of it is real.
+//! Simulated time. This is the only place in the simulation where a task sleeps, and no real time passes.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How far the simulation moves at a time. Whatever happens within one step is placed by the clock of its host.
+/// The length of one simulation step. Events within a step are timed by their host's clock.
 pub const TICK: Duration = Duration::from_millis(1);
 
 /// True time since the simulation began, which no node can read.
@@ -13,21 +13,21 @@ pub struct Truth {
 }
 
 impl Truth {
-    /// Says when the step begins that is about to be taken.
+    /// Sets the start time of the next step.
     pub fn begin_step(&self, at: Duration) {
         let nanos = u64::try_from(at.as_nanos()).expect("INVARIANT: a simulation does not last centuries");
         self.step_ns.store(nanos, Ordering::Relaxed);
     }
 
-    /// The time now; between two steps, that at which the next one begins.
+    /// Returns the current time or, between two steps, the start of the next one.
     pub fn now(&self) -> Duration {
         let step = Duration::from_nanos(self.step_ns.load(Ordering::Relaxed));
-        // While a host is torn down its own clock is gone.
+        // A host's own clock is unavailable while the host is torn down.
         turmoil::sim_elapsed().map_or(step, |now| now.clamp(step, step + TICK))
     }
 }
 
-/// Lets simulated time pass in a task.
+/// Sleeps in simulated time.
 pub async fn pass(time: Duration) {
     tokio::time::sleep(time).await;
 }

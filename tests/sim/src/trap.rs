@@ -1,8 +1,9 @@
-//! What happens at the points that the node of a machine passes: it is counted, and one of them may be where the machine dies, is
-//! held, or fails.
+//! A machine's failpoint hook. It counts the failpoints that the node passes, and can crash the machine, pause it or
+//! inject an error at one of them.
 //!
-//! A machine that dies at a point dies with whatever it has on disk right then. The rest of the step is taken by a ghost: nothing
-//! that it does reaches its disk, the network or those who ask ([`Trap::is_dead`]). Once the step is over, the ghost goes too.
+//! A crash at a failpoint preserves the disk exactly as it is at that moment. The node keeps running for the rest of
+//! the step, but nothing that it does reaches its disk, the network or its clients ([`Trap::is_dead`]). It is removed
+//! once the step is over.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,27 +15,27 @@ use portcullis_fault::{Deed as Told, Hook, Kind, Point, Points};
 use crate::disk::Disk;
 use crate::passed::Passed;
 
-/// What is to happen at a point.
+/// The action at a failpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deed {
-    /// The machine dies.
+    /// The machine crashes.
     Die,
-    /// The task waits so many milliseconds, or, where it cannot, the whole process.
+    /// The task pauses for this many milliseconds. If the failpoint cannot wait, the whole process pauses.
     Hold(u64),
-    /// What is being done fails, where it can.
+    /// The current operation fails, if the failpoint supports it.
     Fail,
 }
 
-/// What has happened at a point, and what the simulation has yet to see to.
+/// A failpoint that has fired and that the simulation has yet to handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sprung {
-    /// Where.
+    /// The failpoint.
     pub point: Point,
-    /// What.
+    /// The action.
     pub deed: Deed,
 }
 
-/// The points of one machine.
+/// The failpoint state of one machine.
 pub struct Trap {
     folder: PathBuf,
     disk: Arc<Disk>,
@@ -47,74 +48,74 @@ struct State {
     counts: Passed,
     armed: Option<Armed>,
     sprung: Option<Sprung>,
-    /// Where something has failed on purpose, by which the node may end itself.
+    /// The failpoint at which an error was injected, after which the node may exit.
     failed_at: Option<Point>,
 }
 
 struct Armed {
     point: Point,
     deed: Deed,
-    /// How often the point is passed before.
+    /// The number of passes to skip before firing.
     skips: u64,
 }
 
 impl Trap {
-    /// The points of a machine with this disk, and this folder on it.
+    /// Creates the failpoint state for a machine with this data directory and disk.
     pub fn new(folder: &Path, disk: &Arc<Disk>) -> Arc<Self> {
         let (folder, disk) = (folder.to_owned(), Arc::clone(disk));
         Arc::new(Self { folder, disk, dead: AtomicBool::new(false), state: Mutex::default() })
     }
 
-    /// What a node is handed.
+    /// Returns the failpoint handle to pass to a node.
     pub fn points(self: &Arc<Self>) -> Points {
         Points::told(Arc::clone(self) as Arc<_>)
     }
 
-    /// Has something happen when a point is passed once more than `skips` times.
+    /// Arms a failpoint to fire after it has been passed `skips` times.
     pub fn arm(&self, point: Point, deed: Deed, skips: u64) {
         self.state().armed = Some(Armed { point, deed, skips });
     }
 
-    /// Has nothing happen any more.
+    /// Disarms the failpoint.
     pub fn disarm(&self) {
         self.state().armed = None;
     }
 
-    /// Whether the machine has died and is not started again.
+    /// Whether the machine has crashed and has not been restarted.
     pub fn is_dead(&self) -> bool {
         self.dead.load(Ordering::Relaxed)
     }
 
-    /// The machine dies, with what is on its disk. Whatever follows is done by a ghost.
+    /// Crashes the machine and saves its disk image. Nothing that the node does afterwards has any effect.
     pub fn die(&self) {
         if !self.dead.swap(true, Ordering::Relaxed) {
             Disk::freeze(&self.folder);
         }
     }
 
-    /// The machine is started.
+    /// Marks the machine as started.
     pub fn revive(&self) {
         self.dead.store(false, Ordering::Relaxed);
         self.state().failed_at = None;
     }
 
-    /// Where something has failed on purpose, so that the node may end by itself.
+    /// Returns the failpoint at which an error was injected, after which the node may exit.
     pub fn failed_at(&self) -> Option<Point> {
         self.state().failed_at
     }
 
-    /// What has happened since this was asked last.
+    /// Takes the failpoint that has fired since the last call, if any.
     pub fn take_sprung(&self) -> Option<Sprung> {
         self.state().sprung.take()
     }
 
-    /// The node has ended by itself, because something failed at a point.
+    /// Records that the node has exited because of an error injected at a failpoint.
     pub fn ended(&self, point: Point) {
         self.die();
         self.state().sprung = Some(Sprung { point, deed: Deed::Die });
     }
 
-    /// How often each point was passed.
+    /// Returns how often each failpoint was passed.
     pub fn counts(&self) -> Passed {
         self.state().counts.clone()
     }
@@ -127,7 +128,7 @@ impl Trap {
         self.state().armed.as_ref().is_some_and(|armed| armed.point == point)
     }
 
-    /// Counts a point, and returns what is to happen there.
+    /// Counts a pass of a failpoint and returns the action to take.
     fn passed(&self, point: Point) -> Option<Deed> {
         let mut state = self.state();
         let State { counts, armed, .. } = &mut *state;
@@ -160,7 +161,7 @@ impl Hook for Trap {
         match self.passed(point) {
             Some(Deed::Fail) => Told::Fail,
             Some(Deed::Hold(ms)) if point.kind() == Kind::Waits => {
-                // Only this task waits: the simulation has nothing to see to.
+                // Only this task waits, so the simulation has nothing to handle.
                 self.state().sprung = None;
                 Told::Wait(Box::pin(crate::time::pass(Duration::from_millis(ms))))
             }

@@ -1,7 +1,7 @@
-//! Those who watch, at one node and then at another: each is told of every change once, in order, wherever it is.
+//! Watchers that move between nodes. Each must receive every change exactly once and in order, on any node.
 //!
-//! A watcher remembers up to where it was told, and goes on from there. One that was away for longer than history lasts has to begin
-//! anew, as it would in production; what it was told before and after is looked at apart.
+//! A watcher resumes from its last position. One that was disconnected for longer than the history retention must start
+//! over, as in production; its events before and after that are checked separately.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,27 +16,27 @@ use crate::host::Host;
 use crate::time::{TICK, pass};
 use crate::world::{Phase, World};
 
-/// How many there are.
+/// The number of watchers.
 pub const WATCHERS: usize = 2;
-/// How long a node may take to begin.
+/// How long a node may take to start a watch.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often it is said up to where everything was told.
+/// The interval between checkpoints.
 const CHECKPOINT_EVERY: Duration = Duration::from_millis(200);
 /// How long a watcher waits before it tries the same node again.
 const AGAIN: Duration = Duration::from_millis(50);
 
-/// What a watcher was told from one beginning on.
+/// The events that a watcher received since it last started over.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stretch {
-    /// Behind which revision it began.
+    /// The revision after which the watch started.
     pub from: u64,
-    /// Up to where everything was told.
+    /// The revision up to which all events were delivered.
     pub upto: u64,
-    /// The changes, by their revisions, and the effects of each.
+    /// The revision and effects of each change received.
     pub told: Vec<(u64, Vec<String>)>,
 }
 
-/// Everybody who watches.
+/// All watchers.
 #[derive(Default)]
 pub struct Watchers {
     all: Mutex<[One; WATCHERS]>,
@@ -44,31 +44,31 @@ pub struct Watchers {
 
 #[derive(Default)]
 struct One {
-    /// Where it is.
+    /// The node that the watcher is connected to.
     node: u64,
-    /// How often it went elsewhere; what is left of a watch before tells it nothing any more.
+    /// The number of moves between nodes. Events from a watch before the latest move are ignored.
     moves: u64,
     stretches: Vec<Stretch>,
 }
 
 impl Watchers {
-    /// Sends a watcher to a node.
+    /// Moves a watcher to a node.
     pub fn send(&self, nth: usize, node: u64) {
         let one = &mut self.all()[nth];
         (one.node, one.moves) = (node, one.moves + 1);
     }
 
-    /// What everybody was told.
+    /// Returns the events that each watcher received.
     pub fn told(&self) -> Vec<Vec<Stretch>> {
         self.all().iter().map(|one| one.stretches.clone()).collect()
     }
 
-    /// Whether everybody was told everything up to a revision.
+    /// Whether every watcher has received all events up to a revision.
     pub fn have_reached(&self, revision: u64) -> bool {
         self.all().iter().all(|one| one.stretches.last().is_some_and(|stretch| stretch.upto >= revision))
     }
 
-    /// The move by which a watcher is at a node, if it is.
+    /// Returns a watcher's move count, if it is connected to `node`.
     fn is_at(&self, nth: usize, node: u64) -> Option<u64> {
         let one = &self.all()[nth];
         (one.node == node).then_some(one.moves)
@@ -100,7 +100,7 @@ impl Watchers {
     }
 }
 
-/// Has a node tell those watchers that come to it.
+/// Serves the watchers that connect to a node.
 pub(crate) fn serve(world: &Arc<World>, host: &Arc<Host>, node: &Arc<Node>) {
     for nth in 0..WATCHERS {
         let (world, host, node) = (Arc::clone(world), Arc::clone(host), Arc::clone(node));
@@ -117,7 +117,7 @@ pub(crate) fn serve(world: &Arc<World>, host: &Arc<Host>, node: &Arc<Node>) {
     }
 }
 
-/// Tells a watcher until it goes elsewhere, or cannot be told here.
+/// Delivers events to a watcher until it moves or this node can no longer serve it.
 async fn watch(world: &World, host: &Host, node: &Arc<Node>, nth: usize, moves: u64) {
     let watchers = &world.watchers;
     let (tenant, wanted) = (TenantId::default_tenant(), Wanted::default());
@@ -139,7 +139,7 @@ async fn watch(world: &World, host: &Host, node: &Arc<Node>, nth: usize, moves: 
         watchers.begin(nth, moves, watcher.position().0);
     }
     while watchers.is_at(nth, host.id) == Some(moves) {
-        // It looks now and then whether it is still to be here. A call that is given up loses nothing.
+        // Time out periodically to check whether the watcher has moved. Cancelling the call loses no event.
         let Ok(told) = tokio::time::timeout(AGAIN, watcher.next()).await else { continue };
         let Ok(told) = told else { return };
         if host.trap.is_dead() {
@@ -152,25 +152,26 @@ async fn watch(world: &World, host: &Host, node: &Arc<Node>, nth: usize, moves: 
     }
 }
 
-/// What is wrong with what watchers were told; `upto` is what all have reached, and `written` are writes that were acknowledged.
+/// Returns the violations in the events that watchers received. `written` holds the revisions of the acknowledged
+/// writes.
 pub fn check(told: &[Vec<Stretch>], written: &[u64]) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut all: BTreeMap<u64, &Vec<String>> = BTreeMap::new();
     for (revision, effects) in told.iter().flatten().flat_map(|stretch| &stretch.told) {
         if *all.entry(*revision).or_insert(effects) != effects {
-            wrong.push(format!("watchers were told different things of revision {revision}"));
+            wrong.push(format!("watchers received different effects for revision {revision}"));
         }
     }
     for (nth, stretch) in told.iter().enumerate().flat_map(|(nth, stretches)| stretches.iter().map(move |s| (nth, s))) {
         let Stretch { from, upto, told } = stretch;
         let revisions: Vec<u64> = told.iter().map(|(revision, _)| *revision).collect();
         if !revisions.is_sorted_by(|one, next| one < next) {
-            wrong.push(format!("watcher {nth} was not told in order, or twice, behind {from}: {revisions:?}"));
+            wrong.push(format!("watcher {nth} received events out of order or twice after {from}: {revisions:?}"));
         }
         let within = |revision: &&u64| **revision > *from && **revision <= *upto;
         let known = all.keys().filter(within).chain(written.iter().filter(within));
         for revision in known.filter(|revision| !revisions.contains(revision)) {
-            wrong.push(format!("watcher {nth} was not told of revision {revision}, between {from} and {upto}"));
+            wrong.push(format!("watcher {nth} missed revision {revision}, between {from} and {upto}"));
         }
     }
     wrong
@@ -190,13 +191,13 @@ mod tests {
     }
 
     #[test]
-    fn watchers_that_were_told_the_same_are_right() {
+    fn watchers_that_received_the_same_events_pass() {
         assert_eq!(check(&[stretch(3, 9, &[5, 7, 9]), stretch(6, 8, &[7])], &[2, 5, 7, 9, 12]), Vec::<String>::new());
     }
 
     #[test]
     fn gaps_and_repeats_are_found() {
-        assert_eq!(check(&[stretch(3, 9, &[5, 9]), stretch(4, 9, &[5, 7, 9])], &[]).len(), 1, "the other was told");
+        assert_eq!(check(&[stretch(3, 9, &[5, 9]), stretch(4, 9, &[5, 7, 9])], &[]).len(), 1, "the other watcher received it");
         assert_eq!(check(&[stretch(3, 9, &[5, 9])], &[7]).len(), 1, "it was acknowledged");
         assert_eq!(check(&[stretch(3, 9, &[5, 5, 9])], &[]).len(), 1);
         assert_eq!(check(&[stretch(3, 9, &[9, 5])], &[]).len(), 1);

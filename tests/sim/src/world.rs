@@ -1,4 +1,4 @@
-//! What everything in a simulation shares.
+//! The shared state of a simulation.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,27 +16,27 @@ use crate::watcher::Watchers;
 /// More entries than any run writes.
 pub const NEVER: u64 = 1_000_000;
 
-/// Who takes part, and how.
+/// The configuration of the simulated cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shape {
-    /// Nodes that vote. They have the lowest ids.
+    /// The number of voters. They have the lowest IDs.
     pub voters: u64,
-    /// Nodes that follow and do not vote.
+    /// The number of learners.
     pub learners: u64,
-    /// The times that the group lives by.
+    /// Heartbeat and election timing.
     pub timing: Timing,
-    /// Clients at each node.
+    /// The number of clients on each node.
     pub clients: u64,
-    /// The longest that a message takes, in milliseconds.
+    /// The maximum message latency, in milliseconds.
     pub way_ms_max: u64,
     /// Entries between two snapshots.
     pub snapshot_every: u64,
-    /// A rule of leases that is broken, to see whether it is noticed.
+    /// The enabled mutant, if any.
     pub faults: Faults,
 }
 
 impl Shape {
-    /// Three voters near each other, of which nobody asks anything by itself, and no snapshots.
+    /// Returns three nearby voters with no background clients and no snapshots.
     pub fn plain() -> Self {
         let faults = Faults::default();
         Self { voters: 3, learners: 0, timing: Timing::LAN, clients: 0, way_ms_max: 6, snapshot_every: NEVER, faults }
@@ -47,38 +47,38 @@ impl Shape {
         1..=self.voters + self.learners
     }
 
-    /// The region of a node: one for each where they are far apart, two in all elsewhere, so that writes are answered both
-    /// by their gateways and by the leader.
+    /// Returns a node's region. With WAN timing each node has its own; otherwise there are two, so that some writes are
+    /// acknowledged by their gateways and some by the leader.
     pub fn region(&self, node: u64) -> Option<Region> {
         let region = if self.timing == Timing::WAN { node } else { node % 2 };
         format!("region-{region}").parse().ok()
     }
 }
 
-/// What is going on.
+/// The phase of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// The nodes become a cluster.
+    /// The nodes are forming a cluster.
     Forming,
-    /// Clients ask without pause.
+    /// Clients send requests continuously.
     Asking,
-    /// Nobody asks.
+    /// No client sends requests.
     Quiet,
-    /// Each node has to carry out a write of its own.
+    /// A write must succeed through each node.
     Proving,
 }
 
-/// What everything in a simulation shares.
+/// The shared state of a simulation.
 pub struct World {
-    /// What everything is drawn from.
+    /// The seed of all randomness.
     pub seed: u64,
-    /// Who takes part.
+    /// The cluster's configuration.
     pub shape: Shape,
     /// True time.
     pub truth: Arc<Truth>,
     /// The machines.
     pub hosts: BTreeMap<u64, Arc<Host>>,
-    /// Those who watch.
+    /// The watchers.
     pub watchers: Watchers,
     shared: Mutex<Shared>,
 }
@@ -88,35 +88,35 @@ struct Shared {
     cluster: Option<ClusterId>,
     history: History,
     grants: Grants,
-    /// Where writes were carried out that were acknowledged.
+    /// The revisions of the acknowledged writes.
     written: Vec<u64>,
-    /// Writes that can be tried again by their keys, since what came of them is not known.
+    /// Writes with an unknown outcome that can be retried with their idempotency keys.
     unknown: Vec<(Key, Asked)>,
-    /// A node that is being removed, or was.
+    /// The node that is being removed or has been removed.
     removed: Option<u64>,
-    /// Nodes that have carried out a write of their own since [`Phase::Proving`] began.
+    /// The nodes through which a write has succeeded since [`Phase::Proving`] began.
     proved: Vec<u64>,
 }
 
-/// The grants there are.
+/// The grants created so far.
 #[derive(Default)]
 struct Grants {
     next: u64,
-    /// Granted, as far as is known, and not being revoked.
+    /// Grants that are known to exist and are not being revoked.
     live: Vec<Key>,
-    /// Granted for a time, each with when that ends; it is worth asking about them until shortly after.
+    /// Time-limited grants, each with the time until which it is checked: shortly after its end.
     timed: Vec<(Key, Duration)>,
-    /// Those that were last touched, live or not: what is worth asking about.
+    /// The most recently written grants, live or not. Clients check these.
     recent: Vec<Key>,
 }
 
-/// How many grants are worth asking about.
+/// The number of recent grants that clients check.
 const RECENT_MAX: usize = 12;
-/// For how long it is asked about a grant that has ended by itself.
+/// How long after its end a time-limited grant is still checked.
 const ASKED_AFTER_END: Duration = Duration::from_secs(1);
 
 impl World {
-    /// A world in which nothing has happened.
+    /// Creates the initial state.
     pub fn new(seed: u64, shape: Shape, truth: Arc<Truth>, hosts: BTreeMap<u64, Arc<Host>>) -> Arc<Self> {
         let shared = Shared {
             phase: Phase::Forming,
@@ -131,7 +131,7 @@ impl World {
         Arc::new(Self { seed, shape, truth, hosts, watchers: Watchers::default(), shared: Mutex::new(shared) })
     }
 
-    /// What is going on.
+    /// Returns the current phase.
     pub fn phase(&self) -> Phase {
         self.shared().phase
     }
@@ -145,108 +145,108 @@ impl World {
         shared.history.event(now, format!("{phase:?}"));
     }
 
-    /// The cluster, once there is one.
+    /// Returns the cluster's ID, once it is initialised.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.shared().cluster
     }
 
-    /// Says which cluster it is.
+    /// Records the cluster's ID.
     pub fn formed_as(&self, cluster: ClusterId) {
         self.shared().cluster = Some(cluster);
     }
 
-    /// Notes an event.
+    /// Records an event.
     pub fn event(&self, text: impl Into<String>) {
         let now = self.truth.now();
         self.shared().history.event(now, text);
     }
 
-    /// Notes that a call begins.
+    /// Records the start of a call.
     pub fn call(&self, node: u64, key: Key, asked: Asked) -> usize {
         let now = self.truth.now();
         self.shared().history.begin(node, key, asked, now)
     }
 
-    /// Notes what came of a call.
+    /// Records a call's outcome.
     pub fn answered(&self, place: usize, outcome: Outcome) {
         let now = self.truth.now();
         self.shared().history.end(place, outcome, now);
     }
 
-    /// How many calls there were.
+    /// Returns the number of calls so far.
     pub fn calls(&self) -> usize {
         self.shared().history.calls.len()
     }
 
-    /// A call by its place, once it was answered.
+    /// Returns the call at an index, once it has returned.
     pub fn answer(&self, place: usize) -> Option<Call> {
         self.shared().history.calls.get(place).filter(|call| call.returned.is_some()).copied()
     }
 
-    /// The call that asked this about a grant, once it was answered.
+    /// Returns the latest call of this operation on a grant, once it has returned.
     pub fn answer_to(&self, key: Key, asked: Asked) -> Option<Call> {
         let shared = self.shared();
         let mut calls = shared.history.calls.iter().rev();
         calls.find(|call| call.key == key && call.asked == asked).filter(|call| call.returned.is_some()).copied()
     }
 
-    /// Says that a write was acknowledged, and where it was carried out.
+    /// Records the revision of an acknowledged write.
     pub fn wrote(&self, revision: u64) {
         self.shared().written.push(revision);
     }
 
-    /// Where writes were carried out that were acknowledged.
+    /// Returns the revisions of the acknowledged writes.
     pub fn written(&self) -> Vec<u64> {
         self.shared().written.clone()
     }
 
-    /// Says that it is not known what came of a write that can be tried again.
+    /// Records a write that has an unknown outcome and can be retried.
     pub fn is_unknown(&self, key: Key, asked: Asked) {
         self.shared().unknown.push((key, asked));
     }
 
-    /// A write to try again, if there is one.
+    /// Takes a write to retry, if there is one.
     pub fn take_unknown(&self) -> Option<(Key, Asked)> {
         self.shared().unknown.pop()
     }
 
-    /// Says that a node is being removed.
+    /// Records that a node is being removed.
     pub fn remove(&self, node: u64) {
         self.shared().removed = Some(node);
     }
 
-    /// The node that is being removed, or was.
+    /// Returns the node that is being removed or has been removed.
     pub fn removed(&self) -> Option<u64> {
         self.shared().removed
     }
 
-    /// The nodes that are there to stay.
+    /// Returns all nodes except a removed one.
     pub fn members(&self) -> Vec<u64> {
         let removed = self.removed();
         self.shape.nodes().filter(|node| Some(*node) != removed).collect()
     }
 
-    /// A new grant to make.
+    /// Allocates the key for a new grant.
     pub fn new_grant(&self) -> Key {
         let mut shared = self.shared();
         shared.grants.next += 1;
         Key(shared.grants.next)
     }
 
-    /// Says that a grant was made.
+    /// Records that a grant was created.
     pub fn granted(&self, key: Key) {
         let mut shared = self.shared();
         shared.grants.live.push(key);
         shared.grants.touch(key);
     }
 
-    /// Says that a grant was made that ends by itself.
+    /// Records that a time-limited grant was created.
     pub fn granted_for_a_time(&self, key: Key, window: Window) {
         let until = Duration::from_millis(window.end_ms) + ASKED_AFTER_END;
         self.shared().grants.timed.push((key, until));
     }
 
-    /// A grant for a time that is worth asking about, by a number that was drawn.
+    /// Picks a time-limited grant to check, using the random number `drawn`.
     pub fn timed_grant_to_check(&self, drawn: usize) -> Option<Key> {
         let now = self.truth.now();
         let mut shared = self.shared();
@@ -255,7 +255,7 @@ impl World {
         timed.get(drawn % timed.len().max(1)).map(|(key, _)| *key)
     }
 
-    /// A live grant to revoke, by a number that was drawn.
+    /// Picks a live grant to revoke, using the random number `drawn`.
     pub fn grant_to_revoke(&self, drawn: usize) -> Option<Key> {
         let mut shared = self.shared();
         let count = shared.grants.live.len();
@@ -264,29 +264,29 @@ impl World {
         Some(key)
     }
 
-    /// A grant worth asking about, by a number that was drawn.
+    /// Picks a recent grant to check, using the random number `drawn`.
     pub fn grant_to_check(&self, drawn: usize) -> Option<Key> {
         let shared = self.shared();
         let recent = &shared.grants.recent;
         recent.get(drawn % recent.len().max(1)).copied()
     }
 
-    /// Says that a node has carried out a write of its own.
+    /// Records that a write has succeeded through a node.
     pub fn proved(&self, node: u64) {
         self.shared().proved.push(node);
     }
 
-    /// Whether a node has.
+    /// Whether a write has succeeded through a node in this phase.
     pub fn has_proved(&self, node: u64) -> bool {
         self.shared().proved.contains(&node)
     }
 
-    /// What happened so far.
+    /// Returns the history so far.
     pub fn history(&self) -> History {
         self.shared().history.clone()
     }
 
-    /// How long ago the simulation began.
+    /// Returns the true time since the simulation began.
     pub fn now(&self) -> Duration {
         self.truth.now()
     }

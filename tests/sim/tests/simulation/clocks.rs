@@ -1,4 +1,4 @@
-//! Leases and clocks: jumps, processes that were stopped, and clocks that are worse than is assumed.
+//! Leases under clock steps, stopped processes, and drift beyond the assumed bound.
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use portcullis_sim::history::{Asked, By, Outcome};
 
 use crate::{KEY, follower, granted, never_allows};
 
-/// Cuts a holder off while its lease is fresh, and revokes the grant elsewhere, for which its lease has to run out.
+/// Partitions a holder while its lease is fresh and revokes the grant on another node, which must wait for that lease
+/// to expire.
 fn revoked_behind(run: &mut portcullis_sim::run::Run, holder: u64) -> Result<()> {
     run.begin(Fault::Isolate(holder));
     let other = run.world.shape.nodes().find(|node| *node != holder).expect("INVARIANT: there are others");
@@ -21,7 +22,7 @@ fn revoked_behind(run: &mut portcullis_sim::run::Run, holder: u64) -> Result<()>
 }
 
 #[test]
-fn a_lease_that_ran_out_does_not_come_back_with_the_clocks() -> Result<()> {
+fn an_expired_lease_stays_expired_when_the_clocks_step_back() -> Result<()> {
     for (seed, back_ms) in [(1, 1_500), (2, 2_500), (3, 9_000)] {
         let mut run = granted(seed)?;
         let holder = follower(&run);
@@ -44,22 +45,22 @@ fn a_clock_that_goes_backwards_ends_the_lease_at_once() -> Result<()> {
 }
 
 #[test]
-fn a_process_that_was_stopped_does_not_answer_by_its_old_lease() -> Result<()> {
+fn a_resumed_process_does_not_serve_under_its_old_lease() -> Result<()> {
     for stood in [Stood::Process, Stood::Machine] {
         let mut run = granted(5)?;
         let holder = follower(&run);
         run.begin(Fault::Suspend(holder, stood));
         revoked_behind(&mut run, holder)?;
-        // It wakes up alone: it is still cut off, and nobody can tell it anything.
+        // The node resumes while still partitioned, so it receives no messages.
         run.end(Fault::Suspend(holder, stood));
         never_allows(&mut run, holder, 5)?;
     }
     Ok(())
 }
 
-/// What the simulation is for: where an assumption is broken, so that a stale allow is given, it is found.
+/// Checks the checker: if the drift assumption is violated and a stale allow results, it is detected.
 #[test]
-fn a_clock_that_is_slower_than_is_assumed_is_noticed() -> Result<()> {
+fn a_clock_slower_than_the_drift_bound_causes_a_detected_violation() -> Result<()> {
     let mut run = granted(6)?;
     let holder = follower(&run);
     run.begin(Fault::Rate(holder, -500_000));

@@ -1,4 +1,4 @@
-//! Runs of the simulation with faults that are chosen and not drawn, and that a seed replays a run.
+//! Simulation tests with scripted faults, and tests that a seed replays a run.
 
 mod clocks;
 mod messages;
@@ -14,10 +14,10 @@ use portcullis_sim::nemesis::leader;
 use portcullis_sim::run::Run;
 use portcullis_sim::world::Shape;
 
-/// The grant that is asked about.
+/// The grant that the tests check.
 const KEY: Key = Key(1);
 
-/// Three voters that hold leases, and a grant that each of them allows by its own.
+/// Starts three voters that hold leases, with a grant that each of them allows.
 fn granted(seed: u64) -> Result<Run> {
     let mut run = Run::new(seed, Shape::plain())?;
     run.form()?;
@@ -29,13 +29,13 @@ fn granted(seed: u64) -> Result<Run> {
     Ok(run)
 }
 
-/// A node that does not lead.
+/// Returns a node that is not the leader.
 fn follower(run: &Run) -> u64 {
     let leader = leader(&run.world);
     run.world.shape.nodes().find(|node| Some(*node) != leader).expect("INVARIANT: only one of three leads")
 }
 
-/// Writes at a node until so many are done.
+/// Performs `count` writes through a node.
 fn write(run: &mut Run, node: u64, count: usize) -> Result<()> {
     for _ in 0..count {
         let key = run.world.new_grant();
@@ -44,7 +44,7 @@ fn write(run: &mut Run, node: u64, count: usize) -> Result<()> {
     Ok(())
 }
 
-/// Asks `node` again and again for some simulated seconds; it must not allow, and the history must be possible.
+/// Checks on `node` repeatedly for some simulated seconds. It must never allow, and the history must be valid.
 fn never_allows(run: &mut Run, node: u64, seconds: u64) -> Result<()> {
     let end = run.sim.elapsed() + std::time::Duration::from_secs(seconds);
     while run.sim.elapsed() < end {

@@ -1,4 +1,4 @@
-//! What checks send to other nodes: nothing.
+//! Tests that checks send no messages to other nodes.
 
 use std::sync::atomic::Ordering;
 
@@ -7,7 +7,7 @@ use portcullis_sim::client::check_at_once;
 
 use crate::{KEY, granted};
 
-/// Checks at each node.
+/// The number of checks on each node.
 const CHECKS: usize = 5_000;
 
 #[test]

@@ -1,4 +1,4 @@
-//! Machines that lose their power, and nodes that were away for too long.
+//! Power losses, and nodes that lag too far to catch up from the log.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use portcullis_sim::world::Shape;
 use crate::{follower, write};
 
 #[test]
-fn a_state_that_lost_its_end_is_made_anew_from_the_log() -> Result<()> {
+fn state_lost_in_a_power_loss_is_rebuilt_from_the_log() -> Result<()> {
     let mut lost = 0;
     for seed in 21..25 {
         let mut run = Run::new(seed, Shape::plain())?;
@@ -30,16 +30,17 @@ fn a_state_that_lost_its_end_is_made_anew_from_the_log() -> Result<()> {
     Ok(())
 }
 
-/// Whoever leads then has a state from before the version was raised, and commands of the first version leave no leaves.
+/// The next leader's state predates the cluster version upgrade, and commands of the first version produce no audit
+/// leaves.
 #[test]
-fn a_write_right_after_all_have_lost_their_states_has_its_leaf() -> Result<()> {
+fn a_write_right_after_all_nodes_lose_their_state_has_an_audit_leaf() -> Result<()> {
     let mut run = Run::new(4_001, Shape::plain())?;
     run.form()?;
     for node in 1..=3 {
         run.begin(Fault::Crash(node));
         run.world.hosts[&node].lose_state()?;
     }
-    // Without the third, the new leader has to wait for leases before it applies anything.
+    // Without the third node, the new leader must wait out the old leases before it applies anything.
     (1..=2).for_each(|node| run.end(Fault::Crash(node)));
     run.until("one to start", Duration::from_secs(20), |world| world.hosts[&1].node().is_some())?;
     write(&mut run, 1, 1)?;
@@ -48,7 +49,7 @@ fn a_write_right_after_all_have_lost_their_states_has_its_leaf() -> Result<()> {
 }
 
 #[test]
-fn a_node_that_was_away_for_too_long_is_sent_a_snapshot_and_answers_by_it() -> Result<()> {
+fn a_lagging_node_is_sent_a_snapshot_and_serves_checks_from_it() -> Result<()> {
     let mut run = Run::new(31, Shape { snapshot_every: 10, ..Shape::plain() })?;
     run.form()?;
     let node = follower(&run);

@@ -1,4 +1,4 @@
-//! What a revocation costs in round trips, and that checks cost none (docs/regions.md).
+//! Tests the round trips that a revocation costs, and that checks cost none (docs/regions.md).
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use portcullis_sim::regions::{FIVE, THREE, measure, spread};
 use portcullis_sim::world::World;
 
 #[test]
-fn a_revocation_takes_the_ways_that_it_needs_and_a_check_none() -> Result<()> {
-    // Among them leaders that have no majority near, for callers that have one.
+fn a_revocation_takes_only_the_necessary_network_legs_and_a_check_none() -> Result<()> {
+    // These cases include leaders with no majority nearby, serving callers that have one.
     for (map, voters, leading) in [(&THREE, 3, 1), (&THREE, 3, 2), (&FIVE, 3, 0), (&FIVE, 5, 3)] {
         let mut run = spread(1, map, voters, leading, Duration::from_secs(5))?;
         for row in measure(&mut run, map, leading, 4)? {
-            // No protocol could do it sooner, and it may take 12 % longer. What it takes are the syncs of a disk.
+            // No protocol could be faster. A revocation may take up to 12% longer, because of disk syncs.
             let least = row.direct;
             assert!(row.by_leader >= least, "{row:?}");
             for took in &row.alone {

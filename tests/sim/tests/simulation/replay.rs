@@ -1,10 +1,10 @@
-//! A seed is all that a run depends on.
+//! Tests that a run depends only on its seed.
 
 use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-/// Runs a seed in a process of its own, and returns everything that it tells.
+/// Runs a seed in its own process and returns its output.
 fn run(seed: u64) -> Result<String> {
     let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(["--seed", &seed.to_string()]).output()?;
     let told = String::from_utf8(output.stdout)?;
@@ -16,7 +16,7 @@ fn run(seed: u64) -> Result<String> {
 fn a_seed_replays_a_run() -> Result<()> {
     for seed in [101, 102, 103] {
         let told = run(seed)?;
-        assert!(told.contains("; history "), "it tells a digest of every call, and the state of every node: {told}");
+        assert!(told.contains("; history "), "the output includes the history digest and the nodes' state hash: {told}");
         assert_eq!(told, run(seed)?);
     }
     Ok(())

@@ -45,7 +45,8 @@ fn visible(world: &World, node: u64) -> Option<u64> {
 #[test]
 fn the_largest_entry_gets_through_without_an_election() -> Result<()> {
     let largest = Import { number: 1, writes: 1, relationships: limit::UPDATES_MAX };
-    // The last link is too long for its timing profile: a heartbeat's reply takes longer than the interval between two.
+    // The last link's round trip is too long for its timing profile: a heartbeat's reply takes longer than the
+    // heartbeat interval.
     for (timing, link) in [(Timing::WAN, link(2, 400)), (Timing::WAN, link(1_000, 216)), (Timing::LAN, link(8, 216))] {
         for (taken_by, crossings) in [(1, 1), (2, 2)] {
             let mut run = formed(timing, NEVER)?;
@@ -101,7 +102,7 @@ fn a_follower_catches_up_from_the_log_or_a_snapshot() -> Result<()> {
         let goal = visible(&run.world, 1);
         run.pass(SLACK)?;
         let took = bulk::revoke(&mut run, 1, keys[0])?;
-        assert!(took <= link.round_trip * 2, "a revocation beside it took {took:?}");
+        assert!(took <= link.round_trip * 2, "a concurrent revocation took {took:?}");
         let most = transmission(BATCHES.bytes() * copies, link.mbit) * 2;
         run.until("node 3 to catch up", most, |world| visible(world, 3) >= goal)?;
         assert_eq!(run.world.hosts[&3].snapshots() > 0, snapshot_every != NEVER);

@@ -1,4 +1,4 @@
-//! Leaders that die, hand over or are removed, at moments at which the next one has no help to spare.
+//! Leaders that crash, transfer leadership or are removed at moments when the successor has no spare voter.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use portcullis_sim::world::{Shape, World};
 
 use crate::{KEY, never_allows, write};
 
-/// How long anything may take, simulated.
+/// The simulated timeout for each wait.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A cluster that node 1 leads.
+/// Forms a cluster with node 1 as the leader.
 fn formed(seed: u64, shape: Shape) -> Result<Run> {
     let mut run = Run::new(seed, shape)?;
     run.form()?;
@@ -31,24 +31,24 @@ fn members(world: &World, seen_by: u64) -> Vec<u64> {
     nodes.into_iter().flatten().map(|member| member.id.0).collect()
 }
 
-/// What seed 7884 came upon.
+/// The scenario that seed 7884 found.
 #[test]
 fn a_new_leader_sends_the_snapshot_that_its_majority_needs() -> Result<()> {
     let mut run = formed(7_884, Shape { learners: 1, snapshot_every: 10, ..Shape::plain() })?;
     run.begin(Fault::Crash(3));
     write(&mut run, 1, 60)?;
     let shown = |world: &World| world.hosts[&2].node().map(|node| node.visible().0);
-    run.until("node 2 to show them", PATIENCE, |world| shown(world) >= world.written().into_iter().max())?;
+    run.until("node 2 to publish the writes", PATIENCE, |world| shown(world) >= world.written().into_iter().max())?;
     let before = shown(&run.world);
 
-    // The lease of the learner keeps a revocation that is committed from becoming visible.
+    // The learner's lease keeps a committed revocation from becoming visible.
     run.begin(Fault::Crash(4));
     run.world.hosts[&1].order(Order::Ask(KEY, Asked::Revoke));
     run.pass(Duration::from_millis(300))?;
     run.begin(Fault::Crash(1));
     run.end(Fault::Crash(3));
     run.until("a snapshot to be installed", PATIENCE, |world| world.hosts[&3].snapshots() > 0)?;
-    assert_eq!(shown(&run.world), before, "nobody has declared the revocation");
+    assert_eq!(shown(&run.world), before, "the revocation has not been declared visible");
     assert_eq!(run.world.hosts[&2].node().and_then(|node| node.group_status().applied), before);
 
     write(&mut run, 3, 1)?;
@@ -69,9 +69,9 @@ fn a_leader_is_removed_by_one_request() -> Result<()> {
     Ok(())
 }
 
-/// It has the longest log, so nobody else can be elected.
+/// That voter has the longest log, so no other node can be elected.
 #[test]
-fn a_voter_whose_removal_was_broken_off_can_lead() -> Result<()> {
+fn a_voter_whose_removal_was_interrupted_can_lead() -> Result<()> {
     let mut run = formed(42, Shape::plain())?;
     let dies = Fault::At(1, Point::MembershipBeforeRemoval, Deed::Die, 0);
     run.begin(dies);
@@ -79,7 +79,7 @@ fn a_voter_whose_removal_was_broken_off_can_lead() -> Result<()> {
     run.world.hosts[&1].order(Order::Remove(3));
     let is_retired =
         |world: &World| world.hosts[&2].node().is_some_and(|node| node.is_retired(NodeId(3)).is_ok_and(|is| is));
-    run.until("its id to be used up", PATIENCE, |world| is_retired(world))?;
+    run.until("its id to be retired", PATIENCE, |world| is_retired(world))?;
     run.begin(Fault::Split(1, 2));
     let key = run.world.new_grant();
     run.world.hosts[&1].order(Order::Ask(key, Asked::Grant));
