@@ -1,10 +1,9 @@
-//! Judges of histories. Each takes a history and returns what must not be in it, and what it could not tell.
+//! History checkers. Each takes a history and returns the violations it found and the cases it could not decide.
 //!
-//! Which judges are asked is for the [workload](crate::workload) to say.
-//! [`revocation`] is the promise itself, in a few comparisons. [`linearizable`] asks for more, that there is one order in
-//! which everything can have happened, and finds it by search; [`by_revision`] asks the same and believes the revisions of
-//! the answers, so that it needs no search. The two share no code. [`agreement`] compares what the nodes came to, whatever
-//! was asked of them.
+//! The [workload](crate::workload) selects the checkers to run. [`revocation`] checks the revocation guarantee
+//! directly, with a few comparisons. [`linearizable`] checks the stronger property of linearizability by searching for
+//! a valid order. [`by_revision`] checks the same property without a search, by trusting the revisions in responses.
+//! The two share no code. [`agreement`] compares the nodes' states, independently of the workload.
 
 pub mod agreement;
 pub mod append;
@@ -28,120 +27,120 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::{Event, Foreign, History, Key, Operation};
 
-/// A judge.
+/// A history checker.
 #[derive(Clone, Copy, Debug)]
 pub struct Judge {
-    /// Its name.
+    /// The checker's name.
     pub name: &'static str,
-    /// What it looks for.
+    /// The property that it checks.
     pub what: &'static str,
-    /// Looks for it.
+    /// Runs the check.
     pub judge: fn(&History) -> Findings,
 }
 
-/// What a judge has found.
+/// The result of a checker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// What must not have happened.
+    /// The violations found.
     pub violations: Vec<Violation>,
-    /// What could not be decided, in words.
+    /// Descriptions of the cases that could not be decided.
     pub doubts: Vec<String>,
-    /// What did not happen, and without which the history proves nothing, in words.
+    /// Descriptions of the coverage gaps that make the history inconclusive.
     pub untried: Vec<String>,
-    /// What else there is to say, in words.
+    /// Informational notes.
     pub facts: Vec<String>,
-    /// How close it was, in microseconds, if that can be said.
+    /// The smallest safety margin in microseconds, if there is one.
     pub margin_us: Option<u64>,
 }
 
-/// What must not be in a history.
+/// A violation of a rule in a history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Violation {
-    /// What is wrong.
+    /// The violated rule.
     pub rule: Rule,
-    /// The grant that it is about, if it is about one.
+    /// The affected grant, if any.
     pub key: Option<Key>,
-    /// The calls that contradict each other; the wrong answer is the last.
+    /// The conflicting operations. The last one has the wrong response.
     pub operations: Vec<Operation>,
-    /// The same, in the words of the workload.
+    /// The conflicting operations, as workload-specific events.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<Event>,
-    /// What else is to be said.
+    /// Additional detail.
     pub detail: String,
 }
 
-/// What a history must hold to.
+/// A property that a history must satisfy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Rule {
     /// No allow once a revocation has returned.
     AllowAfterRevoke,
-    /// No allow once another check has shown the revocation, anywhere.
+    /// No allow once a check on any node has observed the revocation.
     AllowAfterDeny,
-    /// No allow before anybody granted.
+    /// No allow before the grant was invoked.
     AllowBeforeGrant,
-    /// There is an order in which everything happened.
+    /// The history is linearizable.
     Linearizable,
-    /// No denial of what was given and stays.
+    /// No deny while a grant is in effect.
     DenyAfterGrant,
-    /// Nobody sees by an old policy what was put under it later.
+    /// New content is never authorized by an older policy.
     NewEnemy,
-    /// There is an order of transactions that agrees with real time.
+    /// Transactions are strictly serializable.
     Serializable,
-    /// What is read was written.
+    /// Every value read was written.
     NeverWritten,
-    /// What was acknowledged stays.
+    /// Acknowledged writes are durable.
     Lost,
-    /// What was refused did not happen.
+    /// Rejected writes have no effect.
     Undead,
-    /// What nobody knows of is the same everywhere.
+    /// A write with an unknown outcome is applied on all nodes or on none.
     Torn,
-    /// What is sent under one key takes place once.
+    /// A request is applied at most once per idempotency key.
     AppliedTwice,
-    /// What is sent under one key is answered the same.
+    /// Retries with the same idempotency key get the same response.
     AnswerChanged,
-    /// A key has one request.
+    /// An idempotency key belongs to one request.
     KeyReused,
-    /// Nothing is given before its start.
+    /// No allow before the start time.
     BeforeStart,
-    /// Nothing is given at its end or later.
+    /// No allow at or after the end time.
     AfterEnd,
-    /// What is kept closed until a time is not open before.
+    /// A timed restriction holds until its end time.
     RestrictionEndedEarly,
-    /// What was seen to have ended is over everywhere.
+    /// Once an expiry has been observed, it holds on every node.
     CameBack,
-    /// What was asked for is decided once.
+    /// An access request is decided once.
     DecidedTwice,
-    /// Nothing is given that nobody has agreed to.
+    /// No access without the required approvals.
     NotAgreed,
-    /// Nobody is let in by a key, or with a right, that was revoked.
+    /// No call is accepted with a revoked API key or permission.
     LetInAfterRevoke,
-    /// Who has a key and a right is let in.
+    /// A caller with a valid API key and permission is accepted.
     KeptOut,
-    /// What was true at a revision stays true of it.
+    /// Reads at an exact revision are repeatable.
     ExactDiffers,
-    /// A watch tells in order, and nothing twice.
+    /// A watch delivers events in order and without duplicates.
     WatchOrder,
-    /// A watch leaves nothing out.
+    /// A watch omits no event.
     WatchGap,
-    /// A watch tells what was done, and the same to everybody.
+    /// Watch events match the writes and are the same for all watchers.
     WatchDiffers,
-    /// A change log tells of each change once, in order.
+    /// The audit log records each change once, in order.
     Leaves,
-    /// An answer is that of its revision.
+    /// A response matches the state at its revision.
     AnswerOfRevision,
-    /// Revisions never go back.
+    /// Revisions are monotonic.
     RevisionOrder,
     /// Nodes at the same revision have the same state.
     Agreement,
-    /// A node neither ends by itself nor reports an error.
+    /// No node exits unexpectedly or logs an error.
     Health,
     /// A connected majority acknowledges revocations.
     Liveness,
 }
 
 impl Rule {
-    /// All of them.
+    /// All rules.
     pub const ALL: [Self; 32] = [
         Self::AllowAfterRevoke,
         Self::AllowAfterDeny,
@@ -182,36 +181,36 @@ impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::AllowAfterRevoke => "an allow after the revocation returned",
-            Self::AllowAfterDeny => "an allow after another check had shown the revocation",
-            Self::AllowBeforeGrant => "an allow before anybody granted",
-            Self::Linearizable => "no order in which everything can have happened",
-            Self::DenyAfterGrant => "a denial of what was given and stays",
-            Self::NewEnemy => "new content that was judged by an old policy",
-            Self::Serializable => "transactions that have no order",
-            Self::NeverWritten => "a read of what nobody wrote",
-            Self::Lost => "an acknowledged write that is gone",
-            Self::Undead => "a refused write that took place",
-            Self::Torn => "a write of unknown outcome that is here and not there",
-            Self::AppliedTwice => "a request that took place twice under one key",
-            Self::AnswerChanged => "a request that was answered differently under one key",
-            Self::KeyReused => "another request that was taken under a key that was used",
-            Self::BeforeStart => "an allow before its start",
-            Self::AfterEnd => "an allow at its end or later",
+            Self::AllowAfterDeny => "an allow after another check had observed the revocation",
+            Self::AllowBeforeGrant => "an allow before the grant was invoked",
+            Self::Linearizable => "a history that is not linearizable",
+            Self::DenyAfterGrant => "a deny while the grant was in effect",
+            Self::NewEnemy => "new content authorized by an old policy",
+            Self::Serializable => "transactions that are not strictly serializable",
+            Self::NeverWritten => "a read of a value that was never written",
+            Self::Lost => "a lost acknowledged write",
+            Self::Undead => "a rejected write that took effect",
+            Self::Torn => "a write with an unknown outcome that only some nodes applied",
+            Self::AppliedTwice => "a request applied twice under one idempotency key",
+            Self::AnswerChanged => "different responses under one idempotency key",
+            Self::KeyReused => "a different request accepted under a used idempotency key",
+            Self::BeforeStart => "an allow before the start time",
+            Self::AfterEnd => "an allow at or after the end time",
             Self::RestrictionEndedEarly => "a restriction that ended early",
-            Self::CameBack => "an answer of what had been seen to have ended",
-            Self::DecidedTwice => "a request that was decided in two ways",
-            Self::NotAgreed => "something given that nobody had agreed to",
-            Self::LetInAfterRevoke => "a caller that was let in after its key or its right was revoked",
-            Self::KeptOut => "a caller that was kept out with a key and a right",
-            Self::ExactDiffers => "answers as of one revision that differ",
-            Self::WatchOrder => "a watch that told out of order, or twice",
-            Self::WatchGap => "a watch that left something out",
-            Self::WatchDiffers => "a watch that told otherwise than it was done, or than others",
-            Self::Leaves => "a change log that does not tell of each change once",
-            Self::AnswerOfRevision => "an answer that is not that of its revision",
-            Self::RevisionOrder => "a revision that was overtaken before the call began",
+            Self::CameBack => "a response that contradicts an observed expiry",
+            Self::DecidedTwice => "an access request with two different decisions",
+            Self::NotAgreed => "access granted without the required approvals",
+            Self::LetInAfterRevoke => "a call accepted after its API key or permission was revoked",
+            Self::KeptOut => "a call rejected despite a valid API key and permission",
+            Self::ExactDiffers => "different responses at the same revision",
+            Self::WatchOrder => "a watch event delivered out of order or twice",
+            Self::WatchGap => "a missing watch event",
+            Self::WatchDiffers => "a watch event that differs from the write or between watchers",
+            Self::Leaves => "an audit log that does not record each change exactly once",
+            Self::AnswerOfRevision => "a response that does not match its revision",
+            Self::RevisionOrder => "a revision older than one returned before the call began",
             Self::Agreement => "nodes that differ at the same revision",
-            Self::Health => "a node that ended by itself or reported an error",
+            Self::Health => "a node that exited unexpectedly or logged an error",
             Self::Liveness => "a connected majority that acknowledged no revocation",
         })
     }
@@ -236,20 +235,20 @@ impl fmt::Display for Violation {
     }
 }
 
-/// A violation that calls about a grant show.
+/// Builds a violation from operations on a grant.
 fn wrong(rule: Rule, operations: &[&Operation]) -> Violation {
     let key = operations.first().map(|operation| operation.key);
     let operations = operations.iter().copied().cloned().collect();
     Violation { rule, key, operations, events: Vec::new(), detail: String::new() }
 }
 
-/// A violation that calls in the words of a workload show.
+/// Builds a violation from workload-specific events.
 fn about(rule: Rule, events: &[&Event]) -> Violation {
     let events = events.iter().copied().cloned().collect();
     Violation { rule, key: None, operations: Vec::new(), events, detail: String::new() }
 }
 
-/// The findings about a history that makes no sense to a judge.
+/// Returns the findings for a history that the checker cannot parse.
 fn unreadable(foreign: &Foreign) -> Findings {
     Findings { doubts: vec![foreign.to_string()], ..Findings::default() }
 }

@@ -1,4 +1,4 @@
-//! A cluster of real nodes, and what can be done to it.
+//! A cluster of real node processes, and the operations on it.
 
 pub mod binary;
 pub mod cgroups;
@@ -38,21 +38,21 @@ use rig::Rig;
 
 use crate::history::{Alarm, StateHash};
 
-/// How long a cluster may take for anything that it should do by itself.
+/// The timeout for anything that the cluster should do on its own.
 pub const PATIENCE: Duration = Duration::from_mins(1);
-/// How long one look at a node may take while it is waited for.
+/// The timeout for one poll of a node.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How far the clock of a node is moved to see whether it moves, in seconds.
+/// The offset, in seconds, used to verify that a node's clock can be shifted.
 const CLOCK_PROOF_S: f64 = 5.0;
-/// How long that may take to show. What a node reports it looks up once a second.
+/// The timeout for that offset to appear. A node refreshes its reported time once per second.
 const CLOCK_PATIENCE: Duration = Duration::from_secs(20);
 
 /// A cluster. Its processes are killed when it is dropped.
 pub struct Cluster {
     nodes: Vec<Node>,
     alarms: Vec<Alarm>,
-    /// What faults reach nodes by.
+    /// The fault-injection facilities.
     pub rig: Rig,
     identities: Identities,
     network: Network,
@@ -61,7 +61,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts nodes 1 to `count` with their data and logs in `folder`, and makes a cluster of them, all voters.
+    /// Starts nodes 1 to `count` with their data and logs in `folder`, and forms a cluster in which all are voters.
     pub async fn start(
         network: Network,
         rig: Rig,
@@ -70,7 +70,7 @@ impl Cluster {
         binary: &Path,
         folder: &Path,
     ) -> anyhow::Result<Self> {
-        // From here on it is dropped if anything fails.
+        // From here on, dropping the cluster cleans up after a failure.
         let (binary, folder, identities) = (binary.to_path_buf(), folder.to_path_buf(), Identities::new(callers));
         let mut cluster = Self { nodes: Vec::new(), alarms: Vec::new(), rig, identities, network, binary, folder };
         for id in 1..=count {
@@ -96,72 +96,72 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Makes everything that a node needs before it starts.
+    /// Prepares everything that a node needs before it starts.
     fn place(&mut self, id: u64) -> anyhow::Result<()> {
         let data_dir = self.rig.prepare(id, &self.folder)?;
         self.nodes.push(Node::new(id, self.network.host(id), &self.binary, data_dir, &self.folder));
         Ok(())
     }
 
-    /// The ids of the nodes.
+    /// Returns the node IDs.
     pub fn ids(&self) -> impl Iterator<Item = u64> + use<> {
         1..=self.nodes.len() as u64
     }
 
-    /// A client of one node alone, with connections of its own.
+    /// Returns a client for a single node, with its own connections.
     pub fn client(&self, id: u64, timeout: Duration) -> anyhow::Result<Client> {
         Ok(Client::new(Options { timeout, ..self.identities.options([self.node(id).client_address()]) })?)
     }
 
-    /// A client of every node that belongs to the cluster, as far as is known.
+    /// Returns a client for all nodes that are not known to be retired.
     pub fn client_of_all(&self, timeout: Duration) -> anyhow::Result<Client> {
         let members = self.nodes.iter().filter(|node| node.retired.get().is_none());
         Ok(Client::new(Options { timeout, ..self.identities.options(members.map(Node::client_address)) })?)
     }
 
-    /// The folder with the data of a node.
+    /// Returns a node's data directory.
     pub fn data_dir(&self, id: u64) -> &Path {
         &self.node(id).data_dir
     }
 
-    /// How the nodes are joined.
+    /// Returns the network that connects the nodes.
     pub fn network(&self) -> &Network {
         &self.network
     }
 
-    /// Whether its process was started and has not been killed, and belongs to the cluster.
+    /// Returns whether a node's process was started and not killed, and the node is not retired.
     pub fn runs(&self, id: u64) -> bool {
         self.node(id).runs() && !self.is_retired(id)
     }
 
-    /// Whether a node is out of the cluster for good.
+    /// Returns whether a node has left the cluster permanently.
     pub fn is_retired(&self, id: u64) -> bool {
         self.node(id).retired.get().is_some()
     }
 
-    /// Kills a node, as a crash would.
+    /// Kills a node, simulating a crash.
     pub fn kill(&mut self, id: u64) -> anyhow::Result<()> {
         self.rig.let_go(id)?;
         self.node_mut(id).kill()
     }
 
-    /// Tells a node to stop in order, without waiting until it has.
+    /// Requests a graceful shutdown of a node without waiting for it.
     pub fn terminate(&mut self, id: u64) -> anyhow::Result<()> {
         self.node_mut(id).terminate()
     }
 
-    /// Whether a node was told to stop and has not ended yet, as far as was noticed.
+    /// Returns whether a node was asked to shut down and has not been seen to exit.
     pub fn is_stopping(&self, id: u64) -> bool {
         self.node(id).is_stopping()
     }
 
-    /// Kills a node that was told to stop and has not in so long a time, which it must not.
+    /// Kills a node that did not shut down within the timeout, and records an alarm.
     pub fn give_up_stopping(&mut self, id: u64, patience: Duration) -> anyhow::Result<()> {
-        self.alarms.push(Alarm { node: id, what: format!("it was told to stop and had not after {patience:?}") });
+        self.alarms.push(Alarm { node: id, what: format!("it did not shut down within {patience:?}") });
         self.kill(id)
     }
 
-    /// Starts a node that does not run, without waiting for anything.
+    /// Starts a stopped node without waiting for it.
     pub fn restart(&mut self, id: u64) -> anyhow::Result<()> {
         let join = (id > 1).then(|| self.introducers(id));
         let command = self.network.command(id);
@@ -177,22 +177,22 @@ impl Cluster {
         self.node_mut(id).signal(Signal::SIGSTOP)
     }
 
-    /// Lets a frozen node go on.
+    /// Resumes a frozen node.
     pub fn thaw(&mut self, id: u64) -> anyhow::Result<()> {
         self.node_mut(id).signal(Signal::SIGCONT)
     }
 
-    /// Cuts exactly these ways, as (speaker, listener), and no others.
+    /// Blocks exactly these directed links, given as (sender, receiver).
     pub fn cut(&mut self, cuts: &BTreeSet<(u64, u64)>) -> anyhow::Result<()> {
         self.network.cut(cuts)
     }
 
-    /// Loses so many packets of a hundred on exactly these ways, as (speaker, listener), and on no others.
+    /// Sets the packet loss percentage on exactly these directed links, given as (sender, receiver).
     pub fn lose(&mut self, losses: &BTreeMap<(u64, u64), u8>) -> anyhow::Result<()> {
         self.network.lose(losses)
     }
 
-    /// Ends when a node answers a linearizable read, however long that takes.
+    /// Returns a future that completes when a node serves a linearizable read. It has no timeout.
     pub fn readiness(&self, id: u64) -> anyhow::Result<impl Future<Output = ()> + Send + use<>> {
         let client = self.client(id, LOOK_TIMEOUT)?;
         Ok(async move {
@@ -202,18 +202,18 @@ impl Cluster {
         })
     }
 
-    /// Waits until every node that runs answers a linearizable read. One that does not in time has failed.
+    /// Waits until every running node serves a linearizable read. A node that times out raises an alarm.
     pub async fn until_all_ready(&mut self) -> anyhow::Result<()> {
         self.notice_ended()?;
         for id in self.ids().filter(|id| self.runs(*id)).collect::<Vec<_>>() {
             if let Err(error) = self.until_ready(id).await {
-                self.alarms.push(Alarm { node: id, what: format!("everything was healed, and {error:#}") });
+                self.alarms.push(Alarm { node: id, what: format!("after all faults were healed: {error:#}") });
             }
         }
         Ok(())
     }
 
-    /// What every node that runs has come to at one revision, as far as they say it in time.
+    /// Returns the state hash of every running node at a common revision, omitting nodes that do not respond in time.
     pub async fn state_hashes(&self) -> anyhow::Result<Vec<StateHash>> {
         let mut clients = Vec::new();
         for id in self.ids().filter(|id| self.runs(*id)) {
@@ -232,24 +232,24 @@ impl Cluster {
         Ok(join_all(told).await.into_iter().flatten().collect())
     }
 
-    /// What the nodes say that they are.
+    /// Returns the versions that the nodes report.
     pub async fn version(&self) -> anyhow::Result<String> {
         let status = self.client(1, LOOK_TIMEOUT)?.status(v1::StatusRequest {}).await?;
         let versions: BTreeSet<String> = status.nodes.into_iter().map(|node| node.version).collect();
         Ok(versions.into_iter().collect::<Vec<_>>().join(", "))
     }
 
-    /// Notes which nodes have ended by themselves.
+    /// Records an alarm for each node that exited unexpectedly.
     pub fn notice_ended(&mut self) -> anyhow::Result<()> {
         for node in &mut self.nodes {
             if let Some(status) = node.ended()? {
-                self.alarms.push(Alarm { node: node.id, what: format!("it ended by itself with {status}") });
+                self.alarms.push(Alarm { node: node.id, what: format!("it exited unexpectedly with {status}") });
             }
         }
         Ok(())
     }
 
-    /// Everything that nodes have done and must not: they ended by themselves, or reported errors.
+    /// Returns all alarms, including unexpected exits and logged errors.
     pub fn alarms(&mut self) -> anyhow::Result<Vec<Alarm>> {
         self.notice_ended()?;
         let mut alarms = self.alarms.clone();
@@ -259,37 +259,37 @@ impl Cluster {
         Ok(alarms)
     }
 
-    /// Ends all processes and returns the folders, or files, with their data.
+    /// Kills all processes and returns their data directories or disk images.
     pub fn stop(mut self) -> anyhow::Result<Vec<PathBuf>> {
         self.ids().collect::<Vec<_>>().into_iter().try_for_each(|id| self.kill(id))?;
         let folders = || self.nodes.iter().map(|node| node.data_dir.clone()).collect();
         Ok(self.rig.images().unwrap_or_else(folders))
     }
 
-    /// Syncs all that a node has written.
+    /// Syncs a node's file system.
     pub fn sync(&self, id: u64) -> anyhow::Result<()> {
         let folder = self.node(id).data_dir.display().to_string();
         shell::run_words(&["sync", "-f", &folder]).map(drop)
     }
 
-    /// Expects errors of a node from now on, since something is done to it that it must not survive in silence: it may say so,
-    /// and end. That it does not panic, or is ended by a signal, is asked of it all the same.
+    /// Starts expecting errors from a node, because it is about to suffer a fault that it must report. It may log
+    /// errors and exit, but must still not panic or die from a signal.
     pub fn excuse(&mut self, id: u64) -> anyhow::Result<()> {
         self.node_mut(id).excuse()
     }
 
-    /// Expects no more errors.
+    /// Stops expecting errors from a node.
     pub fn excuse_no_more(&mut self, id: u64) -> anyhow::Result<()> {
         self.notice_ended()?;
         self.node_mut(id).excuse_no_more()
     }
 
-    /// The errors that a node has reported since they are expected, and whether it has ended.
+    /// Returns the errors that a node has logged while they were expected, including its exit.
     pub fn excused(&self, id: u64) -> anyhow::Result<Vec<String>> {
         self.node(id).excused_errors()
     }
 
-    /// Where the others are that belong to the cluster.
+    /// Returns the addresses of the other cluster members.
     fn addresses_but(&self, id: u64) -> Vec<String> {
         let others = self.nodes.iter().filter(|node| node.id != id && node.retired.get().is_none());
         others.map(Node::client_address).collect()
@@ -306,7 +306,7 @@ impl Cluster {
         .await
     }
 
-    /// Moves the clock of a node that neither leads nor votes, by a few seconds, to see whether it moves.
+    /// Verifies that a node's clock can be shifted, by a few seconds, while it is neither leader nor voter.
     async fn prove_clock(&mut self, id: u64) -> anyhow::Result<()> {
         if !self.rig.moves_clocks() {
             return Ok(());
@@ -331,12 +331,12 @@ impl Cluster {
     async fn until_answers(&mut self, id: u64) -> anyhow::Result<()> {
         let client = self.client(id, LOOK_TIMEOUT)?;
         let node = self.node_mut(id);
-        wait::until_true(&format!("node {id} to answer"), PATIENCE, async || {
+        wait::until_true(&format!("node {id} to respond"), PATIENCE, async || {
             node.ensure_runs()?;
             match client.status(v1::StatusRequest {}).await {
                 Ok(_) => Ok(true),
                 Err(error) if error.kind() == Kind::Unavailable => Ok(false),
-                // It answers that it wants to know who asks.
+                // The node is up and requires authentication.
                 Err(error) if error.reason() == "UNAUTHENTICATED" => Ok(true),
                 Err(error) => Err(error.into()),
             }
@@ -347,7 +347,7 @@ impl Cluster {
     async fn until_ready(&mut self, id: u64) -> anyhow::Result<()> {
         let client = self.client(id, LOOK_TIMEOUT)?;
         let node = self.node_mut(id);
-        wait::until_true(&format!("node {id} to answer reads"), PATIENCE, async || {
+        wait::until_true(&format!("node {id} to serve reads"), PATIENCE, async || {
             node.ensure_runs()?;
             Ok(client.list_tenants(v1::ListTenantsRequest::default()).await.is_ok())
         })
@@ -373,16 +373,16 @@ impl Drop for Cluster {
     }
 }
 
-/// Ids are numbered from 1.
+/// IDs start at 1.
 fn index(id: u64) -> usize {
     usize::try_from(id).expect("INVARIANT: there are few nodes") - 1
 }
 
-/// Makes an empty folder for a run. One that holds anything is left alone.
+/// Creates an empty directory for a run. Fails, changing nothing, if it exists and is not empty.
 pub fn make_folder(folder: &Path) -> anyhow::Result<()> {
-    std::fs::create_dir_all(folder).with_context(|| format!("`{}` cannot be made", folder.display()))?;
+    std::fs::create_dir_all(folder).with_context(|| format!("cannot create `{}`", folder.display()))?;
     if std::fs::read_dir(folder)?.next().is_some() {
-        bail!("`{}` is not empty: give another folder", folder.display());
+        bail!("`{}` is not empty: choose another directory", folder.display());
     }
     Ok(())
 }

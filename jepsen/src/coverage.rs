@@ -1,4 +1,4 @@
-//! What a run has covered. One that has covered too little proves nothing, and is rejected.
+//! The coverage of a run. A run with too little coverage is inconclusive and is rejected.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,81 +7,81 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::{Action, Answer, Call, Came, History, Outcome, Phase, Strike};
 
-/// What was covered, in numbers.
+/// Coverage counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
-    /// Grants that were acknowledged.
+    /// Acknowledged grants.
     pub granted: u64,
-    /// Revocations that were acknowledged.
+    /// Acknowledged revocations.
     pub revoked: u64,
-    /// Other writes that were acknowledged.
+    /// Other acknowledged writes.
     #[serde(default)]
     pub written: u64,
-    /// Other reads that were answered.
+    /// Other successful reads.
     #[serde(default)]
     pub read: u64,
-    /// Writes whose outcome is not known.
+    /// Writes with an unknown outcome.
     pub unknown: u64,
-    /// Checks that were answered by an allow.
+    /// Checks that returned allow.
     pub allowed: u64,
-    /// Checks that were answered by a denial.
+    /// Checks that returned deny.
     pub denied: u64,
-    /// Checks and other reads that were not answered.
+    /// Checks and other reads that did not succeed.
     pub unanswered: u64,
-    /// Faults.
+    /// Injected faults.
     pub faults: u64,
-    /// Faults that met the leader.
+    /// Faults that hit the leader.
     pub met_leader: u64,
-    /// Faults that met a holder of a read lease.
+    /// Faults that hit a read lease holder.
     pub met_holder: u64,
-    /// Faults that met a write in flight, at the node that had taken it or at the leader.
+    /// Faults that hit an in-flight write, on the node that received it or on the leader.
     pub met_write: u64,
-    /// Faults during which checks, or other reads, were answered.
+    /// Faults during which checks or other reads succeeded.
     pub read_during: u64,
-    /// Faults during which revocations, or other writes, were acknowledged.
+    /// Faults during which revocations or other writes were acknowledged.
     pub revoked_during: u64,
-    /// Answers to final reads.
+    /// Successful final reads.
     pub final_reads: u64,
 }
 
-/// What a run lacks.
+/// A coverage gap.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Shortfall {
     /// Too few revocations were acknowledged.
     Revocations {
-        /// How many were.
+        /// The number acknowledged.
         acknowledged: u64,
-        /// How many it takes.
+        /// The number required.
         least: u64,
     },
     /// Too few writes were acknowledged.
     Writes {
-        /// How many were.
+        /// The number acknowledged.
         acknowledged: u64,
-        /// How many it takes.
+        /// The number required.
         least: u64,
     },
-    /// Faults were asked for, and none of that nemesis happened.
+    /// A requested nemesis injected no effective fault.
     NoFault(String),
-    /// No fault met the leader.
+    /// No fault hit the leader.
     NeverTheLeader,
-    /// No fault met a holder of a lease.
+    /// No fault hit a lease holder.
     NeverAHolder,
-    /// No fault met a write in flight.
+    /// No fault hit an in-flight write.
     NeverAWrite,
-    /// While faults of a nemesis lasted, no check was answered.
+    /// No check succeeded during any fault of this nemesis.
     NoReadDuring(String),
-    /// A node answered no final read.
+    /// A node served no final read.
     NoFinalRead(u64),
-    /// Nothing that was asked for could be done.
+    /// Every requested nemesis was skipped.
     EverythingSkipped,
-    /// What a judge has to have seen did not happen.
+    /// A situation that a checker requires did not occur.
     Untried(String),
 }
 
 impl Coverage {
-    /// What a history covers.
+    /// Computes the coverage of a history.
     pub fn of(history: &History) -> Self {
         let mut covered = Self::default();
         let finally_us = history.phases.get(&Phase::FinalReads).copied().unwrap_or(u64::MAX);
@@ -121,7 +121,7 @@ impl Coverage {
         covered
     }
 
-    /// What is missing for the run to prove anything.
+    /// Returns the gaps that make the run inconclusive.
     pub fn shortfalls(&self, history: &History) -> Vec<Shortfall> {
         let run = &history.run;
         let mut found = Vec::new();
@@ -162,11 +162,11 @@ impl Coverage {
     }
 }
 
-/// What faults can have met.
+/// The calls that faults may have overlapped.
 struct Meetings {
     writes: Vec<Call>,
     reads: Vec<Call>,
-    /// When revocations, or other writes, were acknowledged.
+    /// The acknowledgement times of revocations or other writes.
     acknowledged_us: Vec<u64>,
 }
 
@@ -182,7 +182,7 @@ impl Meetings {
         }
     }
 
-    /// Whether a write was in flight, as long as its client waited for it.
+    /// Returns whether the fault hit a write for which a client was still waiting.
     fn a_write(&self, strike: &Strike) -> bool {
         let under_way = |write: &&Call| write.invoked_us <= strike.at_us && strike.at_us <= write.completed_us;
         self.writes.iter().filter(under_way).any(|write| met_leader(strike) || strike.victims.contains(&write.node))
@@ -216,16 +216,18 @@ impl fmt::Display for Coverage {
             writeln!(f, "{read} reads answered, {unanswered} not, {final_reads} final reads")?;
             return write!(
                 f,
-                "{faults} faults: {met_leader} met the leader, {met_holder} a holder of a lease, {met_write} a write in \
-                 flight; reads were answered during {read_during}, writes acknowledged during {revoked_during}"
+                "{faults} faults: {met_leader} hit the leader, {met_holder} a lease holder, {met_write} a \
+                 write in flight; reads were answered during {read_during}, writes acknowledged during \
+                 {revoked_during}"
             );
         }
         writeln!(f, "{granted} grants and {revoked} revocations acknowledged, {unknown} writes unknown")?;
         writeln!(f, "{allowed} allows, {denied} denials, {unanswered} checks unanswered, {final_reads} final reads")?;
         write!(
             f,
-            "{faults} faults: {met_leader} met the leader, {met_holder} a holder of a lease, {met_write} a write in flight; \
-             checks were answered during {read_during}, revocations acknowledged during {revoked_during}"
+            "{faults} faults: {met_leader} hit the leader, {met_holder} a lease holder, {met_write} a write \
+             in flight; checks were answered during {read_during}, revocations acknowledged during \
+             {revoked_during}"
         )
     }
 }
@@ -234,17 +236,17 @@ impl fmt::Display for Shortfall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Revocations { acknowledged, least } => {
-                write!(f, "{acknowledged} revocations were acknowledged, and it takes {least}")
+                write!(f, "{acknowledged} revocations were acknowledged, but the minimum is {least}")
             }
             Self::Writes { acknowledged, least } => {
-                write!(f, "{acknowledged} writes were acknowledged, and it takes {least}")
+                write!(f, "{acknowledged} writes were acknowledged, but the minimum is {least}")
             }
             Self::Untried(what) => f.write_str(what),
-            Self::NoFault(nemesis) => write!(f, "no fault of `{nemesis}` happened"),
-            Self::NeverTheLeader => f.write_str("no fault met the leader"),
-            Self::NeverAHolder => f.write_str("no fault met a holder of a read lease"),
-            Self::NeverAWrite => f.write_str("no fault met a write in flight"),
-            Self::NoReadDuring(nemesis) => write!(f, "no check was answered while a fault of `{nemesis}` lasted"),
+            Self::NoFault(nemesis) => write!(f, "`{nemesis}` injected no fault"),
+            Self::NeverTheLeader => f.write_str("no fault hit the leader"),
+            Self::NeverAHolder => f.write_str("no fault hit a read lease holder"),
+            Self::NeverAWrite => f.write_str("no fault hit a write in flight"),
+            Self::NoReadDuring(nemesis) => write!(f, "no check was answered during a `{nemesis}` fault"),
             Self::NoFinalRead(node) => write!(f, "node {node} answered no final read"),
             Self::EverythingSkipped => f.write_str("every nemesis was skipped on this machine"),
         }
@@ -257,7 +259,7 @@ mod tests {
     use crate::history::samples::{check, done, history};
     use crate::history::{Event, Idle, Operation, Relief};
 
-    /// A run that covers what it has to.
+    /// Returns a run with sufficient coverage.
     fn covered() -> History {
         let mut operations =
             vec![done(Action::Grant, 0, 10, 5), done(Action::Revoke, 50, 70, 7), check(Answer::Deny, 65, 66, 6)];
@@ -284,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_covers_enough_lacks_nothing() {
+    fn a_run_with_enough_coverage_has_no_shortfall() {
         let history = covered();
         let coverage = Coverage::of(&history);
         assert_eq!((coverage.granted, coverage.revoked, coverage.denied, coverage.final_reads), (1, 1, 4, 3));
@@ -294,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_run_lacks_is_named() {
+    fn each_shortfall_is_reported() {
         let mut history = covered();
         history.run.revokes_min = 2;
         assert_eq!(lacks(&history), [Shortfall::Revocations { acknowledged: 1, least: 2 }]);
@@ -344,14 +346,14 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_that_did_nothing_is_none() {
+    fn a_fault_without_effect_is_not_counted() {
         let mut history = covered();
         history.idle.push(Idle { step: 1, at_us: 80, why: "nothing was slow".to_owned() });
         assert_eq!(lacks(&history), [Shortfall::NoFault("partition".to_owned())]);
     }
 
     #[test]
-    fn an_acknowledgement_before_the_fault_is_not_met() {
+    fn a_write_acknowledged_before_the_fault_is_not_hit() {
         let mut history = covered();
         history.strikes[0].at_us = 71;
         assert_eq!(lacks(&history), [Shortfall::NeverAWrite, Shortfall::NoReadDuring("partition".to_owned())]);

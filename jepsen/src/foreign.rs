@@ -1,6 +1,7 @@
-//! A run against a system that is there already: the workload `revocation`, without faults, judged by the same judges.
+//! A run against an existing external system: the `revocation` workload without faults, with the same checkers.
 //!
-//! Its processes are none of ours, so nothing is started, tormented or compared there; what it answered when is all there is.
+//! The harness does not control the system's processes, so it starts nothing, injects no faults and compares no state.
+//! It checks only the responses and their timing.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,26 +18,26 @@ use crate::verdict::Judgement;
 use crate::workload::Workload;
 use crate::workload::revocation::{NAME, Revocation};
 
-/// What to run.
+/// The parameters of the run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The name of the system, and how it is asked.
+    /// The name of the system and the consistency requested from it.
     pub system: String,
-    /// The seed of what clients do.
+    /// The seed of the workload.
     pub seed: u64,
-    /// How many clients.
+    /// The number of clients.
     pub clients: u32,
-    /// How many calls of a hundred are to write, if that was asked for.
+    /// The percentage of calls that write, if specified.
     pub writes: Option<u8>,
-    /// For how long.
+    /// The duration of the workload.
     pub time: Duration,
-    /// How many acknowledged revocations it takes to prove anything.
+    /// The minimum number of acknowledged revocations for the run to be conclusive.
     pub revokes_min: u64,
-    /// The folder of the run, which is empty.
+    /// The run's output directory, which is empty.
     pub folder: PathBuf,
 }
 
-/// Runs, and returns the verdict.
+/// Executes the run and returns the verdict.
 pub async fn run(plan: &Plan, system: &dyn System) -> anyhow::Result<Judgement> {
     let nodes = system.nodes();
     let recorder = Recorder::create(&plan.folder.join(HISTORY), described(plan, nodes.len() as u64))?;

@@ -1,12 +1,11 @@
-//! Compares what nodes have at the same revision, and their change logs at the same size, while the run is under way, and not only
-//! at its end.
+//! Compares the nodes' state hashes at equal revisions, and their audit log roots at equal sizes, throughout the run.
 //!
-//! One node, another each time, is asked for the last revision that it applied; the others are asked for the hash at the same
-//! one, as soon as they get there. Who does not get there for a while, or started behind it, says nothing: only who differs is
-//! wrong.
+//! In each round a different node reports its last applied revision, and the others report their hash at that revision
+//! once they reach it. A node that does not reach it in time, or that started after it, is skipped: only a differing
+//! hash is a violation.
 //!
-//! Change logs are asked for their roots at sizes that they had before, too. So a log that was cut off, or written anew, is found by a
-//! run that outlives it.
+//! Audit log roots are also requested at earlier sizes, which detects a log that was truncated or rewritten during the
+//! run.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,16 +19,16 @@ use v1::consistency::Mode;
 use crate::history::{Record, StateHash, TreeRoot};
 use crate::recorder::Recorder;
 
-/// The pause between two comparisons, and between two questions to a node that is not there yet.
+/// The pause between comparisons, and between requests to a node that has not reached the revision.
 const PAUSE: Duration = Duration::from_millis(500);
-/// How often a node is asked for a hash that it does not have yet.
+/// The maximum number of requests for a hash that a node does not have yet.
 const ATTEMPTS_MAX: usize = 4;
 
-/// Comparisons under way, until it is dropped.
+/// A background comparison task, which stops on drop.
 pub struct Comparison(JoinHandle<()>);
 
 impl Comparison {
-    /// Begins to compare.
+    /// Starts comparing.
     pub fn start(recorder: &Arc<Recorder>, clients: BTreeMap<u64, Client>) -> Self {
         let recorder = Arc::clone(recorder);
         Self(tokio::spawn(async move {
@@ -53,7 +52,7 @@ impl Drop for Comparison {
     }
 }
 
-/// What every node has at the revision that one of them has reached, as far as they say.
+/// Returns the hash of each responding node at the latest revision of the node at index `place`.
 async fn compare(clients: &BTreeMap<u64, Client>, place: usize) -> Vec<StateHash> {
     let Some(client) = clients.values().nth(place) else { return Vec::new() };
     let Ok(last) = client.state_hash(v1::StateHashRequest { revision: 0 }).await else { return Vec::new() };
@@ -62,7 +61,7 @@ async fn compare(clients: &BTreeMap<u64, Client>, place: usize) -> Vec<StateHash
     told.into_iter().flatten().collect()
 }
 
-/// The roots of all nodes at the size that one of them has, and at one that was seen before. Each tells of its own copy.
+/// Returns each node's local root at the current size of the node at index `place`, and at one earlier size.
 async fn roots(clients: &BTreeMap<u64, Client>, place: usize, sizes: &mut Vec<u64>) -> Vec<TreeRoot> {
     let Some(client) = clients.values().nth(place) else { return Vec::new() };
     let Ok(last) = root(client, None).await else { return Vec::new() };
@@ -80,7 +79,7 @@ async fn root(client: &Client, tree_size: Option<u64>) -> anyhow::Result<TreeRoo
     let own = v1::Consistency { mode: Some(Mode::MinimizeLatency(true)) };
     let told = client.get_tree_head(v1::GetTreeHeadRequest { tree_size, consistency: Some(own) }).await?;
     let head = told.head.unwrap_or_default();
-    // The third line of a checkpoint.
+    // The root is the third line of a checkpoint.
     let root = head.checkpoint.lines().nth(2).unwrap_or_default().to_owned();
     Ok(TreeRoot { node: 0, size: head.tree_size, root })
 }

@@ -1,11 +1,11 @@
-//! What was asked of which node when, what came of it, and what was done to the nodes meanwhile.
+//! The history of a run: each call with its node, timing and outcome, and the faults injected meanwhile.
 //!
-//! All times are microseconds since the run began, by one monotonic clock of the harness, cut off and never rounded up.
-//! What is cut off makes two operations look concurrent at worst, so a checker that compares them strictly never sees an
-//! order that was none.
+//! All times are microseconds since the start of the run, from the harness's monotonic clock, rounded down. Rounding
+//! can at worst make two operations look concurrent, so a checker that compares times strictly never infers a false
+//! order.
 //!
-//! INVARIANT: an operation whose outcome is not known stays open for ever. It may take effect at any time after it was
-//! invoked, or never, so [`Operation::until_us`] is the end of time, whenever the client gave up waiting.
+//! INVARIANT: an operation with an unknown outcome stays open forever. It may take effect at any time after its
+//! invocation, or never, so [`Operation::until_us`] is `u64::MAX` regardless of when the client gave up.
 
 mod edn;
 mod event;
@@ -21,96 +21,96 @@ pub(crate) use event::parts;
 pub use event::{Came, Deed, Event, Foreign, Told};
 pub use lines::{ReadError, read, write_line};
 
-/// The version of the format. A reader refuses any later one.
+/// The format version. Readers reject later versions.
 pub const FORMAT: u32 = 2;
-/// The first version. It knew operations only, and no events; what it had, it had as now.
+/// The oldest readable version. It has operations but no events, and is otherwise the same.
 const FORMAT_MIN: u32 = 1;
 
-/// A grant, by its number: one question whose answer is given and taken away. Grants of any two numbers are independent.
+/// Identifies a grant: one access that is granted, revoked and checked. Different keys are independent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Key(pub u64);
 
-/// What was asked of a node.
+/// The kind of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// Make the answer an allow.
+    /// Grants the access.
     Grant,
-    /// Make the answer a denial.
+    /// Revokes the access.
     Revoke,
-    /// Tell the answer.
+    /// Checks the access.
     Check,
 }
 
-/// What came of it.
+/// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "outcome", rename_all = "snake_case")]
 pub enum Outcome {
-    /// It was carried out, or answered.
+    /// It succeeded.
     Ok {
-        /// The answer.
+        /// The response.
         answer: Answer,
-        /// Where in the log: of a write, where it took place; of a check, where its answer was true.
+        /// The revision at which a write was applied or a check was decided.
         revision: u64,
     },
-    /// It did not take place, and never will.
+    /// It did not take effect and never will.
     Fail {
-        /// What the node, or the client library, said.
+        /// The error from the node or the client library.
         error: String,
     },
-    /// It may have taken place, may do so later, or may never.
+    /// It may have taken effect, may do so later, or may never.
     Unknown {
-        /// What the node, or the client library, said.
+        /// The error from the node or the client library.
         error: String,
     },
 }
 
-/// What a node answered.
+/// A node's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
-    /// The write is done.
+    /// The write was acknowledged.
     Done,
-    /// Yes.
+    /// The check was allowed.
     Allow,
-    /// No.
+    /// The check was denied.
     Deny,
 }
 
-/// A call of a client.
+/// A client's call on a grant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
     /// The client.
     pub client: u32,
     /// The node that was called.
     pub node: u64,
-    /// What it is about.
+    /// The grant.
     pub key: Key,
-    /// How the grant is made and taken away, in the words of the workload.
+    /// The workload's name for the mechanism that grants and revokes the access.
     pub way: String,
-    /// What was asked.
+    /// The kind of operation.
     pub action: Action,
-    /// When.
+    /// The invocation time.
     pub invoked_us: u64,
-    /// When the client heard of the outcome, or gave up.
+    /// When the client received the outcome or gave up.
     pub completed_us: u64,
-    /// What came of it.
+    /// The outcome.
     #[serde(flatten)]
     pub outcome: Outcome,
 }
 
-/// What any call has, whatever it is about.
+/// The fields common to operations and events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Call {
     /// The node that was called.
     pub node: u64,
-    /// Whether it changes anything.
+    /// Whether it is a write.
     pub writes: bool,
-    /// Whether it was answered.
+    /// Whether it succeeded.
     pub answered: bool,
-    /// When.
+    /// The invocation time.
     pub invoked_us: u64,
-    /// When the client heard of the outcome, or gave up.
+    /// When the client received the outcome or gave up.
     pub completed_us: u64,
 }
 
@@ -128,77 +128,77 @@ impl From<&Event> for Call {
     }
 }
 
-/// A fault begins.
+/// The start of a fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Strike {
     /// The step of the schedule.
     pub step: u32,
-    /// When it was in place.
+    /// When the fault was in place.
     pub at_us: u64,
     /// The nemesis.
     pub nemesis: String,
-    /// What was done, in words.
+    /// A description of the fault.
     pub what: String,
-    /// The nodes that it was done to.
+    /// The affected nodes.
     pub victims: Vec<u64>,
-    /// Who led, as far as was known.
+    /// The last known leader.
     pub leader: Option<u64>,
-    /// Who held a read lease, as far as was known.
+    /// The last known read lease holders.
     pub holders: Vec<u64>,
 }
 
-/// A fault ends.
+/// The end of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Relief {
     /// The step of the schedule.
     pub step: u32,
-    /// When it was undone.
+    /// When the fault was healed.
     pub at_us: u64,
 }
 
-/// A fault that has ended was found to have done nothing.
+/// A fault that, once healed, was found to have had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Idle {
     /// The step of the schedule.
     pub step: u32,
     /// When it ended.
     pub at_us: u64,
-    /// How that is known.
+    /// The evidence that it had no effect.
     pub why: String,
 }
 
-/// A node is out of the cluster for good, and is asked nothing more.
+/// A node that has left the cluster permanently and is not queried again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retired {
     /// The node.
     pub node: u64,
-    /// Since when.
+    /// When it was retired.
     pub at_us: u64,
-    /// Why.
+    /// The reason.
     pub why: String,
 }
 
-/// What one node said of itself.
+/// A status sample from one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sample {
     /// The node.
     pub node: u64,
-    /// When its answer was there.
+    /// When the response arrived.
     pub at_us: u64,
-    /// What it said; nothing if it did not answer.
+    /// The status, or `None` if the node did not respond.
     pub seen: Option<Seen>,
 }
 
-/// The state of a node, as it sees itself.
+/// A node's self-reported status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
-    /// Whom it takes for the leader.
+    /// The leader according to this node.
     pub leader: Option<u64>,
-    /// In which term.
+    /// The Raft term.
     pub term: u64,
     /// Whether it holds a read lease.
     pub holds: bool,
-    /// The last entry that its readers see.
+    /// The index of its last visible entry.
     pub visible: u64,
 }
 
@@ -207,81 +207,81 @@ pub struct Seen {
 pub struct StateHash {
     /// The node.
     pub node: u64,
-    /// At which revision.
+    /// The revision.
     pub revision: u64,
     /// The hash.
     pub hash: String,
 }
 
-/// The root of a node's change log when that had so many leaves.
+/// The root of a node's audit log at a given size.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TreeRoot {
     /// The node.
     pub node: u64,
-    /// How many.
+    /// The number of leaves.
     pub size: u64,
     /// The root.
     pub root: String,
 }
 
-/// Something that a node must never do, whatever is done to it.
+/// Node behavior that is unacceptable under any fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alarm {
     /// The node.
     pub node: u64,
-    /// What it did.
+    /// A description of the behavior.
     pub what: String,
 }
 
-/// The parts of a run, in their order.
+/// The phases of a run, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// Clients work, and faults happen.
+    /// The workload runs and faults are injected.
     Traffic,
-    /// Every fault is undone; clients go on.
+    /// All faults are healed and the workload continues.
     Healed,
-    /// Every node answers again, and is asked about everything.
+    /// Every node is available again and serves the final reads.
     FinalReads,
-    /// Everything was recorded.
+    /// The history is complete.
     End,
 }
 
-/// What was run.
+/// The parameters of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Run {
-    /// The version of the format.
+    /// The format version.
     pub format: u32,
     /// The seed.
     pub seed: u64,
     /// The workload.
     pub workload: String,
-    /// The system, if it is not ours. Its revisions and states are not known.
+    /// The external system under test, if any. Its revisions and state hashes are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub system: Option<String>,
-    /// The nemeses that acted.
+    /// The nemeses that ran.
     pub nemeses: Vec<String>,
-    /// The nemeses that were asked for and could not act on this machine, with the reason.
+    /// The requested nemeses that could not run on this machine, with the reasons.
     pub skipped: Vec<String>,
-    /// The nodes.
+    /// The number of nodes.
     pub nodes: u64,
-    /// The clients.
+    /// The number of clients.
     pub clients: u32,
-    /// How long faults happen, in seconds.
+    /// The duration of the fault phase, in seconds.
     pub time_s: u64,
-    /// How the nodes are joined: `namespaces` or `loopback`.
+    /// The kind of network: `namespaces` or `loopback`.
     pub network: String,
-    /// What the nodes say that they are.
+    /// The version that the nodes report.
     pub version: String,
-    /// How many acknowledged revocations, or other writes, the run needs to prove anything.
+    /// The minimum number of acknowledged revocations, or other writes, for the run to be conclusive.
     pub revokes_min: u64,
-    /// How many calls of a hundred were to write, if that was asked for.
+    /// The percentage of calls that write, if specified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writes: Option<u8>,
-    /// The binary that nodes began as, in a rolling upgrade.
+    /// The initial binary of a rolling upgrade.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade_from: Option<String>,
-    /// The rule that nodes were told to break.
+    /// The mutant enabled in the nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planted: Option<String>,
 }
@@ -290,73 +290,73 @@ pub struct Run {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "record", rename_all = "snake_case")]
 pub enum Record {
-    /// What was run. The first line.
+    /// The run's parameters, on the first line.
     Run(Run),
-    /// A call about a grant that ended.
+    /// A completed operation on a grant.
     Operation(Operation),
-    /// A call in the words of its workload that ended.
+    /// A completed workload-specific call.
     Event(Event),
     /// A fault begins.
     Strike(Strike),
     /// A fault ends.
     Relief(Relief),
-    /// A fault did nothing.
+    /// A fault had no effect.
     Idle(Idle),
-    /// A node is out of the cluster.
+    /// A node left the cluster.
     Retired(Retired),
-    /// A node was looked at.
+    /// A node's status was sampled.
     Sample(Sample),
-    /// The hash of a node, during the run or at the end.
+    /// A node's state hash, during the run or at the end.
     StateHash(StateHash),
-    /// The root of a node's change log, as it is or as it was.
+    /// A node's audit log root, at its current or an earlier size.
     TreeRoot(TreeRoot),
-    /// A node did what it must not.
+    /// A node misbehaved.
     Alarm(Alarm),
-    /// A part of the run begins.
+    /// A phase begins.
     Phase {
-        /// Which.
+        /// The phase.
         phase: Phase,
-        /// When.
+        /// The start time.
         at_us: u64,
     },
 }
 
-/// Everything that happened.
+/// The complete history of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct History {
-    /// What was run.
+    /// The run's parameters.
     pub run: Run,
-    /// The calls about grants, in the order of their invocations.
+    /// The operations on grants, in invocation order.
     pub operations: Vec<Operation>,
-    /// The calls in the words of the workload, in the same order.
+    /// The workload-specific calls, in invocation order.
     pub events: Vec<Event>,
     /// Faults that began.
     pub strikes: Vec<Strike>,
     /// Faults that ended.
     pub reliefs: Vec<Relief>,
-    /// Faults that did nothing.
+    /// Faults that had no effect.
     pub idle: Vec<Idle>,
-    /// Nodes that are out of the cluster.
+    /// Nodes that left the cluster.
     pub retired: Vec<Retired>,
-    /// How the nodes were.
+    /// Node status samples.
     pub samples: Vec<Sample>,
-    /// What the nodes came to.
+    /// The nodes' state hashes.
     pub hashes: Vec<StateHash>,
-    /// What their change logs came to.
+    /// The nodes' audit log roots.
     pub roots: Vec<TreeRoot>,
-    /// What must not have happened.
+    /// Node misbehavior.
     pub alarms: Vec<Alarm>,
-    /// When each part of the run began. A run that was broken off has no end.
+    /// The start time of each phase. An aborted run has no end phase.
     pub phases: BTreeMap<Phase, u64>,
 }
 
 impl History {
-    /// The nodes that were started and belong to the cluster to the end, so that they have to answer.
+    /// Returns the initial nodes that are still members at the end, and so must respond.
     pub fn remaining(&self) -> impl Iterator<Item = u64> + '_ {
         (1..=self.run.nodes).filter(|node| self.retired.iter().all(|retired| retired.node != *node))
     }
 
-    /// A history in which nothing has happened yet.
+    /// Creates an empty history.
     pub fn new(run: Run) -> Self {
         Self {
             run,
@@ -374,7 +374,7 @@ impl History {
         }
     }
 
-    /// The calls about each key, each list in the order of invocations.
+    /// Returns each key's operations in invocation order.
     pub fn by_key(&self) -> BTreeMap<Key, Vec<&Operation>> {
         let mut by_key: BTreeMap<Key, Vec<&Operation>> = BTreeMap::new();
         for operation in &self.operations {
@@ -383,12 +383,12 @@ impl History {
         by_key
     }
 
-    /// All calls, whatever they are about.
+    /// Returns all operations and events as calls.
     pub fn calls(&self) -> impl Iterator<Item = Call> {
         self.operations.iter().map(Call::from).chain(self.events.iter().map(Call::from))
     }
 
-    /// When a fault ended: with the step, or with the run.
+    /// Returns when a fault was healed, either by its own step or at the end of the fault phase.
     pub fn relief_us(&self, step: u32) -> Option<u64> {
         let relief = self.reliefs.iter().find(|relief| relief.step == step).map(|relief| relief.at_us);
         relief.or_else(|| self.phases.get(&Phase::Healed).copied())
@@ -396,7 +396,7 @@ impl History {
 }
 
 impl Action {
-    /// Whether it changes anything.
+    /// Returns whether this is a write.
     pub fn is_write(self) -> bool {
         match self {
             Self::Grant | Self::Revoke => true,
@@ -406,7 +406,7 @@ impl Action {
 }
 
 impl Operation {
-    /// The answer, if there was one.
+    /// Returns the response, if the operation succeeded.
     pub fn answer(&self) -> Option<Answer> {
         match &self.outcome {
             Outcome::Ok { answer, .. } => Some(*answer),
@@ -414,7 +414,7 @@ impl Operation {
         }
     }
 
-    /// The revision, if there was an answer.
+    /// Returns the revision, if the operation succeeded.
     pub fn revision(&self) -> Option<u64> {
         match &self.outcome {
             Outcome::Ok { revision, .. } => Some(*revision),
@@ -422,7 +422,7 @@ impl Operation {
         }
     }
 
-    /// When it had taken effect at the latest, if it ever does.
+    /// Returns the latest time at which the operation can take effect.
     pub fn until_us(&self) -> u64 {
         match &self.outcome {
             Outcome::Ok { .. } | Outcome::Fail { .. } => self.completed_us,
@@ -430,12 +430,12 @@ impl Operation {
         }
     }
 
-    /// Whether it is a write that took place, or may have.
+    /// Returns whether this is a write that took effect or may have.
     pub fn may_have_written(&self) -> bool {
         self.action.is_write() && !matches!(self.outcome, Outcome::Fail { .. })
     }
 
-    /// Whether it is a check that was answered so.
+    /// Returns whether this is a check with the expected decision.
     pub fn is_check_answered(&self, expected: Answer) -> bool {
         self.action == Action::Check && self.answer() == Some(expected)
     }
@@ -473,7 +473,7 @@ impl fmt::Display for Operation {
 
 #[cfg(test)]
 pub(crate) mod samples {
-    //! Histories in a few words, for tests.
+    //! Concise history builders for tests.
 
     use serde::Serialize;
 
@@ -499,7 +499,7 @@ pub(crate) mod samples {
         }
     }
 
-    /// A call about key 1: invoked and completed when, with which outcome.
+    /// Builds an operation on key 1.
     pub(crate) fn operation(action: Action, invoked_us: u64, completed_us: u64, outcome: Outcome) -> Operation {
         let way = "direct".to_owned();
         Operation { client: 0, node: 1, key: Key(1), way, action, invoked_us, completed_us, outcome }
@@ -521,7 +521,7 @@ pub(crate) mod samples {
         operation(action, invoked_us, completed_us, Outcome::Fail { error: "refused".to_owned() })
     }
 
-    /// A call in the words of a workload, at node 1.
+    /// Builds a workload-specific call to node 1.
     pub(crate) fn event(deed: &impl Deed, invoked_us: u64, completed_us: u64, came: Came) -> Event {
         let ((f, value), writes) = (parts(deed), deed.writes());
         Event { client: 0, node: 1, f, value, writes, invoked_us, completed_us, came }
@@ -539,7 +539,7 @@ pub(crate) mod samples {
         Came::Fail { reason: String::new(), error: "refused".to_owned() }
     }
 
-    /// A history of calls in the words of a workload.
+    /// Builds a history of workload-specific calls.
     pub(crate) fn of_events(events: impl IntoIterator<Item = Event>) -> History {
         let mut history = history([]);
         history.events = events.into_iter().collect();

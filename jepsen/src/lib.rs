@@ -1,14 +1,14 @@
-//! A harness that tries hard to break the promise: when a revocation returns, no node may still say yes.
+//! A fault-injection harness that tests the revocation guarantee: once a revocation returns, no node allows.
 //!
-//! It drives real binaries, each in a network namespace of its own where the machine allows that, from outside and through the
-//! client library only. Clients grant, revoke and check; a nemesis cuts the network, kills and freezes nodes; everything is
-//! written to a [`history`], and judged afterwards.
+//! It runs real binaries, each in its own network namespace where the machine supports it, and accesses them only from
+//! outside, through the client library. Clients grant, revoke and check while nemeses partition the network and kill or
+//! freeze nodes. Everything is recorded in a [`history`] and checked afterwards.
 //!
-//! The core takes data and returns data: [`history`], the judges of [`checker`], [`coverage`], [`verdict`], and the schedule
-//! of faults, which is a function of the seed. The rim owns processes, namespaces, sockets and the clock.
+//! The core is pure: [`history`], [`checker`], [`coverage`], [`verdict`] and the fault schedule, which is a function of
+//! the seed. The outer layer owns processes, namespaces, sockets and the clock.
 //!
-//! INVARIANT: what has not been tried does not pass. A run that met too little is rejected, one that could not be judged is
-//! unknown, and what a machine cannot do is said and counted.
+//! INVARIANT: nothing passes untested. A run with too little coverage is rejected, a run that cannot be checked is
+//! unknown, and faults that the machine does not support are reported and counted.
 
 pub mod checker;
 pub mod cluster;

@@ -1,7 +1,6 @@
-//! The command line of the harness. A command is a file of `command`; this one only dispatches.
+//! The harness's command line. Each command is a file in `command`; this file only dispatches.
 //!
-//! Exit status: 0 when the run passed, 1 when it failed or could not be made, 2 when its verdict is unknown or it was
-//! rejected.
+//! Exit status: 0 if the run passed, 1 if it failed or could not be executed, 2 if its verdict is unknown or rejected.
 
 mod command;
 
@@ -9,7 +8,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-/// Tries hard to break the promise: when a revocation returns, no node may still say yes.
+/// Tests under faults that once a revocation returns, no node allows.
 #[derive(Debug, Parser)]
 #[command(name = "jepsen", version)]
 struct Flags {
@@ -19,19 +18,19 @@ struct Flags {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Torment a cluster of real nodes, and judge what it answered
+    /// Inject faults into a cluster of real nodes and check its history
     Run(command::run::Flags),
-    /// Judge a history
+    /// Check a history
     Check(command::check::Flags),
-    /// Judge the history in the folder of a run, and write its page
+    /// Check the history in a run's directory and write its report
     Report(command::report::Flags),
-    /// Run every combination of nemeses, in the time that there is
+    /// Run as many combinations of workloads and nemeses as fit in a time budget
     Matrix(command::matrix::Flags),
-    /// Have nodes break rules on purpose, and see whether it is noticed
+    /// Make nodes deliberately break rules, and verify that the harness detects it
     Mutants(command::mutants::Flags),
-    /// List workloads, nemeses, judges and rules to break
+    /// List workloads, nemeses, checkers and mutants
     List,
-    /// Say what this machine lets be done to nodes
+    /// Report which faults this machine supports
     Doctor,
 }
 

@@ -1,7 +1,7 @@
-//! Rules that nodes break on purpose, and what it takes to notice each.
+//! Mutants: rules that nodes deliberately break, and how each is detected.
 //!
-//! That a harness finds nothing means something only if it finds what is there. A node built with the feature `planted-faults`
-//! breaks one rule when its environment names it.
+//! A passing run is meaningful only if the harness can detect real bugs. A node built with the feature `planted-faults`
+//! breaks the one rule that its environment names.
 
 mod all;
 pub mod scene;
@@ -13,48 +13,48 @@ use crate::schedule::Nemesis;
 pub use all::ALL;
 use scene::Scene;
 
-/// The environment variable by which nodes are told which rule to break.
+/// The environment variable that selects the mutant.
 pub const VARIABLE: &str = "PORTCULLIS_PLANTED_FAULT";
 
-/// What is said behind the name of a rule to nodes that grant leases to whoever makes no progress, too. To refuse a lease never
-/// makes an answer wrong, and to grant it does not either, but some rules matter only then.
+/// The suffix to a mutant's name that makes the leader also grant leases to nodes that make no progress. Neither
+/// granting nor refusing such a lease causes a wrong decision, but some rules matter only if it is granted.
 const WITHOUT_GATES: &str = " without gates";
 
-/// A rule to break.
+/// A rule that nodes deliberately break.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mutant {
-    /// Its name here.
+    /// Its name in the harness.
     pub name: &'static str,
     /// Its name in `crates/fault`.
     pub fault: &'static str,
-    /// What the nodes do then.
+    /// A description of the faulty behavior.
     pub what: &'static str,
-    /// Where it shows.
+    /// How to detect it.
     pub hunt: Hunt,
 }
 
-/// Where a broken rule shows.
+/// How a mutant is detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hunt {
-    /// In runs.
+    /// By randomized runs.
     Runs(Runs),
-    /// In a situation that runs seldom come upon.
+    /// By a scripted scenario that randomized runs rarely reach.
     Scene(Scene),
 }
 
-/// Runs in which a broken rule shows.
+/// The randomized runs that detect a mutant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Runs {
-    /// What clients do, by its name.
+    /// The name of the workload.
     pub workload: &'static str,
-    /// Who makes faults.
+    /// The nemeses.
     pub nemeses: &'static [Nemesis],
-    /// Whether leases are refused to who makes no progress, as they are by sound nodes.
+    /// Whether nodes that make no progress are refused leases, as in a normal build.
     pub gates: bool,
 }
 
 impl Mutant {
-    /// What its nodes are told.
+    /// Returns the value of the environment variable that enables this mutant.
     pub fn told(&self) -> String {
         let has_gates = match self.hunt {
             Hunt::Runs(runs) => runs.gates,
@@ -64,7 +64,8 @@ impl Mutant {
     }
 }
 
-/// The violation by which a broken rule was noticed. A node that stops itself, or a stall, is no wrong answer and does not count.
+/// Returns the violation that detects a mutant. A node that stops itself, or a stall, is not a wrong decision and is
+/// ignored.
 pub fn noticed(violations: &[Violation]) -> Option<&Violation> {
     violations.iter().find(|violation| ![Rule::Health, Rule::Liveness].contains(&violation.rule))
 }
@@ -76,13 +77,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_of_one_mutant_each() {
+    fn mutant_names_are_unique() {
         let names: BTreeSet<&str> = ALL.iter().flat_map(|mutant| [mutant.name, mutant.fault]).collect();
         assert_eq!(names.len(), 2 * ALL.len());
     }
 
     #[test]
-    fn every_scene_is_for_something() {
+    fn every_scenario_has_a_mutant() {
         let is_for = |scene: &Scene| ALL.iter().any(|mutant| mutant.hunt == Hunt::Scene(*scene));
         assert!(Scene::ALL.iter().all(is_for));
     }
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_stopped_itself_is_not_noticed() {
+    fn a_node_that_stopped_itself_does_not_count_as_detection() {
         let of =
             |rule| Violation { rule, key: None, operations: Vec::new(), events: Vec::new(), detail: String::new() };
         assert_eq!(noticed(&[of(Rule::Health)]), None);

@@ -1,13 +1,13 @@
-//! Who makes faults. A nemesis is a file of this folder, and a line in each of the three lists below.
+//! The nemeses, which inject faults. Each is a file in this directory and an entry in each of the three lists below.
 //!
-//! Such a file says four things: its name and what it does, in words; what it takes of the machine ([`Kind::needs`]); which
-//! faults the dice give ([`Kind::draw`], and with it the schedule, a function of the seed); and what a fault is among nodes whose
-//! roles are known ([`Fault::blow`]), how it strikes and how it is undone ([`Act`]). `cpu.rs` is a short one to begin from.
+//! A nemesis defines four things: its name and description; the facilities that it needs ([`Kind::needs`]); how its
+//! faults are drawn at random ([`Kind::draw`], which makes the schedule a function of the seed); and how a fault maps
+//! from roles to nodes ([`Fault::blow`]) and is injected and healed ([`Act`]). `cpu.rs` is a short example.
 //!
-//! INVARIANT: a nemesis draws from dice of its own, made from the seed and its place in [`Nemesis`]. New ones are added at the
-//! end, so that nobody's schedule changes.
+//! INVARIANT: each nemesis has its own random number generator, seeded from the run's seed and its index in
+//! [`Nemesis`]. New nemeses are appended, so that existing schedules do not change.
 //!
-//! INVARIANT: a fault that did nothing says so ([`Bite::Nothing`]), and is not counted as one.
+//! INVARIANT: a fault that had no effect reports it ([`Bite::Nothing`]) and is not counted.
 
 mod aimed;
 mod bandwidth;
@@ -48,68 +48,68 @@ use crate::cluster::facility::Facility;
 use crate::schedule::{Chooser, Whom};
 use crate::torment::Field;
 
-/// Who makes faults.
+/// A source of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Nemesis {
-    /// Cuts nodes off from each other.
+    /// Partitions the network.
     Partition,
-    /// Kills nodes as a crash would, and starts them again.
+    /// Kills nodes, simulating a crash, and restarts them.
     Kill,
     /// Freezes nodes.
     Pause,
-    /// Stops nodes in order, and starts them again.
+    /// Shuts nodes down gracefully and restarts them.
     Restart,
-    /// Loses packets between nodes.
+    /// Drops packets between nodes.
     Loss,
-    /// Keeps nodes from the processor.
+    /// Throttles nodes' CPU.
     Cpu,
-    /// Takes the power from nodes.
+    /// Simulates power loss.
     Power,
-    /// Makes disks slow.
+    /// Throttles disks.
     DiskSlow,
-    /// Makes disks hang.
+    /// Freezes disks.
     DiskHung,
     /// Fills disks.
     DiskFull,
-    /// Moves wall clocks within their error.
+    /// Shifts wall clocks within the error bound.
     Clock,
-    /// Moves wall clocks beyond it.
+    /// Shifts wall clocks beyond the error bound.
     ClockFar,
-    /// Lets clocks drift apart.
+    /// Makes clocks drift within the drift bound.
     ClockRate,
-    /// Lets `fsync` fail, lie and be slow.
+    /// Makes `fsync` fail, skip the sync or run slowly.
     Fsync,
-    /// Hands leadership over, and lets nodes in and out.
+    /// Transfers leadership, and adds and removes nodes.
     Membership,
-    /// Changes how leases are granted.
+    /// Changes the lease configuration.
     Leases,
-    /// Has snapshots sent.
+    /// Forces snapshot transfers.
     Snapshot,
-    /// Damages files.
+    /// Corrupts files.
     Corrupt,
-    /// Meets leaders when they were only just elected.
+    /// Takes down newly elected leaders.
     Election,
-    /// Makes ways between nodes narrow.
+    /// Limits the bandwidth between nodes.
     Bandwidth,
-    /// Makes packets late.
+    /// Delays packets.
     Slow,
-    /// Freezes nodes, for moments or for long.
+    /// Freezes nodes for very short or very long periods.
     Stall,
-    /// Meets nodes where something is half done.
+    /// Takes down nodes in the middle of a lease protocol step.
     Aimed,
-    /// Takes a whole region away.
+    /// Takes down a whole region.
     Region,
-    /// Lets clocks drift further apart than leases reckon with.
+    /// Makes clocks drift beyond the bound that leases assume.
     ClockWild,
     /// Gives all links wide-area delay and bandwidth.
     Wan,
-    /// Makes the mistakes of an operator.
+    /// Simulates operator mistakes.
     Operator,
 }
 
 impl Nemesis {
-    /// All of them.
+    /// All nemeses.
     pub const ALL: [Self; 27] = [
         Self::Partition,
         Self::Kill,
@@ -140,7 +140,7 @@ impl Nemesis {
         Self::Operator,
     ];
 
-    /// What it is.
+    /// Returns the nemesis's implementation.
     pub fn kind(self) -> &'static dyn Kind {
         match self {
             Self::Partition => &partition::Partition,
@@ -173,127 +173,129 @@ impl Nemesis {
         }
     }
 
-    /// Its name.
+    /// Returns its name.
     pub fn name(self) -> &'static str {
         self.kind().name()
     }
 
-    /// What it does, in words.
+    /// Returns its description.
     pub fn describe(self) -> &'static str {
         self.kind().describe()
     }
 
-    /// What it takes of the machine.
+    /// Returns the facilities that it needs.
     pub fn needs(self) -> &'static [Facility] {
         self.kind().needs()
     }
 
-    /// The one with this name.
+    /// Returns the nemesis with this name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|nemesis| nemesis.name() == name)
     }
 }
 
-/// What a nemesis is.
+/// The implementation of a nemesis.
 pub trait Kind: Sync {
-    /// Its name.
+    /// Returns its name.
     fn name(&self) -> &'static str;
 
-    /// What it does, in words.
+    /// Returns its description.
     fn describe(&self) -> &'static str;
 
-    /// What it takes of the machine. Where any of it is missing, it is skipped, with the reason.
+    /// Returns the facilities that it needs. If one is missing, the nemesis is skipped and the reason is reported.
     fn needs(&self) -> &'static [Facility];
 
-    /// How long its faults last, in milliseconds, at the least and at the most.
+    /// Returns the minimum and maximum duration of its faults, in milliseconds.
     fn lasts_ms(&self) -> (u64, u64);
 
-    /// Draws whom a fault is for. The first two of a schedule are for the leader and for a holder, and not drawn.
+    /// Draws a fault's target. Not called for the first two faults of a schedule, which target the leader and a lease
+    /// holder.
     fn draw_whom(&self, dice: &mut StdRng) -> Whom {
         alone(dice)
     }
 
-    /// Draws a fault. One of the first two of a schedule is simple: it is for one node, and all that it meets.
+    /// Draws a fault. `simple` is set for the first two of a schedule, which fully affect a single node.
     fn draw(&self, whom: Whom, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault>;
 }
 
-/// A fault as the schedule has it: for roles, and not for nodes.
+/// A scheduled fault, which targets roles instead of specific nodes.
 pub trait Fault: fmt::Debug + Send + Sync {
-    /// What it comes to now: the same for the same situation and dice, always.
+    /// Resolves the fault to specific nodes. The result depends only on the chooser's situation and seed.
     fn blow(&self, chooser: &mut Chooser<'_>) -> Blow;
 }
 
-/// What is to be done to which nodes.
+/// A fault resolved to specific nodes.
 pub struct Blow {
-    /// Whom it is done to.
+    /// The target nodes.
     pub victims: Vec<u64>,
-    /// The same in words.
+    /// A description of the fault.
     pub what: String,
-    /// How.
+    /// The action that injects and heals it.
     pub act: Box<dyn Act>,
 }
 
-/// Does something to nodes, and undoes it.
+/// Injects a fault and heals it.
 pub trait Act: Send {
-    /// Makes it happen, and takes those off the victims that it cannot be done to now, such as who does not run.
+    /// Injects the fault, and removes from `victims` the nodes that it cannot affect, such as stopped ones.
     fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()>;
 
-    /// Undoes it, and tells whether it had done anything.
+    /// Heals the fault and returns whether it had any effect.
     fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite>;
 
-    /// How far it is. Asked again and again while it lasts.
+    /// Advances the fault and returns its progress. Called repeatedly while it is active.
     fn go_on(&mut self, _field: &mut Field<'_>) -> anyhow::Result<Progress> {
         Ok(Progress::ForItsTime)
     }
 
-    /// Whether another of the same nemesis may begin while this one has not ended by itself. Else that is left out.
+    /// Returns whether another fault of the same nemesis may start before this one has finished. If not, that fault is
+    /// skipped.
     fn bears_another(&self) -> bool {
         false
     }
 
-    /// Does nothing further, since faults are over.
+    /// Stops injecting further steps, because the fault phase is over.
     fn finish(&mut self) {}
 
-    /// Whether to begin it is to strike. Where it is not, what counts is each [`Progress::Struck`].
+    /// Returns whether starting the fault counts as injecting it. If not, each [`Progress::Struck`] counts instead.
     fn strikes_at_once(&self) -> bool {
         true
     }
 }
 
-/// Whether a fault did anything.
+/// Whether a fault had any effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Bite {
-    /// It did, as far as can be known.
+    /// It did, as far as the harness can tell.
     Bit,
-    /// It did not, and why that is known.
+    /// It did not, with the evidence.
     Nothing(String),
 }
 
-/// How far a fault is.
+/// The progress of an active fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// It lasts as long as the schedule says.
+    /// It lasts for its scheduled duration.
     ForItsTime,
-    /// It ends by itself, whatever the schedule says, and has not yet.
+    /// It determines its own end, regardless of the schedule, and is still running.
     UnderWay,
-    /// It has ended by itself.
+    /// It has finished.
     Over,
-    /// It has just struck somebody; it ends by itself.
+    /// It has just hit a node. It determines its own end.
     Struck {
-        /// Whom.
+        /// The affected node.
         node: u64,
-        /// In words.
+        /// A description of the fault.
         what: String,
     },
 }
 
-/// One node, the leader more often than others.
+/// Draws a single target, favoring the leader.
 fn alone(dice: &mut StdRng) -> Whom {
     let alone = [Whom::Leader, Whom::Leader, Whom::Holder, Whom::Anybody];
     *alone.choose(dice).expect("INVARIANT: there is a choice")
 }
 
-/// Ways between nodes, as (speaker, listener). Nobody is cut off from itself.
+/// Directed links between distinct nodes, as (sender, receiver).
 type Ways = BTreeSet<(u64, u64)>;
 
 fn ways(ways: impl IntoIterator<Item = (u64, u64)>) -> Ways {
@@ -325,7 +327,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_of_one_nemesis_and_says_what_it_does() {
+    fn each_nemesis_has_a_unique_name_and_a_description() {
         let names: BTreeSet<&str> = Nemesis::ALL.iter().map(|nemesis| nemesis.name()).collect();
         assert_eq!(names.len(), Nemesis::ALL.len());
         for nemesis in Nemesis::ALL {
@@ -336,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn the_place_of_each_is_that_of_its_dice() {
+    fn each_index_in_all_matches_the_discriminant_used_for_seeding() {
         for (place, nemesis) in Nemesis::ALL.into_iter().enumerate() {
             assert_eq!(nemesis as usize, place, "{nemesis:?}");
         }

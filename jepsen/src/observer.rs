@@ -1,4 +1,4 @@
-//! Looks at the nodes from time to time: who leads, who holds a read lease.
+//! Polls the nodes to track the leader and the read lease holders.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -10,24 +10,24 @@ use crate::history::{Record, Sample, Seen};
 use crate::recorder::Recorder;
 use crate::schedule::Situation;
 
-/// The pause between two looks at a node.
+/// The polling interval per node.
 const PAUSE: Duration = Duration::from_millis(200);
-/// How long a look may take.
+/// The timeout for one poll.
 pub const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why a lock is not poisoned.
+/// The reason why a lock cannot be poisoned.
 const UNBROKEN: &str = "INVARIANT: nothing panics while holding it";
 
-/// What was seen last of each node.
+/// The latest observed status of each node.
 pub struct Observer {
     nodes: u64,
     seen: Mutex<BTreeMap<u64, Seen>>,
-    /// What each node said last that an operator should see to.
+    /// The operator alarms that each node last reported.
     alarms: Mutex<BTreeMap<u64, Vec<String>>>,
 }
 
 impl Observer {
-    /// Begins to look at the nodes, by a client each, until the runtime ends.
+    /// Starts polling each node with its own client, until the runtime shuts down.
     pub fn start(recorder: &Arc<Recorder>, clients: BTreeMap<u64, Client>) -> Arc<Self> {
         let observer = Arc::new(Self { nodes: clients.len() as u64, seen: Mutex::default(), alarms: Mutex::default() });
         for (node, client) in clients {
@@ -45,30 +45,30 @@ impl Observer {
         observer
     }
 
-    /// Who is what, as far as is known.
+    /// Returns the last known roles.
     pub fn situation(&self) -> Situation {
         situation(self.nodes, &self.seen.lock().expect(UNBROKEN))
     }
 
-    /// The last entry that readers of any node see, as far as is known.
+    /// Returns the highest visible index that any node has reported.
     pub fn visible(&self) -> u64 {
         let seen = self.seen.lock().expect(UNBROKEN);
         seen.values().map(|seen| seen.visible).max().unwrap_or_default()
     }
 
-    /// The newest term that any node knows, as far as is known.
+    /// Returns the highest term that any node has reported.
     pub fn term(&self) -> u64 {
         let seen = self.seen.lock().expect(UNBROKEN);
         seen.values().map(|seen| seen.term).max().unwrap_or_default()
     }
 
-    /// Whether a node raises an alarm of this name, by its last answer.
+    /// Returns whether a node's last response included an alarm with this name.
     pub fn raises(&self, node: u64, name: &str) -> bool {
         let alarms = self.alarms.lock().expect(UNBROKEN);
         alarms.get(&node).is_some_and(|alarms| alarms.iter().any(|alarm| alarm.starts_with(name)))
     }
 
-    /// What was seen of a node no longer holds.
+    /// Discards a node's last observed status.
     pub fn forget(&self, node: u64) {
         self.note(node, None);
     }
@@ -90,7 +90,7 @@ async fn look(node: u64, client: &Client) -> Option<(Seen, Vec<String>)> {
     Some((Seen { leader, term: status.term, holds, visible: own.visible }, own.alarms.clone()))
 }
 
-/// The leader is who says so itself, in the newest term. Others may go on naming one that is gone.
+/// The leader is the node that claims leadership in the highest term. Other nodes may still name a former leader.
 fn situation(nodes: u64, seen: &BTreeMap<u64, Seen>) -> Situation {
     let leading = seen.iter().filter(|(node, seen)| seen.leader == Some(**node));
     let leader = leading.max_by_key(|(_, seen)| seen.term).map(|(node, _)| *node);
@@ -105,12 +105,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_leader_is_the_newest_and_holders_are_those_that_say_so() {
+    fn the_leader_has_the_highest_term_and_holders_are_self_reported() {
         let seen = |leader, term, holds| Seen { leader, term, holds, visible: 0 };
         let mut all =
             BTreeMap::from([(1, seen(Some(1), 3, true)), (2, seen(Some(2), 4, true)), (3, seen(Some(9), 5, false))]);
         assert_eq!(situation(3, &all), Situation { nodes: 3, leader: Some(2), holders: BTreeSet::from([1, 2]) });
         all.remove(&2);
-        assert_eq!(situation(3, &all).leader, Some(1), "one that was deposed and does not know it is the best guess");
+        assert_eq!(situation(3, &all).leader, Some(1), "a deposed leader that does not know it is the best guess");
     }
 }

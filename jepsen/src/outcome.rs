@@ -1,4 +1,4 @@
-//! What an answer of the client library says about a call.
+//! Converts the client library's results to history outcomes.
 
 use portcullis_client::{Error, Kind, v1};
 
@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::history::{Answer, Came, Outcome};
 
-/// A check changes nothing, so whatever is no decision is a failure.
+/// Classifies a check. It has no side effects, so any result but a decision is a definite failure.
 pub fn of_check(answered: Result<v1::CheckResponse, Error>) -> Outcome {
     match answered {
         Ok(response) => {
@@ -24,8 +24,8 @@ pub fn of_check(answered: Result<v1::CheckResponse, Error>) -> Outcome {
     }
 }
 
-/// A write that was refused did not take place. One that was not answered in time may have, also if the last attempt came to
-/// nothing: the client library makes several, under one key.
+/// Classifies a write. A rejected write did not take effect. One that timed out may have, even if its last attempt
+/// failed, because the client library makes several attempts under one idempotency key.
 pub fn of_write(written: Result<u64, Error>) -> Outcome {
     match written {
         Ok(revision) => Outcome::Ok { answer: Answer::Done, revision },
@@ -38,7 +38,7 @@ pub fn of_write(written: Result<u64, Error>) -> Outcome {
     }
 }
 
-/// What a write came to that answers something.
+/// Classifies a write that returns a response.
 pub fn written<A: Serialize>(written: Result<(A, u64), Error>) -> Came {
     match written {
         Ok((answer, revision)) => Came::Ok { answer: value(&answer), revision },
@@ -49,7 +49,7 @@ pub fn written<A: Serialize>(written: Result<(A, u64), Error>) -> Came {
     }
 }
 
-/// What a check came to: whether it is allowed.
+/// Classifies a check, with whether it was allowed as the response.
 pub fn decided(answered: Result<v1::CheckResponse, Error>) -> Came {
     match of_check(answered.clone()) {
         Outcome::Ok { answer, revision } => Came::Ok { answer: value(&(answer == Answer::Allow)), revision },
@@ -60,7 +60,7 @@ pub fn decided(answered: Result<v1::CheckResponse, Error>) -> Came {
     }
 }
 
-/// What a read came to: it changes nothing, so whatever is no answer is a failure.
+/// Classifies a read. It has no side effects, so any error is a definite failure.
 pub fn read<A: Serialize>(read: Result<(A, u64), Error>) -> Came {
     match read {
         Ok((answer, revision)) => Came::Ok { answer: value(&answer), revision },
@@ -73,7 +73,7 @@ fn refused(error: &Error) -> Came {
 }
 
 fn value(answer: &impl Serialize) -> serde_json::Value {
-    serde_json::to_value(answer).expect("INVARIANT: what is answered is a value")
+    serde_json::to_value(answer).expect("INVARIANT: a response serializes to JSON")
 }
 
 fn told(error: &Error) -> String {
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_refused_write_did_not_take_place() {
+    fn only_a_rejected_write_is_a_definite_failure() {
         assert_eq!(of_write(Ok(7)), Outcome::Ok { answer: Answer::Done, revision: 7 });
         for kind in [Kind::Invalid, Kind::NotFound, Kind::AlreadyExists, Kind::Refused, Kind::TooMuch] {
             assert_eq!(of_write(Err(answered(kind))), Outcome::Fail { error: "WHY: so".to_owned() });
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_without_a_decision_is_no_answer() {
+    fn a_check_without_a_decision_is_a_failure() {
         let decided = |decision: v1::Decision| {
             of_check(Ok(v1::CheckResponse { decision: decision.into(), ..v1::CheckResponse::default() }))
         };

@@ -1,4 +1,4 @@
-//! Writes the history while it happens.
+//! Records the history as the run proceeds.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -11,10 +11,10 @@ use tokio::sync::Notify;
 
 use crate::history::{Action, Came, Deed, Event, Key, Operation, Outcome, Phase, Record, Run, parts, write_line};
 
-/// A history under way, and the one clock of it.
+/// A history being recorded, and its clock.
 pub struct Recorder {
     began: Instant,
-    /// The same moment by the wall clock of this machine.
+    /// The start time by this machine's wall clock.
     began_wall: SystemTime,
     out: Mutex<Out>,
     revoking: AtomicU64,
@@ -23,27 +23,27 @@ pub struct Recorder {
 
 struct Out {
     file: BufWriter<File>,
-    /// The first thing that went wrong; from there on nothing is written.
+    /// The first write error. Nothing is written after it.
     failed: Option<io::Error>,
 }
 
-/// What is asked of a node.
+/// An operation to be recorded.
 #[derive(Clone, Debug)]
 pub struct Call {
     /// The client.
     pub client: u32,
     /// The node.
     pub node: u64,
-    /// What it is about.
+    /// The grant.
     pub key: Key,
-    /// How the grant is made and taken away.
+    /// The mechanism that grants and revokes the access.
     pub way: &'static str,
-    /// What is asked.
+    /// The kind of operation.
     pub action: Action,
 }
 
 impl Recorder {
-    /// Begins a history in a new file.
+    /// Starts a history in a new file.
     pub fn create(path: &Path, run: Run) -> anyhow::Result<Arc<Self>> {
         let out = Out { file: BufWriter::new(File::create_new(path)?), failed: None };
         let recorder = Self {
@@ -57,23 +57,23 @@ impl Recorder {
         Ok(Arc::new(recorder))
     }
 
-    /// Microseconds since the run began.
+    /// Returns the microseconds since the start of the run.
     pub fn now_us(&self) -> u64 {
         u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// What the wall clock of this machine shows so long after the run began.
+    /// Converts a run time to this machine's wall clock time.
     pub fn wall(&self, at_us: u64) -> SystemTime {
         self.began_wall + Duration::from_micros(at_us)
     }
 
-    /// So long after the run began the wall clock of this machine shows this: the next whole microsecond, or 0 if that was before.
+    /// Converts a wall clock time to a run time, rounded up to a microsecond. Times before the start map to 0.
     pub fn at_us(&self, wall: SystemTime) -> u64 {
         let since = wall.duration_since(self.began_wall).unwrap_or_default();
         u64::try_from(since.as_nanos().div_ceil(1_000)).unwrap_or(u64::MAX)
     }
 
-    /// Writes something down.
+    /// Appends a record.
     pub fn record(&self, record: &Record) {
         let mut out = self.out.lock().expect("INVARIANT: nothing panics while holding the file");
         if out.failed.is_none() {
@@ -81,12 +81,12 @@ impl Recorder {
         }
     }
 
-    /// Notes that a part of the run begins.
+    /// Records the start of a phase.
     pub fn phase(&self, phase: Phase) {
         self.record(&Record::Phase { phase, at_us: self.now_us() });
     }
 
-    /// Notes that a call begins, now. Dropped without an end, it is of unknown outcome.
+    /// Starts recording an operation. If the handle is dropped before it is ended, the outcome is unknown.
     pub fn begin(self: &Arc<Self>, call: Call) -> Open {
         let invoked_us = self.now_us();
         if call.action == Action::Revoke {
@@ -96,7 +96,7 @@ impl Recorder {
         Open { recorder: Arc::clone(self), call, invoked_us, outcome: None }
     }
 
-    /// The same for a call in the words of a workload.
+    /// Starts recording a workload-specific call, like [`Self::begin`].
     pub fn ask(self: &Arc<Self>, client: u32, node: u64, deed: &impl Deed) -> Asked {
         let ((f, value), writes) = (parts(deed), deed.writes());
         let invoked_us = self.now_us();
@@ -109,16 +109,16 @@ impl Recorder {
         Asked { recorder: Arc::clone(self), event }
     }
 
-    /// Waits until a revocation, or another write, is in flight, for a while at the most.
+    /// Waits until a revocation or another write is in flight, or until the timeout.
     pub async fn until_revoking(&self, patience: Duration) {
         let begins = self.revokes.notified();
         if self.revoking.load(Ordering::SeqCst) == 0 {
-            // Whether one begins or none does: it goes on.
+            // The caller proceeds even on a timeout.
             let _ = tokio::time::timeout(patience, begins).await;
         }
     }
 
-    /// Writes out what was recorded, and tells whether all of it could be.
+    /// Flushes the history and returns any write error.
     pub fn flush(&self) -> anyhow::Result<()> {
         let mut out = self.out.lock().expect("INVARIANT: nothing panics while holding the file");
         if let Some(error) = out.failed.take() {
@@ -128,17 +128,17 @@ impl Recorder {
     }
 }
 
-/// What is said of a call whose client does not wait for its end.
+/// The error recorded for a call that its client abandoned.
 const STOPPED: &str = "the client was stopped";
 
-/// A call in the words of a workload, under way. Dropped without an end, it is of unknown outcome.
+/// An in-flight workload-specific call. If it is dropped before it is ended, its outcome is unknown.
 pub struct Asked {
     recorder: Arc<Recorder>,
     event: Event,
 }
 
 impl Asked {
-    /// Notes what came of it, now.
+    /// Records the outcome and the completion time.
     pub fn end(mut self, came: Came) {
         self.event.came = came;
     }
@@ -154,7 +154,7 @@ impl Drop for Asked {
     }
 }
 
-/// A call under way.
+/// An in-flight operation.
 pub struct Open {
     recorder: Arc<Recorder>,
     call: Call,
@@ -163,7 +163,7 @@ pub struct Open {
 }
 
 impl Open {
-    /// Notes what came of it, now.
+    /// Records the outcome and the completion time.
     pub fn end(mut self, outcome: Outcome) {
         self.outcome = Some(outcome);
     }

@@ -1,4 +1,4 @@
-//! One page about one run, which needs nothing beside itself: no script, no font, no other file.
+//! A self-contained HTML report of one run, with no scripts, fonts or other files.
 
 mod bands;
 mod timeline;
@@ -21,7 +21,7 @@ svg { width: 100%; height: auto } svg text { font: 110px system-ui, sans-serif; 
 .key span { display: inline-block; width: 1em; height: .8em; margin: 0 .3em 0 1em; vertical-align: -1px }
 ";
 
-/// The page.
+/// Renders the report.
 pub fn page(history: &History, judgement: &Judgement) -> String {
     let sections = [
         head(history, judgement),
@@ -54,12 +54,12 @@ fn head(history: &History, judgement: &Judgement) -> String {
         ("seed", run.seed.to_string()),
         ("nemeses", listed(&run.nemeses)),
         ("skipped", listed(&run.skipped)),
-        ("nodes", format!("{}, joined by {}, version {}", run.nodes, run.network, run.version)),
-        ("broken on purpose", run.planted.clone().unwrap_or_else(|| "nothing".to_owned())),
+        ("nodes", format!("{}, connected by {}, version {}", run.nodes, run.network, run.version)),
+        ("mutant", run.planted.clone().unwrap_or_else(|| "nothing".to_owned())),
         ("clients", run.clients.to_string()),
         (
-            "of a hundred calls write",
-            run.writes.map_or_else(|| "as the workload has it".to_owned(), |share| share.to_string()),
+            "writes, % of calls",
+            run.writes.map_or_else(|| "the workload's default".to_owned(), |share| share.to_string()),
         ),
         ("time", format!("{} s of faults", run.time_s)),
     ];
@@ -81,7 +81,7 @@ fn wrong(judgement: &Judgement) -> String {
     if let Some(more) = judgement.violations.len().checked_sub(VIOLATIONS_MAX).filter(|more| *more > 0) {
         lines.push(format!("and {more} more"));
     }
-    lines.extend(judgement.doubts.iter().map(|doubt| format!("not known: {doubt}")));
+    lines.extend(judgement.doubts.iter().map(|doubt| format!("undecided: {doubt}")));
     lines.extend(judgement.shortfalls.iter().map(|shortfall| format!("not covered: {shortfall}")));
     if lines.is_empty() { String::new() } else { format!("<h2>Why</h2>\n<pre>{}</pre>\n", escape(&lines.join("\n"))) }
 }
@@ -107,7 +107,7 @@ fn faults(history: &History) -> String {
     format!("<h2>Faults</h2>\n<table>\n<tr>{names}</tr>\n{rows}</table>\n")
 }
 
-/// How long acknowledged calls took, by what was asked and of which node.
+/// Renders the latencies of successful calls, by kind and node.
 fn latencies(history: &History) -> String {
     let mut asked: BTreeMap<(&str, u64), Asked> = BTreeMap::new();
     for operation in &history.operations {
@@ -138,10 +138,10 @@ fn latencies(history: &History) -> String {
     format!("<h2>Calls</h2>\n<table>\n<tr><th></th><th></th>{names}</tr>\n{rows}</table>\n")
 }
 
-/// Calls of one kind at one node.
+/// Statistics for one kind of call on one node.
 #[derive(Default)]
 struct Asked {
-    /// How long those took that were answered.
+    /// The latencies of successful calls.
     took: Vec<u64>,
     allows: u64,
     unanswered: u64,
@@ -157,7 +157,7 @@ impl Asked {
     }
 }
 
-/// Cells with numbers.
+/// Renders numeric table cells.
 fn row(tag: &str, texts: impl IntoIterator<Item = String>) -> String {
     let cells: Vec<String> = texts.into_iter().map(|text| format!("<{tag} class=\"number\">{text}</{tag}>")).collect();
     cells.concat()
@@ -167,7 +167,7 @@ fn seconds(us: u64) -> String {
     format!("{}.{:03} s", us / 1_000_000, us / 1_000 % 1_000)
 }
 
-/// Text as it stands in a page.
+/// Escapes text for HTML.
 fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;").replace('\n', "<br>")
 }
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_says_what_happened_and_needs_nothing_else() {
+    fn the_report_describes_the_run_and_is_self_contained() {
         let history = told();
         let page = page(&history, &judge(&history));
         for part in
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_was_broken_off_at_once_has_a_page() {
+    fn a_run_that_was_aborted_immediately_has_a_report() {
         let history = history([]);
         assert!(page(&history, &judge(&history)).contains("UNKNOWN"));
     }

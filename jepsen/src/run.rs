@@ -1,4 +1,5 @@
-//! One run: start clean, traffic, faults, heal, wait until ready, final reads on every node, compare, judge.
+//! One run: start a fresh cluster, run traffic and faults, heal, wait for readiness, do final reads on every node,
+//! compare states and check the history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -27,55 +28,55 @@ use crate::verdict::{Judgement, Verdict, judge};
 use crate::workload::{Kind, Workload};
 use crate::{hashes, workload};
 
-/// The name of the history in the folder of a run.
+/// The file name of the history in a run's directory.
 pub const HISTORY: &str = "history.jsonl";
-/// The same in Jepsen's notation.
+/// The file name of the history in Jepsen's EDN format.
 pub const HISTORY_EDN: &str = "history.edn";
-/// The schedule of faults.
+/// The file name of the fault schedule.
 pub const SCHEDULE: &str = "schedule.json";
-/// The verdict and what it rests on.
+/// The file name of the verdict and its evidence.
 pub const VERDICT: &str = "verdict.json";
-/// The page for people.
+/// The file name of the HTML report.
 pub const REPORT: &str = "report.html";
-/// For how long clients go on after everything was healed.
+/// How long clients continue after all faults are healed.
 const AFTERMATH: Duration = Duration::from_secs(2);
 
-/// What to run.
+/// The parameters of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// What clients do.
+    /// The workload.
     pub workload: Kind,
     /// The seed of the faults.
     pub seed: u64,
-    /// The nemeses that act.
+    /// The nemeses to run.
     pub nemeses: Vec<Nemesis>,
-    /// What these need of the machine.
+    /// The facilities that they need.
     pub needs: BTreeSet<Facility>,
-    /// Those that were asked for and cannot act, with the reason.
+    /// The requested nemeses that cannot run, with the reasons.
     pub skipped: Vec<String>,
-    /// How many nodes.
+    /// The number of nodes.
     pub nodes: u64,
-    /// How many clients.
+    /// The number of clients.
     pub clients: u32,
-    /// How many calls of a hundred are to write, if that was asked for.
+    /// The percentage of calls that write, if specified.
     pub writes: Option<u8>,
-    /// How long faults happen.
+    /// The duration of the fault phase.
     pub time: Duration,
-    /// How many acknowledged revocations, or other writes, it takes to prove anything.
+    /// The minimum number of acknowledged revocations, or other writes, for the run to be conclusive.
     pub revokes_min: u64,
     /// The binary of the nodes.
     pub binary: PathBuf,
-    /// An older binary that they begin as, in a rolling upgrade.
+    /// The older binary that nodes start with in a rolling upgrade.
     pub upgrade_from: Option<PathBuf>,
-    /// The folder of the run, which is empty.
+    /// The run's output directory, which is empty.
     pub folder: PathBuf,
 }
 
-/// Runs, and returns the verdict. Everything that was found out lies in the folder then.
+/// Executes the run, writes all results to its directory and returns the verdict.
 pub async fn run(plan: &Plan, network: Network) -> anyhow::Result<Judgement> {
     let schedule = schedule::plan(plan.seed, plan.time, &plan.nemeses);
     write_json(&plan.folder.join(SCHEDULE), &schedule)?;
-    eprintln!("starting {} nodes, joined by {}", plan.nodes, network.name());
+    eprintln!("starting {} nodes, connected by {}", plan.nodes, network.name());
     let rig = Rig::make(&plan.needs, Mark::own()?, &plan.folder)?;
     let callers = plan.workload.callers();
     let first = plan.upgrade_from.as_ref().unwrap_or(&plan.binary);
@@ -98,13 +99,13 @@ pub async fn run(plan: &Plan, network: Network) -> anyhow::Result<Judgement> {
     let data = cluster.stop()?;
     let judgement = conclude(&plan.folder)?;
     if judgement.verdict == Verdict::Pass {
-        // What passed can be told from its history alone.
+        // The history is all that is worth keeping from a passing run.
         data.iter().try_for_each(remove)?;
     }
     Ok(judgement)
 }
 
-/// Everything between a cluster that works and one that was asked about everything.
+/// Runs traffic and faults on a ready cluster, heals it and does the final reads.
 async fn torment(
     plan: &Plan,
     schedule: Vec<Step>,
@@ -126,7 +127,7 @@ async fn torment(
     tokio::time::sleep(AFTERMATH).await;
     traffic.stop().await?;
     drop(comparison);
-    eprintln!("everything is healed; waiting until all nodes answer");
+    eprintln!("all faults are healed; waiting for all nodes to be ready");
     cluster.until_all_ready().await?;
     recorder.phase(Phase::FinalReads);
     let running = desk.nodes.iter().filter(|at| cluster.runs(at.node));
@@ -137,7 +138,7 @@ async fn torment(
     Ok(())
 }
 
-/// Connections to every node.
+/// Returns connections to every node.
 fn connections(cluster: &Cluster) -> anyhow::Result<Vec<Connections>> {
     let of = |node| {
         let client = |timeout| cluster.client(node, timeout);
@@ -168,7 +169,7 @@ async fn described(plan: &Plan, cluster: &Cluster) -> anyhow::Result<Run> {
     })
 }
 
-/// Judges the history that lies in a folder, and writes the verdict, the page and Jepsen's notation beside it.
+/// Checks the history in a directory and writes the verdict, the report and the EDN export next to it.
 pub fn conclude(folder: &Path) -> anyhow::Result<Judgement> {
     let history = read(&folder.join(HISTORY))?;
     let judgement = judge(&history);

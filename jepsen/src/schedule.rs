@@ -1,11 +1,11 @@
-//! Which faults happen when: a function of the seed.
+//! The fault schedule, which is a function of the seed.
 //!
-//! A schedule names roles, such as the leader, and not nodes: who leads is known only when a fault strikes. Each nemesis has a
-//! stream of faults of its own, one after another, so adding a nemesis changes nothing about the others; faults of different
+//! A schedule targets roles such as the leader instead of nodes, because roles are known only at injection time. Each
+//! nemesis has its own sequential stream of faults, so adding a nemesis does not affect the others. Faults of different
 //! nemeses overlap.
 //!
-//! The first two faults of a nemesis are aimed at the leader and at a holder of a lease, while a revocation is in flight. What
-//! follows is drawn.
+//! The first two faults of each nemesis target the leader and a lease holder while a revocation is in flight. The rest
+//! are random.
 
 mod chooser;
 
@@ -23,50 +23,50 @@ pub use chooser::{Chooser, Situation};
 use crate::nemesis::Fault;
 pub use crate::nemesis::Nemesis;
 
-/// When the first fault of a nemesis may strike at the earliest and at the latest, in milliseconds.
+/// The range of the start time of a nemesis's first fault, in milliseconds.
 const FIRST_MS: (u64, u64) = (1_000, 2_500);
-/// How long a nemesis rests between two faults, in milliseconds.
+/// The range of the pause between two faults of a nemesis, in milliseconds.
 const REST_MS: (u64, u64) = (1_000, 4_000);
-/// Which share of the whole time a fault may last at the most.
+/// The run's duration divided by this caps a fault's duration, unless the nemesis's minimum is longer.
 const LASTS_SHARE: u64 = 4;
 
-/// Whom a fault is for.
+/// The target of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Whom {
-    /// Who leads.
+    /// The leader.
     Leader,
-    /// Who holds a read lease and does not lead, if there is anybody.
+    /// A follower that holds a read lease, if there is one.
     Holder,
-    /// Anybody.
+    /// Any node.
     Anybody,
-    /// As many as may fail without loss, the leader among them or not.
+    /// The largest minority, which may include the leader.
     Minority,
-    /// All at once.
+    /// All nodes at once.
     Everybody,
 }
 
 /// One fault.
 #[derive(Clone, Debug, Serialize)]
 pub struct Step {
-    /// Its number, from 1 in the order of time.
+    /// Its number in time order, starting at 1.
     pub number: u32,
-    /// Who does it.
+    /// The nemesis.
     pub nemesis: Nemesis,
-    /// When, in milliseconds since faults begin.
+    /// The start time, in milliseconds since the start of the fault phase.
     pub at_ms: u64,
-    /// For how long, in milliseconds, unless it ends by itself, as a restart does when all is started again: then this is the
-    /// time that is left to it.
+    /// The duration in milliseconds. For a fault that determines its own end, such as a restart, this is the time
+    /// allotted in the schedule.
     pub lasts_ms: u64,
-    /// What.
+    /// The fault.
     #[serde(serialize_with = "as_words")]
     pub fault: Arc<dyn Fault>,
-    /// Whether it waits, for a moment, until a revocation is in flight.
+    /// Whether it waits briefly for a revocation to be in flight.
     pub aimed: bool,
-    /// What decides where the fault leaves a choice.
+    /// The seed for the fault's random choices.
     pub dice: u64,
 }
 
-/// The faults of a run: the same for the same arguments, always.
+/// Returns the schedule of a run, which depends only on the arguments.
 pub fn plan(seed: u64, time: Duration, nemeses: &[Nemesis]) -> Vec<Step> {
     let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let mut steps: Vec<Step> = nemeses.iter().flat_map(|nemesis| stream(*nemesis, seed, time_ms)).collect();
@@ -77,7 +77,7 @@ pub fn plan(seed: u64, time: Duration, nemeses: &[Nemesis]) -> Vec<Step> {
     steps
 }
 
-/// The faults of one nemesis.
+/// Returns the faults of one nemesis.
 fn stream(nemesis: Nemesis, seed: u64, time_ms: u64) -> Vec<Step> {
     let kind = nemesis.kind();
     let mut dice = StdRng::seed_from_u64(seed ^ ((nemesis as u64 + 1) << 56));
@@ -118,7 +118,7 @@ mod tests {
 
     const MINUTE: Duration = Duration::from_mins(1);
 
-    /// The second and the third fault of each that came after the first five.
+    /// The second and third fault of each nemesis after the first five.
     const LATER: [&str; 22] = [
         "cpu: 10909+3609 Starve(Holder, 10), 17257+5583 Starve(Leader, 5)",
         "power: 6931+1781 CutPower(Holder), 9811+3516 CutPower(Holder)",
@@ -148,7 +148,7 @@ mod tests {
         steps.iter().filter(|step| step.nemesis == nemesis).collect()
     }
 
-    /// A schedule in words, one for each fault.
+    /// Formats a schedule, one string per fault.
     fn told(steps: &[Step]) -> Vec<String> {
         steps.iter().map(|step| format!("{step:?}")).collect()
     }
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_schedule_of_seed_7_is_this_one() {
+    fn the_schedule_of_seed_7_is_stable() {
         let steps = plan(7, Duration::from_secs(20), &[Nemesis::Partition, Nemesis::Kill]);
         let told: Vec<String> = steps
             .iter()
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn nemeses_that_came_later_have_these_schedules() {
+    fn the_restart_and_loss_schedules_are_stable() {
         let steps = plan(7, Duration::from_secs(30), &[Nemesis::Restart, Nemesis::Loss]);
         let told: Vec<String> =
             steps.iter().map(|step| format!("{}+{} {:?}", step.at_ms, step.lasts_ms, step.fault)).collect();
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn the_schedules_of_the_others_are_these() {
+    fn the_schedules_of_the_other_nemeses_are_stable() {
         let later = &Nemesis::ALL[5..];
         let told: Vec<String> = later
             .iter()
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_drawn_is_all_there_is() {
+    fn draws_cover_the_full_range() {
         let drawn: Vec<String> = (0..50)
             .flat_map(|seed| plan(seed, MINUTE, &Nemesis::ALL))
             .map(|step| format!("{:?}", step.fault))
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_further_nemesis_changes_nothing_about_the_others() {
+    fn adding_a_nemesis_does_not_change_the_others() {
         let (one, all) = (plan(7, MINUTE, &[Nemesis::Kill]), plan(7, MINUTE, &Nemesis::ALL));
         let times =
             |steps: Vec<&Step>| steps.iter().map(|step| (step.at_ms, step.lasts_ms, step.dice)).collect::<Vec<_>>();
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_of_a_nemesis_come_one_after_another_within_the_time() {
+    fn faults_of_a_nemesis_are_sequential_and_fit_in_the_run() {
         for seed in 0..50 {
             let steps = plan(seed, MINUTE, &Nemesis::ALL);
             for nemesis in Nemesis::ALL {

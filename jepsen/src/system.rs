@@ -1,6 +1,8 @@
-//! What the workload `revocation` asks of a system: ours, or another.
+//! The interface between the `revocation` workload and the system under test, which may be Portcullis or an external
+//! system.
 //!
-//! The judges know nothing of the system, so another one is judged by the same rules, from the same kind of history.
+//! The checkers are independent of the system, so an external one is checked by the same rules from the same kind of
+//! history.
 
 pub mod portcullis;
 pub mod spicedb;
@@ -10,16 +12,16 @@ use futures::future::BoxFuture;
 use crate::history::{Action, Outcome};
 use crate::workload::revocation::Access;
 
-/// How to reach the nodes of a system.
+/// A system under test.
 pub trait System: Send + Sync {
-    /// The nodes, by their numbers.
+    /// Returns the node IDs.
     fn nodes(&self) -> Vec<u64>;
 
-    /// Connections to a node.
+    /// Connects to a node.
     fn connect(&self, node: u64) -> anyhow::Result<Lines>;
 }
 
-/// Connections to one node, by how long calls may take.
+/// Connections to one node, one for each timeout.
 pub struct Lines {
     /// The node.
     pub node: u64,
@@ -27,7 +29,7 @@ pub struct Lines {
     pub check: Box<dyn Line>,
     /// For writes.
     pub write: Box<dyn Line>,
-    /// For writes of hasty clients.
+    /// For writes with a short timeout.
     pub hasty: Box<dyn Line>,
     /// For final reads.
     pub last: Box<dyn Line>,
@@ -35,31 +37,31 @@ pub struct Lines {
 
 /// A connection to one node.
 pub trait Line: Send + Sync {
-    /// Makes what all accesses share.
+    /// Creates the data that all accesses share.
     fn set_up(&self) -> BoxFuture<'_, anyhow::Result<()>>;
 
-    /// Makes what has to be there before an access can be given, without giving it. What could not be prepared cannot be
-    /// given, and then it must not be allowed either, so nobody is told whether it could.
+    /// Creates the prerequisites of an access without granting it. Failures are not reported, because an unprepared
+    /// access can be neither granted nor allowed.
     fn prepare(&self, access: Access) -> BoxFuture<'_, ()>;
 
-    /// Gives or takes an access away.
+    /// Grants or revokes an access.
     fn change(&self, access: Access, change: Change) -> BoxFuture<'_, Outcome>;
 
-    /// Asks whether an access is given.
+    /// Checks an access.
     fn check(&self, access: Access) -> BoxFuture<'_, Outcome>;
 }
 
-/// What a write does.
+/// The kind of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// It gives.
+    /// Grants the access.
     Grant,
-    /// It takes away.
+    /// Revokes the access.
     Revoke,
 }
 
 impl Change {
-    /// As the history has it.
+    /// Returns the corresponding history action.
     pub fn action(self) -> Action {
         match self {
             Self::Grant => Action::Grant,

@@ -1,4 +1,4 @@
-//! Carries out a schedule of faults on a cluster.
+//! Executes a fault schedule on a cluster.
 
 mod field;
 mod turns;
@@ -22,31 +22,31 @@ pub use turns::{Then, Turn, Turns};
 
 /// How long an aimed fault waits for a revocation in flight.
 const AIM_PATIENCE: Duration = Duration::from_millis(500);
-/// How long an aimed fault waits until somebody is known to lead.
+/// How long an aimed fault waits for a leader to be known.
 const LEADER_PATIENCE: Duration = Duration::from_secs(2);
-/// How often it is looked how far faults are that end by themselves.
+/// The polling interval for the progress of active faults.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// How long all of them may take to end, once faults are over.
+/// The timeout for all faults to finish after the fault phase.
 const FINISH_PATIENCE: Duration = Duration::from_mins(2);
 
-/// Makes faults happen.
+/// The fault injector.
 pub struct Torment<'a> {
     cluster: &'a mut Cluster,
     recorder: &'a Arc<Recorder>,
     observer: &'a Arc<Observer>,
     holds: Holds,
     lasting: Vec<Lasting>,
-    /// What faults have left to be done in its own time.
+    /// Background tasks started by faults.
     later: Later,
 }
 
-/// A fault that lasts.
+/// An active fault.
 struct Lasting {
-    /// Until when, counted from when it struck, which may be later than the schedule says.
+    /// The end time, measured from the actual injection, which may be later than scheduled.
     until: Instant,
     step: Step,
     blow: Blow,
-    /// How far it was at the last look.
+    /// Its progress at the last poll.
     progress: Progress,
 }
 
@@ -68,12 +68,12 @@ impl Lasting {
 }
 
 impl<'a> Torment<'a> {
-    /// Nothing has been done yet.
+    /// Creates an injector with no active faults.
     pub fn new(cluster: &'a mut Cluster, recorder: &'a Arc<Recorder>, observer: &'a Arc<Observer>) -> Self {
         Self { cluster, recorder, observer, holds: Holds::default(), lasting: Vec::new(), later: Later::new() }
     }
 
-    /// Carries out the schedule, waits until the time is over, and undoes whatever lasts.
+    /// Executes the schedule, waits until `time` has elapsed, and heals all remaining faults.
     pub async fn run(mut self, schedule: Vec<Step>, time: Duration) -> anyhow::Result<()> {
         let began = Instant::now();
         for step in schedule {
@@ -84,7 +84,7 @@ impl<'a> Torment<'a> {
         self.end_all().await
     }
 
-    /// Waits until then, and ends faults that are over before.
+    /// Waits until `then`, healing faults as they end.
     async fn end_until(&mut self, then: Instant) -> anyhow::Result<()> {
         loop {
             self.go_on()?;
@@ -104,7 +104,7 @@ impl<'a> Torment<'a> {
         }
     }
 
-    /// Goes on with what was left to be done in its own time.
+    /// Drives the background tasks until `until`.
     async fn rest(&mut self, until: Instant) -> anyhow::Result<()> {
         loop {
             tokio::select! {
@@ -116,11 +116,12 @@ impl<'a> Torment<'a> {
 
     fn note(&mut self, node: u64, ended: anyhow::Result<()>) {
         if let Err(error) = ended {
-            self.cluster.alarm(node, format!("however often it was asked for: {error:#}"));
+            self.cluster.alarm(node, format!("still failing after retries: {error:#}"));
         }
     }
 
-    /// Undoes whatever lasts. What is frozen has to go on before it can stop, so what ends by itself is last.
+    /// Heals all active faults. Faults that determine their own end come last, because a frozen node must resume before
+    /// it can shut down.
     async fn end_all(&mut self) -> anyhow::Result<()> {
         self.go_on()?;
         while let Some(place) = self.lasting.iter().rposition(|lasting| !lasting.ends_by_itself()) {
@@ -143,19 +144,19 @@ impl<'a> Torment<'a> {
     }
 
     async fn begin(&mut self, step: Step) -> anyhow::Result<()> {
-        // One that struck late may last beyond its time. A nemesis does one thing at a time.
+        // A fault that started late may overlap the next one. A nemesis has one active fault at a time.
         let earlier = |lasting: &Lasting| lasting.step.nemesis == step.nemesis && !lasting.ends_by_itself();
         while let Some(place) = self.lasting.iter().position(earlier) {
             self.end(place)?;
         }
         let alone = |lasting: &Lasting| lasting.step.nemesis == step.nemesis && !lasting.blow.act.bears_another();
         if self.lasting.iter().any(alone) {
-            eprintln!("left out: {:?}, since the one before has not ended", step.fault);
+            eprintln!("skipped {:?}, because the previous fault has not ended", step.fault);
             return Ok(());
         }
         if step.aimed {
             let leads = async || Ok(self.observer.situation().leader.is_some());
-            // Without a leader it strikes all the same, and does not count as having met one.
+            // Without a leader the fault is still injected, but is not counted as hitting one.
             let _ = wait::until_true("a leader", LEADER_PATIENCE, leads).await;
             self.recorder.until_revoking(AIM_PATIENCE).await;
         }
@@ -173,7 +174,7 @@ impl<'a> Torment<'a> {
         self.go_on()
     }
 
-    /// Looks how far everything is that lasts.
+    /// Polls the progress of all active faults.
     fn go_on(&mut self) -> anyhow::Result<()> {
         if self.lasting.is_empty() {
             return Ok(());
@@ -200,7 +201,7 @@ impl<'a> Torment<'a> {
         self.recorder.record(&Record::Strike(strike));
     }
 
-    /// Undoes a fault, which lasts no longer.
+    /// Heals an active fault.
     fn end(&mut self, place: usize) -> anyhow::Result<()> {
         let Lasting { step, mut blow, .. } = self.lasting.remove(place);
         self.cluster.notice_ended()?;
@@ -211,7 +212,7 @@ impl<'a> Torment<'a> {
         match bite {
             Bite::Bit => {}
             Bite::Nothing(why) => {
-                eprintln!("{:>8.3} s  IT DID NOTHING: {why}", seconds(at_us));
+                eprintln!("{:>8.3} s  NO EFFECT: {why}", seconds(at_us));
                 self.recorder.record(&Record::Idle(Idle { step, at_us, why }));
             }
         }
@@ -233,7 +234,7 @@ fn told(strike: &Strike) -> String {
     let met = |met: bool, word: &'static str| if met { word } else { "" };
     let leads = strike.leader.is_some_and(|leader| strike.victims.contains(&leader));
     let holds = strike.holders.iter().any(|holder| strike.victims.contains(holder));
-    format!("{}{}{}", strike.what, met(leads, ", the leader among them"), met(holds, ", a lease holder among them"))
+    format!("{}{}{}", strike.what, met(leads, ", including the leader"), met(holds, ", including a lease holder"))
 }
 
 fn seconds(us: u64) -> f64 {

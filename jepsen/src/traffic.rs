@@ -1,4 +1,4 @@
-//! Clients at work, spread over all nodes: each does turn after turn of a [`Workload`] until it is told to stop.
+//! The clients, spread over all nodes. Each repeats the turns of a [`Workload`] until it is stopped.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -14,18 +14,18 @@ use crate::history::{Came, Deed};
 use crate::recorder::Recorder;
 use crate::workload::Workload;
 
-/// How long a check may take.
+/// The check timeout.
 pub const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a write may take. It has to outlast the wait for leases of a holder that is gone.
+/// The write timeout. It must outlast the wait for an unreachable holder's lease.
 pub const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a write of a hasty client may take: less than an election.
+/// The short write timeout of a "hasty" client, which is less than an election.
 pub const HASTY_TIMEOUT: Duration = Duration::from_millis(400);
-/// How long a final read may take.
+/// The timeout for a final read.
 pub const FINAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many final reads are under way at a node.
+/// The number of concurrent final reads per node.
 pub const FINAL_READS_AT_ONCE: usize = 8;
 
-/// Connections to one node, by how long calls may take.
+/// Connections to one node, one for each timeout.
 #[derive(Clone)]
 pub struct Connections {
     /// The node.
@@ -34,21 +34,21 @@ pub struct Connections {
     pub check: Client,
     /// For writes.
     pub write: Client,
-    /// For writes of hasty clients.
+    /// For writes with a short timeout.
     pub hasty: Client,
     /// For final reads.
     pub last: Client,
-    /// Set once the node is out of the cluster for good.
+    /// Set once the node has left the cluster permanently.
     pub retired: Arc<OnceLock<String>>,
 }
 
-/// What all clients share.
+/// The state that all clients share.
 pub struct Desk {
-    /// Where everything is written down.
+    /// The history recorder.
     pub recorder: Arc<Recorder>,
     /// The nodes.
     pub nodes: Vec<Connections>,
-    /// How many calls of a hundred are to write, if that was asked for.
+    /// The percentage of calls that write, if specified.
     pub writes: Option<u8>,
     made: AtomicU64,
     written: AtomicU64,
@@ -56,16 +56,16 @@ pub struct Desk {
 
 /// A client.
 pub struct Worker {
-    /// Its number, from 1.
+    /// Its ID, starting at 1.
     pub id: u32,
-    /// What it shares with the others.
+    /// The shared state.
     pub desk: Arc<Desk>,
-    /// Its dice.
+    /// Its random number generator.
     pub dice: StdRng,
     stopped: watch::Receiver<bool>,
 }
 
-/// Clients under way.
+/// The running clients.
 pub struct Traffic {
     stop: watch::Sender<bool>,
     clients: JoinSet<()>,
@@ -84,7 +84,7 @@ impl Traffic {
         Self { stop, clients }
     }
 
-    /// Has every client finish what it does, and waits for it.
+    /// Stops all clients and waits for them to finish their current turn.
     pub async fn stop(mut self) -> anyhow::Result<()> {
         self.stop.send_replace(true);
         while let Some(ended) = self.clients.join_next().await {
@@ -97,19 +97,19 @@ impl Traffic {
 async fn work(workload: Arc<dyn Workload>, mut worker: Worker) {
     while !worker.is_stopped() {
         workload.turn(&mut worker).await;
-        // A turn that found nothing to do must not keep the others from theirs.
+        // Yield so that a turn with nothing to do cannot starve the other clients.
         tokio::task::yield_now().await;
     }
 }
 
 impl Desk {
-    /// What clients share who write so many of a hundred calls.
+    /// Creates the shared state. `writes` is the target percentage of writes.
     pub fn new(recorder: Arc<Recorder>, nodes: Vec<Connections>, writes: Option<u8>) -> Arc<Self> {
         let (made, written) = (AtomicU64::new(0), AtomicU64::new(0));
         Arc::new(Self { recorder, nodes, writes, made, written })
     }
 
-    /// Asks a node, by a call that says what came of it, and writes both down.
+    /// Executes a call to a node and records the request and its outcome.
     pub async fn ask<D: Deed>(&self, client: u32, node: u64, deed: &D, call: impl Future<Output = Came>) -> Came {
         self.count(deed.writes());
         let asked = self.recorder.ask(client, node, deed);
@@ -118,7 +118,8 @@ impl Desk {
         came
     }
 
-    /// This place among the nodes, or that of the next which is still in the cluster: clients would spend a run waiting for one that is not.
+    /// Returns this node index, or the next one whose node is still a member, so that clients do not waste the run on a
+    /// retired node.
     pub fn member_from(&self, place: usize) -> usize {
         let is_member = |place: &usize| self.nodes.get(*place).is_some_and(|at| at.retired.get().is_none());
         (place..self.nodes.len()).chain(0..place).find(is_member).unwrap_or(place)
@@ -130,43 +131,43 @@ impl Desk {
         self.written.fetch_add(u64::from(writes), Ordering::Relaxed);
     }
 
-    /// Whether the next call is to be a write, so that their share becomes what was asked for; the other answer is for
-    /// runs of which nothing was asked.
+    /// Returns whether the next call should be a write to reach the target percentage, or `otherwise` if there is no
+    /// target.
     pub fn is_to_write(&self, otherwise: bool) -> bool {
         let Some(share) = self.writes else { return otherwise };
         is_short_of(share, self.made.load(Ordering::Relaxed), self.written.load(Ordering::Relaxed))
     }
 }
 
-/// Whether so many writes among so many calls are less than a share of a hundred.
+/// Returns whether `written` is at most `share` percent of `made`.
 fn is_short_of(share: u8, made: u64, written: u64) -> bool {
     written * 100 <= made * u64::from(share)
 }
 
 impl Worker {
-    /// Whether the run ends.
+    /// Returns whether the client should stop.
     pub fn is_stopped(&self) -> bool {
         *self.stopped.borrow()
     }
 
-    /// Ends when the run does.
+    /// Completes when the client should stop.
     pub async fn until_stopped(&mut self) {
-        // The sender is gone only when the run has ended.
+        // The sender is dropped only after the run has ended.
         let _ = self.stopped.wait_for(|stopped| *stopped).await;
     }
 
-    /// Any node.
+    /// Returns a random node.
     pub fn any(&mut self) -> Connections {
         let place = self.dice.random_range(0..self.desk.nodes.len());
         self.desk.nodes[self.desk.member_from(place)].clone()
     }
 
-    /// The node of this client: each node has as many.
+    /// Returns this client's home node. Clients are spread evenly.
     pub fn own(&self) -> Connections {
         self.desk.nodes[self.desk.member_from(self.id as usize % self.desk.nodes.len())].clone()
     }
 
-    /// Waits for a random time, at most so many milliseconds, or until the run ends.
+    /// Sleeps for a random time of up to `most_ms` milliseconds, or until the run ends.
     pub async fn pause(&mut self, most_ms: u64) {
         let pause = Duration::from_millis(self.dice.random_range(0..=most_ms));
         tokio::select! {
@@ -181,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_share_of_writes_is_what_was_asked_for() {
+    fn the_share_of_writes_matches_the_target() {
         for share in [1, 10, 50] {
             let mut written = 0;
             for made in 0..10_000 {

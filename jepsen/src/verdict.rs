@@ -1,4 +1,4 @@
-//! What a history proves.
+//! The verdict on a history.
 
 use std::fmt;
 
@@ -10,53 +10,53 @@ use crate::history::{Action, History, Phase};
 use crate::nemesis::Nemesis;
 use crate::workload;
 
-/// How many violations are told in full.
+/// The maximum number of violations printed in full.
 pub const VIOLATIONS_MAX: usize = 50;
 
-/// How a run ended.
+/// The result of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// Everything held, and enough was tried.
+    /// There was no violation, and coverage was sufficient.
     Pass,
-    /// Something happened that must not.
+    /// There was a violation.
     Fail,
-    /// A judge could not decide, or the history has no end.
+    /// A checker could not decide, or the history is incomplete.
     Unknown,
-    /// Too little was tried to prove anything.
+    /// Coverage was too low for the run to be conclusive.
     Rejected,
 }
 
-/// A verdict, and what it rests on.
+/// A verdict and its evidence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Judgement {
     /// The verdict.
     pub verdict: Verdict,
-    /// What must not have happened.
+    /// The violations found.
     pub violations: Vec<Violation>,
-    /// What could not be decided, in words.
+    /// Descriptions of the cases that could not be decided.
     pub doubts: Vec<String>,
-    /// What was not tried.
+    /// The coverage gaps.
     pub shortfalls: Vec<Shortfall>,
-    /// What was tried.
+    /// The coverage counters.
     pub coverage: Coverage,
-    /// The shortest time, in microseconds, between the invocation of a check that was answered by an allow and the return of
-    /// a revocation behind it.
+    /// The shortest time, in microseconds, between the invocation of an allowed check and the return of a later
+    /// revocation.
     pub margin_us: Option<u64>,
-    /// What else the judges have to say.
+    /// Informational notes from the checkers.
     #[serde(default)]
     pub facts: Vec<String>,
 }
 
-/// Judges a history.
+/// Runs all applicable checkers on a history.
 pub fn judge(history: &History) -> Judgement {
     let mut doubts = Vec::new();
     if !history.phases.contains_key(&Phase::End) {
-        doubts.push("the history has no end: the run was broken off".to_owned());
+        doubts.push("the history is incomplete: the run was aborted".to_owned());
     }
     let judges = workload::find(&history.run.workload).map(|kind| kind.judges);
     if judges.is_none() {
-        doubts.push(format!("nothing here judges the workload `{}`", history.run.workload));
+        doubts.push(format!("there are no checkers for the workload `{}`", history.run.workload));
     }
     let coverage = Coverage::of(history);
     let mut shortfalls = coverage.shortfalls(history);
@@ -81,7 +81,7 @@ pub fn judge(history: &History) -> Judgement {
     Judgement { verdict, violations, doubts, shortfalls, coverage, margin_us, facts }
 }
 
-/// What a judge finds. Where clocks ran further apart than leases reckon with, only writes and final reads have to be right.
+/// Runs a checker. If clocks drifted beyond the bound that leases assume, only writes and final reads must be correct.
 fn as_promised(judge: &Judge, history: &History) -> Findings {
     let mut findings = (judge.judge)(history);
     let is_wild = history.run.nemeses.iter().any(|nemesis| nemesis == Nemesis::ClockWild.name());
@@ -91,7 +91,7 @@ fn as_promised(judge: &Judge, history: &History) -> Findings {
         promised.operations.retain(|call| call.action != Action::Check || call.invoked_us >= finally_us);
         let Findings { violations, doubts, .. } = (judge.judge)(&promised);
         let excused = findings.violations.len().saturating_sub(violations.len());
-        findings.facts.push(format!("{}: {excused} findings are of checks under wild clocks, and excused", judge.name));
+        findings.facts.push(format!("{}: {excused} violations by checks under `clock-wild` are tolerated", judge.name));
         findings = Findings { violations, doubts, ..findings };
     }
     findings
@@ -117,7 +117,7 @@ impl fmt::Display for Judgement {
             writeln!(f, "and {more} more")?;
         }
         for doubt in &self.doubts {
-            writeln!(f, "not known: {doubt}")?;
+            writeln!(f, "undecided: {doubt}")?;
         }
         for shortfall in &self.shortfalls {
             writeln!(f, "not covered: {shortfall}")?;
@@ -137,7 +137,7 @@ mod tests {
     use crate::history::samples::{check, done, history};
     use crate::history::{Answer, Operation, StateHash};
 
-    /// A run without faults that covers what it has to.
+    /// Returns a fault-free run with sufficient coverage.
     fn sound() -> History {
         let mut operations =
             vec![done(Action::Grant, 0, 10, 5), check(Answer::Allow, 45, 46, 5), done(Action::Revoke, 50, 70, 7)];
@@ -150,13 +150,13 @@ mod tests {
     }
 
     #[test]
-    fn a_sound_run_passes() {
+    fn a_valid_run_passes() {
         let judgement = judge(&sound());
         assert_eq!((judgement.verdict, judgement.margin_us), (Verdict::Pass, Some(25)), "{judgement}");
     }
 
     #[test]
-    fn all_judges_see_a_stale_allow() {
+    fn all_checkers_detect_a_stale_allow() {
         let mut history = sound();
         history.operations.push(Operation { node: 3, ..check(Answer::Allow, 103, 104, 6) });
         let judgement = judge(&history);
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn wild_clocks_excuse_a_stale_allow_but_no_final_read() {
+    fn clock_wild_tolerates_a_stale_allow_except_in_final_reads() {
         let fails = |nemesis: Nemesis, at_us| {
             let mut history = sound();
             history.run.nemeses = vec![nemesis.name().to_owned()];
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_no_pass() {
+    fn an_undecided_run_does_not_pass() {
         let mut history = sound();
         history.phases.remove(&Phase::End);
         assert_eq!(judge(&history).verdict, Verdict::Unknown);
@@ -188,20 +188,20 @@ mod tests {
         assert_eq!(judge(&history).verdict, Verdict::Unknown);
         let mut history = sound();
         history.run.workload = "weather".to_owned();
-        assert_eq!(judge(&history).verdict, Verdict::Unknown, "nobody judges it");
+        assert_eq!(judge(&history).verdict, Verdict::Unknown, "it has no checkers");
     }
 
     #[test]
-    fn each_workload_is_judged_by_its_own_judges() {
+    fn each_workload_uses_its_own_checkers() {
         let mut history = sound();
         history.run.workload = "new-enemy".to_owned();
         let judgement = judge(&history);
-        assert_eq!(judgement.verdict, Verdict::Rejected, "nobody asked about new content");
+        assert_eq!(judgement.verdict, Verdict::Rejected, "new content was never checked");
         assert!(matches!(judgement.shortfalls.as_slice(), [Shortfall::Untried(_)]), "{judgement}");
     }
 
     #[test]
-    fn of_another_system_states_and_revisions_are_not_judged() {
+    fn states_and_revisions_of_an_external_system_are_not_checked() {
         let mut history = sound();
         (history.run.system, history.hashes) = (Some("another".to_owned()), Vec::new());
         assert_eq!(judge(&history).verdict, Verdict::Pass);
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn too_little_coverage_is_no_pass_and_hides_no_failure() {
+    fn low_coverage_neither_passes_nor_hides_a_failure() {
         let mut history = sound();
         history.run.revokes_min = 2;
         assert_eq!(judge(&history).verdict, Verdict::Rejected);

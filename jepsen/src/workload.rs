@@ -1,8 +1,8 @@
-//! What clients do, and by whom it is judged.
+//! The workloads and their checkers.
 //!
-//! A workload is a file: what it asks and what is answered, as a [`Deed`](crate::history::Deed); what it makes before it
-//! begins, what a client does in one turn, and what nodes are asked at the end, as a [`Workload`]; its judges, which are
-//! functions of the history; and a [`Kind`] that names all of it, in the list here. `new_enemy` is the one to begin from.
+//! Each workload is a file that defines: its requests and responses, as a [`Deed`](crate::history::Deed); its setup,
+//! client turn and final reads, as a [`Workload`]; its checkers, which are functions of the history; and a [`Kind`]
+//! that ties these together and is listed here. `new_enemy` is the example to start from.
 
 pub mod append;
 pub mod audit;
@@ -26,47 +26,49 @@ use crate::history::{Event, History};
 use crate::nemesis::Nemesis;
 use crate::traffic::{Connections, Desk, Worker};
 
-/// A workload by its name.
+/// The definition of a workload.
 #[derive(Clone, Copy, Debug)]
 pub struct Kind {
     /// The name.
     pub name: &'static str,
-    /// What clients do, in words.
+    /// A description of the workload.
     pub what: &'static str,
-    /// Who judges a history of it. That nodes agree is judged in any case.
+    /// Its checkers. Agreement between nodes is always checked as well.
     pub judges: &'static [Judge],
-    /// The calls as other tools expect them.
+    /// Converts the events to the form that external tools expect.
     pub for_elle: fn(&History) -> Vec<Event>,
-    /// Makes it for one run.
+    /// Instantiates the workload for one run.
     pub make: fn(Arc<Desk>) -> Arc<dyn Workload>,
 }
 
 impl Kind {
-    /// Why a nemesis takes no part in runs of this workload, if it does not.
+    /// Returns the reason why a nemesis is incompatible with this workload, if it is.
     pub fn obstacle(&self, nemesis: Nemesis) -> Option<&'static str> {
         let has_windows = [expiry::KIND.name, elevation::KIND.name].contains(&self.name);
         if has_windows && nemesis == Nemesis::ClockRate {
             return Some(
-                "its clocks were moved into the future to see that they move, where whatever begins and ends by itself is over",
+                "its probe shifts the clocks into the future, where all of this workload's time windows have \
+                 already ended",
             );
         }
         if nemesis == Nemesis::ClockWild && self.name != revocation::NAME {
             return Some(
-                "answers may be too old under it, which only the judges of `revocation` tell from other faults",
+                "it may cause stale decisions, which only the checkers of `revocation` can distinguish from \
+                 other violations",
             );
         }
         let lets_in = matches!(nemesis, Nemesis::Membership | Nemesis::Corrupt);
         (lets_in && self.callers() == Callers::Proven)
-            .then_some("it lets new nodes in, which takes a token each where nodes prove who they are")
+            .then_some("it adds nodes, each of which needs a join token in an authenticated cluster")
     }
 
-    /// Whether nodes and callers have to prove who they are.
+    /// Returns whether the workload requires authentication.
     pub fn callers(&self) -> Callers {
         if self.name == keys::KIND.name { Callers::Proven } else { Callers::Believed }
     }
 }
 
-/// All of them.
+/// All workloads.
 pub const ALL: &[Kind] = &[
     revocation::KIND,
     new_enemy::KIND,
@@ -81,25 +83,24 @@ pub const ALL: &[Kind] = &[
     bulk::KIND,
 ];
 
-/// What clients do in one run.
+/// A workload instance for one run.
 pub trait Workload: Send + Sync {
-    /// Makes what everything shares, before anything is recorded.
+    /// Creates the shared data, before any call is recorded.
     fn set_up(&self) -> BoxFuture<'_, anyhow::Result<()>>;
 
-    /// What a client does next. It is asked again, after a short pause, until the run ends; what lasts looks at
-    /// [`Worker::is_stopped`].
+    /// Runs one turn of a client. Called repeatedly until the run ends; a long turn must poll [`Worker::is_stopped`].
     fn turn<'a>(&'a self, worker: &'a mut Worker) -> BoxFuture<'a, ()>;
 
-    /// Asks a node about everything, once all is healed and every client has ended.
+    /// Does the final reads on a node, after all faults are healed and all clients have stopped.
     fn last_reads<'a>(&'a self, at: &'a Connections) -> BoxFuture<'a, ()>;
 }
 
-/// The calls of most workloads: as they are.
+/// Returns the events unchanged, which suits most workloads.
 pub fn as_recorded(history: &History) -> Vec<Event> {
     history.events.clone()
 }
 
-/// The workload of this name.
+/// Returns the workload with this name.
 pub fn find(name: &str) -> Option<&'static Kind> {
     ALL.iter().find(|kind| kind.name == name)
 }

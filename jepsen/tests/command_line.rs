@@ -1,4 +1,4 @@
-//! The program from outside: what it prints, and its exit status.
+//! Black-box tests of the harness's output and exit status.
 
 use std::fs::File;
 use std::path::Path;
@@ -16,7 +16,7 @@ fn printed(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
-/// A run of one node without faults: a grant, its revocation, and then this answer.
+/// Returns a fault-free, single-node run: a grant, its revocation, and a final check with this decision.
 fn records(last: Answer) -> Vec<Record> {
     let run = Run {
         format: FORMAT,
@@ -92,7 +92,7 @@ fn the_exit_status_is_the_verdict() {
     too_little.remove(6);
     let rejected = judged(&too_little);
     assert_eq!(rejected.status.code(), Some(2), "{}", printed(&rejected));
-    assert!(printed(&rejected).contains("0 revocations were acknowledged, and it takes 1"));
+    assert!(printed(&rejected).contains("0 revocations were acknowledged, but the minimum is 1"));
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn a_report_is_written_beside_the_history() {
 }
 
 #[test]
-fn a_run_says_what_it_needs() {
+fn invalid_run_arguments_are_explained() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().join("run");
     let dir = dir.to_str().unwrap();
@@ -132,7 +132,7 @@ fn a_run_says_what_it_needs() {
 }
 
 #[test]
-fn everything_there_is_is_listed() {
+fn list_names_workloads_checkers_nemeses_and_mutants() {
     let listed = printed(&jepsen(&["list"]));
     for name in [
         "revocation",
@@ -155,7 +155,7 @@ fn everything_there_is_is_listed() {
 }
 
 #[test]
-fn an_upgrade_takes_two_binaries() {
+fn an_upgrade_requires_two_different_binaries() {
     let new = env!("CARGO_BIN_EXE_jepsen");
     for (old, status) in [("nowhere", 2), (new, 1)] {
         let refused = jepsen(&["run", "--binary", new, "--upgrade-from", old, "--dir", "unmade"]);

@@ -1,4 +1,4 @@
-//! Whatever was done to the nodes: at the same revision they have the same state, and none of them has failed.
+//! Checks that nodes have the same state at the same revision and that no node failed, whichever faults were injected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,31 +6,31 @@ use crate::history::{History, StateHash, TreeRoot};
 
 use super::{Findings, Judge, Rule, Violation};
 
-/// The judge, of whatever the clients did.
+/// The checker. It applies to every workload.
 pub const JUDGE: Judge =
     Judge { name: "agreement", what: "nodes have the same state at the same revision, and none fails", judge };
 
-/// What the nodes came to.
+/// The result of comparing the nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Agreed {
-    /// Nodes that differ, and nodes that failed.
+    /// Divergences and node failures.
     pub violations: Vec<Violation>,
-    /// Nodes that did not say what they came to, or at another revision than the others.
+    /// Nodes that reported no final state hash, or reported it at a different revision than the others.
     pub silent: Vec<u64>,
-    /// At how many revisions more than one node said what it had.
+    /// The number of revisions at which more than one node reported a state hash.
     pub compared: usize,
-    /// At how many sizes of the change log it did.
+    /// The number of audit log sizes at which more than one node reported a root.
     pub logs: usize,
 }
 
 fn judge(history: &History) -> Findings {
     let Agreed { violations, silent, compared, logs } = check(history);
     if let Some(system) = &history.run.system {
-        let facts = vec![format!("no states compared: those of {system} are not known")];
+        let facts = vec![format!("no states compared: {system} exposes no state hashes")];
         return Findings { violations, facts, ..Findings::default() };
     }
-    let doubts = silent.iter().map(|node| format!("node {node} did not say what its state came to")).collect();
-    let facts = vec![format!("states compared at {compared} revisions, and change logs at {logs} sizes")];
+    let doubts = silent.iter().map(|node| format!("node {node} did not report its final state hash")).collect();
+    let facts = vec![format!("states compared at {compared} revisions, and audit logs at {logs} sizes")];
     Findings { violations, doubts, facts, ..Findings::default() }
 }
 
@@ -88,22 +88,22 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_have_the_same_pass() {
+    fn nodes_with_equal_state_pass() {
         let same = agreed(&[(1, 5, "cd"), (2, 5, "cd"), (1, 9, "ab"), (2, 9, "ab"), (3, 9, "ab")]);
         assert_eq!(same, Agreed { compared: 2, ..Agreed::default() });
     }
 
     #[test]
-    fn a_node_that_differs_is_found() {
+    fn a_diverged_node_is_detected() {
         let found = agreed(&[(1, 9, "ab"), (2, 9, "ab"), (3, 9, "cd")]);
         assert_eq!(found.violations[0].rule, Rule::Agreement);
         assert!(found.violations[0].detail.contains("node 3 has cd"));
         let before = agreed(&[(1, 5, "cd"), (2, 5, "ef"), (1, 9, "ab"), (2, 9, "ab"), (3, 9, "ab")]);
-        assert_eq!(before.violations.len(), 1, "also if they came to the same in the end");
+        assert_eq!(before.violations.len(), 1, "even if the nodes converge later");
     }
 
     #[test]
-    fn a_log_that_is_not_what_it_was_is_found() {
+    fn a_changed_audit_log_root_is_detected() {
         let root = |node, size, root: &str| TreeRoot { node, size, root: root.to_owned() };
         let mut history = history([]);
         history.roots = vec![root(1, 5, "ab"), root(2, 5, "ab"), root(1, 9, "cd"), root(2, 9, "cd"), root(1, 5, "ab")];
@@ -114,21 +114,21 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_says_nothing_leaves_it_open() {
+    fn a_node_without_a_final_hash_is_inconclusive() {
         assert_eq!(agreed(&[(1, 9, "ab"), (3, 9, "ab")]).silent, [2]);
         assert_eq!(agreed(&[(1, 9, "ab"), (2, 8, "cd"), (3, 9, "ab")]).silent, [2]);
         assert_eq!(agreed(&[]).silent, [1, 2, 3]);
     }
 
     #[test]
-    fn a_node_that_is_out_of_the_cluster_is_asked_nothing() {
+    fn a_retired_node_needs_no_final_hash() {
         let mut history = history([]);
         history.retired.push(Retired { node: 2, at_us: 1, why: "its log is damaged".to_owned() });
         assert_eq!(check(&history).silent, [1, 3]);
     }
 
     #[test]
-    fn a_node_that_failed_is_found() {
+    fn a_failed_node_is_detected() {
         let mut history = history([]);
         history.alarms.push(Alarm { node: 2, what: "it ended with exit status: 1".to_owned() });
         assert_eq!(check(&history).violations[0].rule, Rule::Health);

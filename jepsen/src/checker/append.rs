@@ -1,14 +1,14 @@
-//! Lists that grow: is there one order in which every transaction can have happened, that agrees with real time?
+//! Checks that list-append transactions are strictly serializable.
 //!
-//! The answer of Adya ("Weak Consistency", 1999) and of Elle (Kingsbury and Alvaro, VLDB 2020) needs no search. What each list
-//! held one after the other follows from what was read and written, and with it which transaction must come before which: who
-//! wrote before who overwrote it (*ww*), who wrote before who read it (*wr*), who read before who overwrote that (*rw*), and who
-//! had returned before who was invoked. Where that goes round in a circle, no order exists; where it does not, one does, and the
-//! history is strictly serializable.
+//! The method of Adya ("Weak Consistency", 1999) and Elle (Kingsbury and Alvaro, VLDB 2020) needs no search. Reads and
+//! writes determine each list's version order, and thus the dependencies between transactions: write-write (*ww*),
+//! write-read (*wr*), read-write (*rw*) and real-time (one returned before the other was invoked). The history is
+//! strictly serializable if and only if the dependency graph has no cycle.
 //!
-//! Groups are sets, which tell nothing of an order. It is that of the revisions that writes were acknowledged at. A write of
-//! unknown outcome is where it was seen first; one that was never seen is left out, since it may never have happened. Revisions
-//! are believed for that alone, and are looked at too: what is read at a revision has to be what was written up to there.
+//! Groups are unordered sets, so the version order comes from the revisions at which writes were acknowledged. A write
+//! with an unknown outcome is placed where it was first observed, and is omitted if it was never observed, since it may
+//! not have happened. Revisions are trusted only for this ordering and are also checked: a read at a revision must
+//! return the writes up to it.
 
 mod graph;
 
@@ -20,7 +20,7 @@ use crate::workload::append::{Content, Deed, Step, Verb};
 use super::{Findings, Judge, Rule, Violation, about, presence, unreadable};
 use graph::Graph;
 
-/// The judge.
+/// The checker.
 pub const JUDGE: Judge = Judge { name: "append", what: "transactions on lists are strictly serializable", judge };
 
 /// An element of a list.
@@ -33,12 +33,12 @@ struct Txn<'a> {
     reads: Vec<(u64, BTreeSet<u64>)>,
 }
 
-/// Who wrote each element, and where it stands.
+/// The writer of each element and its log position.
 #[derive(Default)]
 struct Written {
-    /// The transaction that wrote an element, by its number.
+    /// The index of the transaction that wrote each element.
     by: BTreeMap<Place, usize>,
-    /// Where a transaction stands in the log, or was seen there first.
+    /// The revision at which each transaction was acknowledged or first observed.
     at: BTreeMap<usize, u64>,
 }
 
@@ -55,17 +55,17 @@ fn judge(history: &History) -> Findings {
     findings.violations.extend(graph.circles().map(|circle| {
         let events: Vec<&Event> = circle.iter().map(|number| txns[*number].event).collect();
         let violation = about(Rule::Serializable, &events);
-        Violation { detail: "each must come before the next, and the last before the first".to_owned(), ..violation }
+        Violation { detail: "each must precede the next, and the last must precede the first".to_owned(), ..violation }
     }));
     let seen = txns.iter().flat_map(|txn| &txn.reads).filter(|(_, read)| !read.is_empty()).count();
     if seen == 0 {
-        findings.untried.push("nobody read a list that held something".to_owned());
+        findings.untried.push("no read returned a non-empty list".to_owned());
     }
-    findings.facts.push(format!("{} transactions ordered, {seen} lists read that held something", txns.len()));
+    findings.facts.push(format!("{} transactions ordered, {seen} non-empty lists read", txns.len()));
     findings
 }
 
-/// The calls with what was read in the order in which it was added, which is what Elle takes for granted.
+/// Returns the events with each read list sorted in append order, as Elle requires.
 pub fn in_order(history: &History) -> Vec<Event> {
     let Ok(told) = history.told::<Deed>() else { return history.events.clone() };
     let txns: Vec<Txn<'_>> = told.iter().map(Txn::of).collect();
@@ -122,12 +122,12 @@ impl Written {
         written
     }
 
-    /// Where an element stands; behind all others if nobody knows.
+    /// Returns an element's log position. Elements with an unknown position sort last.
     fn place(&self, place: Place) -> u64 {
         self.by.get(&place).and_then(|number| self.at.get(number)).copied().unwrap_or(u64::MAX)
     }
 
-    /// Who wrote to a list, in the order of the log.
+    /// Returns each list's writers in log order.
     fn writers(&self) -> BTreeMap<u64, Vec<(u64, usize)>> {
         let mut writers: BTreeMap<u64, Vec<(u64, usize)>> = BTreeMap::new();
         for ((list, _), number) in &self.by {
@@ -143,17 +143,17 @@ impl Written {
 }
 
 impl Txn<'_> {
-    /// The elements that were read.
+    /// Returns the elements that were read.
     fn places(&self) -> impl Iterator<Item = Place> {
         self.reads.iter().flat_map(|(list, read)| read.iter().map(|element| (*list, *element)))
     }
 }
 
-/// What a transaction has read and cannot have, whatever came before or after: what nobody wrote, or not what its revision has.
+/// Finds a read that is invalid in any order: it returns an unwritten element or does not match its revision.
 fn wrong_by_itself(txn: &Txn<'_>, txns: &[Txn<'_>], written: &Written) -> Option<Violation> {
     let unwritten = |place: &Place| !written.by.contains_key(place);
     if let Some((list, element)) = txn.places().find(unwritten) {
-        let detail = format!("nobody added {element} to {list}");
+        let detail = format!("{element} was never appended to {list}");
         return Some(Violation { detail, ..about(Rule::NeverWritten, &[txn.event]) });
     }
     let revision = txn.event.revision()?;
@@ -187,7 +187,7 @@ fn graph(txns: &[Txn<'_>], written: &Written) -> Graph {
             let of_list = writers.get(list).map(Vec::as_slice).unwrap_or_default();
             let is_read =
                 |writer: usize| txns[writer].appends.iter().any(|(to, what)| to == list && read.contains(what));
-            // The last that was read, and the first that was not, stand for those before and behind them.
+            // The other edges follow transitively from the last observed writer and the first unobserved one.
             if let Some((_, last)) = of_list.iter().rev().find(|(_, writer)| is_read(*writer)) {
                 graph.before(*last, number);
             }
@@ -199,7 +199,7 @@ fn graph(txns: &[Txn<'_>], written: &Written) -> Graph {
     graph
 }
 
-/// What was to be added, and who was seen to be there at the end.
+/// Collects the attempted appends and the elements present in the final reads.
 fn presence<'a>(history: &History, told: &[Told<'a, Deed>]) -> presence::Presence<'a, Place> {
     let mut presence = presence::Presence::of(history);
     for told in told {

@@ -1,7 +1,7 @@
-//! The change log is complete: it tells of each change once, at its revision, and of nothing else.
+//! Checks that the audit log is complete: it records each change once, at its revision, and nothing else.
 //!
-//! Whatever anybody was told has happened, by an acknowledgement, a leaf or a grant, is in every read that begins later. Reads of the log
-//! and of the state are held to that alike, so neither can have what the other lacks.
+//! A change observed in an acknowledgement, a leaf or a grant must appear in every read that begins later. This applies
+//! equally to reads of the log and of the state, so neither can contain a change that the other lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,10 +9,10 @@ use super::{Findings, Judge, Rule, Violation, unreadable};
 use crate::history::{History, Phase, Told};
 use crate::workload::audit::{Change, Deed};
 
-/// The judge.
-pub const JUDGE: Judge = Judge { name: "audit", what: "each change has one leaf, and each leaf its change", judge };
+/// The checker.
+pub const JUDGE: Judge = Judge { name: "audit", what: "changes and audit log leaves correspond one to one", judge };
 
-/// Changes by their revisions, and when somebody was first told of each, in microseconds.
+/// Maps each revision and change to the time at which it was first observed, in microseconds.
 type Known = BTreeMap<(u64, Change), u64>;
 
 fn judge(history: &History) -> Findings {
@@ -31,17 +31,17 @@ fn judge(history: &History) -> Findings {
     findings.violations.extend(calls.iter().filter_map(|call| incomplete(call, &known)));
     let finally_us = history.phases.get(&Phase::FinalReads).copied().unwrap_or(u64::MAX);
     for call in calls.iter().filter(|call| call.event.invoked_us >= finally_us && call.answer.is_none()) {
-        findings.doubts.push(format!("a final read has no answer: {}", call.event));
+        findings.doubts.push(format!("a final read got no response: {}", call.event));
     }
     let reads = calls.iter().filter(|call| matches!(call.deed, Deed::Leaves(_)) && call.answer.is_some()).count();
     if reads == 0 {
-        findings.untried.push("no change log was read".to_owned());
+        findings.untried.push("no audit log was read".to_owned());
     }
-    findings.facts.push(format!("{} changes looked for in {reads} reads of change logs", known.len()));
+    findings.facts.push(format!("{} changes checked against {reads} audit log reads", known.len()));
     findings
 }
 
-/// Changes that nobody asked for, that were refused, or that have two revisions.
+/// Finds changes that were never requested, were rejected, or have two revisions.
 fn unexplained(calls: &[Told<'_, Deed>], known: &Known) -> Vec<Violation> {
     let asked = calls.iter().filter_map(|call| match call.deed {
         Deed::Write(change) => Some((change, call.event.may_have_happened())),
@@ -60,10 +60,10 @@ fn unexplained(calls: &[Told<'_, Deed>], known: &Known) -> Vec<Violation> {
     wrong.collect()
 }
 
-/// What a read lacks of that which was known before it began.
+/// Finds a change that was observed before a read began but is missing from it.
 fn incomplete(call: &Told<'_, Deed>, known: &Known) -> Option<Violation> {
     let (answer, event) = (call.answer.as_ref()?, call.event);
-    let read = || format!("what node {} told when it was asked at {} us", event.node, event.invoked_us);
+    let read = || format!("the response of node {} to the read at {} us", event.node, event.invoked_us);
     let (from, rule) = match call.deed {
         Deed::Write(_) => return None,
         Deed::Leaves(_) if !answer.is_sorted_by(|one, next| one.0 < next.0) => {
@@ -79,7 +79,7 @@ fn incomplete(call: &Told<'_, Deed>, known: &Known) -> Option<Violation> {
     Some(violation(rule, format!("{change:?} at revision {revision}, known since {since_us} us, is not in {}", read())))
 }
 
-/// Without the calls, whose answers may be a whole log.
+/// Builds a violation without the events, because a response may contain an entire log.
 fn violation(rule: Rule, detail: String) -> Violation {
     Violation { detail, ..super::about(rule, &[]) }
 }
@@ -92,7 +92,7 @@ mod tests {
 
     const MADE: (u64, Change) = (5, Change::Grant(1));
 
-    /// The rules that are broken if a grant came to this, and the state and the log tell so afterwards.
+    /// Returns the violated rules, given a grant's outcome and the later contents of the state and the log.
     fn broken(came: Came, state: &[(u64, Change)], log: &[(u64, Change)]) -> Vec<Rule> {
         let history = of_events([
             event(&Deed::Write(MADE.1), 0, 10, came),
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_acknowledged_has_one_leaf() {
+    fn an_acknowledged_write_has_one_leaf() {
         let done = || ok([MADE], 5);
         assert_eq!(broken(done(), &[MADE], &[MADE]), []);
         assert_eq!(broken(done(), &[MADE], &[]), [Rule::Leaves]);
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unknown_is_in_both_or_in_neither() {
+    fn an_unknown_write_is_in_both_state_and_log_or_neither() {
         assert_eq!(broken(lost(), &[], &[]), []);
         assert_eq!(broken(lost(), &[MADE], &[MADE]), []);
         assert_eq!(broken(lost(), &[MADE], &[]), [Rule::Leaves]);
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn no_leaf_tells_of_what_did_not_happen() {
+    fn a_leaf_without_a_change_is_detected() {
         assert_eq!(broken(refused(), &[MADE], &[MADE]), [Rule::Undead]);
         assert_eq!(broken(lost(), &[], &[(6, Change::Revoke(1))]), [Rule::NeverWritten, Rule::Lost]);
     }

@@ -1,24 +1,24 @@
-//! The same question as [`linearizable`](super::linearizable), answered without a search, by believing revisions.
+//! Checks the same property as [`linearizable`](super::linearizable) without a search, by trusting revisions.
 //!
-//! The writes of a grant, in the order of their revisions, make its versions; writes that change nothing make none. A check
-//! at a revision has seen the version that was current there. Then two things must hold: the answer is that of the version,
-//! and no operation shows an older version than one that had returned before it was invoked, nor the version that a write
-//! made before that write was invoked. One pass over the invocations and returns in their order decides that.
+//! A grant's writes, in revision order, create its versions; no-op writes create none. A check at a revision observes
+//! the version current at that revision. Two conditions must hold. First, the decision matches that version. Second, no
+//! operation observes an older version than one that returned before it was invoked, nor a version before the write
+//! that created it was invoked. A single time-ordered pass over invocations and returns verifies this.
 //!
-//! A grant with a write whose outcome is not known has versions that nobody knows, and is left to the search.
+//! If a grant has a write with an unknown outcome, its versions are unknown and it is left to the search.
 
 use crate::history::{Action, Answer, History, Key, Operation};
 
 use super::{Findings, Judge, Rule, Violation, wrong};
 
-/// The judge.
+/// The checker.
 pub const JUDGE: Judge =
-    Judge { name: "revision", what: "answers are those of their revisions, which never go back", judge };
+    Judge { name: "revision", what: "responses match their revisions, and revisions are monotonic", judge };
 
-/// What came of it.
+/// The result of the check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Passed {
-    /// What is wrong, once for a grant.
+    /// At most one violation per grant.
     pub violations: Vec<Violation>,
     /// Grants whose versions are not known.
     pub unknown: Vec<Key>,
@@ -26,15 +26,15 @@ pub struct Passed {
 
 fn judge(history: &History) -> Findings {
     if let Some(system) = &history.run.system {
-        let facts = vec![format!("nothing judged by revision: those of {system} are not known")];
+        let facts = vec![format!("nothing checked by revision: the revisions of {system} are unknown")];
         return Findings { facts, ..Findings::default() };
     }
     let Passed { violations, unknown } = check(history);
     let judged = history.by_key().len() - unknown.len();
-    Findings { violations, facts: vec![format!("{judged} grants judged by revision")], ..Findings::default() }
+    Findings { violations, facts: vec![format!("{judged} grants checked by revision")], ..Findings::default() }
 }
 
-/// Looks at every grant.
+/// Checks every grant.
 pub fn check(history: &History) -> Passed {
     let mut passed = Passed::default();
     for (key, operations) in history.by_key() {
@@ -46,7 +46,7 @@ pub fn check(history: &History) -> Passed {
     passed
 }
 
-/// The versions of a grant: from which revision on it has which value.
+/// The versions of a grant, each as its first revision and its value.
 struct Versions(Vec<(u64, bool)>);
 
 impl Versions {
@@ -61,20 +61,20 @@ impl Versions {
         Some(Self(writes))
     }
 
-    /// The number of the version that is current at a revision, and its value.
+    /// Returns the index and value of the version that is current at a revision.
     fn at(&self, revision: u64) -> (usize, bool) {
         // INVARIANT: the first version begins at 0.
         let number = self.0.partition_point(|(from, _)| *from <= revision) - 1;
         (number, self.0[number].1)
     }
 
-    /// Whether an operation is the write that made this version.
+    /// Returns whether an operation is the write that created this version.
     fn is_made_by(&self, operation: &Operation, number: usize) -> bool {
         operation.action.is_write() && operation.revision() == Some(self.0[number].0)
     }
 }
 
-/// The first thing that is wrong.
+/// Returns the first violation.
 fn wrong_among(operations: &[&Operation], versions: &Versions) -> Option<Violation> {
     let answered: Vec<(&Operation, usize)> =
         operations.iter().filter_map(|operation| Some((*operation, versions.at(operation.revision()?).0))).collect();
@@ -89,7 +89,7 @@ fn wrong_among(operations: &[&Operation], versions: &Versions) -> Option<Violati
             return Some(wrong(Rule::AnswerOfRevision, &[operation]));
         }
     }
-    // INVARIANT: operations come in the order of their invocations.
+    // INVARIANT: operations are sorted by invocation time.
     let mut returns = answered.clone();
     returns.sort_by_key(|(operation, _)| operation.completed_us);
     let mut returned = returns.into_iter().peekable();
@@ -128,14 +128,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_possible_passes() {
+    fn a_valid_history_passes() {
         assert!(found(&[grant(), revoke(), asked(Allow, 20, 21, 6), asked(Deny, 61, 62, 7)]).is_empty());
         assert!(found(&[grant(), revoke(), asked(Allow, 51, 70, 6), asked(Deny, 51, 52, 7)]).is_empty());
         assert!(found(&[grant(), fail(Action::Revoke, 11, 12), asked(Allow, 20, 21, 6)]).is_empty());
     }
 
     #[test]
-    fn an_answer_that_is_not_of_its_revision_is_found() {
+    fn a_decision_that_does_not_match_its_revision_is_detected() {
         assert_eq!(found(&[grant(), asked(Deny, 11, 12, 5)]), [Rule::AnswerOfRevision]);
         assert_eq!(found(&[grant(), revoke(), asked(Allow, 51, 52, 7)]), [Rule::AnswerOfRevision]);
         assert_eq!(found(&[asked(Allow, 1, 2, 9)]), [Rule::AnswerOfRevision]);
@@ -150,7 +150,7 @@ mod tests {
         let writes = [grant(), done(Action::Revoke, 11, 12, 4)];
         assert_eq!(found(&writes), [Rule::RevisionOrder], "the later write has the smaller revision");
         let foreseen = [asked(Allow, 0, 1, 5), done(Action::Grant, 2, 10, 5)];
-        assert_eq!(found(&foreseen), [Rule::RevisionOrder], "the check has seen what was not asked for yet");
+        assert_eq!(found(&foreseen), [Rule::RevisionOrder], "the check observed a write before it was invoked");
     }
 
     #[test]
@@ -165,7 +165,7 @@ mod tests {
         assert_eq!((passed.violations.len(), passed.unknown), (0, vec![Key(1)]));
     }
 
-    /// Calls that may contradict each other, each with the revision that an honest node would have told.
+    /// Generates possibly inconsistent operations, each with the revision that a correct node would report.
     fn calls() -> impl Strategy<Value = Vec<Operation>> {
         let call = (0..3_u8, 0..40_u64, 0..12_u64, any::<bool>(), 0..12_u64);
         proptest::collection::vec(call, 1..9).prop_map(|calls| {
@@ -182,7 +182,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(2_000))]
 
-        /// Whoever believes the revisions accepts nothing that the search refuses: it asks for one order out of many.
+        /// This checker accepts nothing that the search rejects, because it requires one specific order out of many.
         #[test]
         fn what_passes_here_passes_the_search(operations in calls()) {
             let history = history(operations);

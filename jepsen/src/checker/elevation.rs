@@ -1,13 +1,14 @@
-//! Requests for a role are decided once, and what is given because of them ends for good.
+//! Checks that access requests are decided once and that the resulting grants end permanently.
 //!
-//! A request has one decision, the same at every node, and one grant if that is a yes. Nothing is given before enough have agreed,
-//! or at least been asked to: an approval counts from its invocation on, whether or not it is known what came of it. What is given
-//! ends: once a call that ends it has returned, or anybody was shown that it is over, no node says otherwise, and no renewal brings it
-//! back. Before its start and from its end on in true time, which is the clock of the harness, nobody has it in any case.
+//! A request has one decision, the same on every node, and one grant if it is approved. No access is granted before
+//! enough approvals have been invoked; an approval counts from its invocation, even if its outcome is unknown. Once a
+//! call that ends the grant has returned, or any client has observed the end, no node may contradict it and no renewal
+//! may revive it. No check is allowed before the start or from the end onwards, in true time (the harness's clock).
 //!
-//! Ends are told by the nodes, since the leader makes them. They only ever move away, so an allow at the latest end that anybody was
-//! told of, or later, is wrong. Where it is not known whether a renewal took place, that is judged only of allows after which somebody
-//! listed the grant. Under clocks that nobody reckons with starts and ends are not promised, and everything else is.
+//! The leader assigns end times, so the checker takes them from responses. They only move later, so an allow at or
+//! after the latest reported end is a violation. If a renewal's outcome is unknown, this rule applies only to allows
+//! that were followed by a listing of the grant. Under clock faults outside the assumed bounds, start and end times are
+//! not guaranteed, but everything else is.
 
 #[cfg(test)]
 mod tests;
@@ -19,42 +20,42 @@ use crate::workload::elevation::{Answer, Deed, Held, Standing, id};
 
 use super::{Findings, Judge, Rule, Violation, about, unreadable};
 
-/// The judge.
+/// The checker.
 pub const JUDGE: Judge = Judge {
     name: "elevation",
-    what: "what is asked for is decided once, and what is given for it ends for good",
+    what: "access requests are decided once, and their grants end permanently",
     judge,
 };
 
-/// What was asked for, or may have been.
+/// An access request that was, or may have been, submitted.
 struct Asked<'a> {
     event: &'a Event,
-    /// How many have to agree.
+    /// The number of approvals required.
     approvals: u8,
     start_us: u64,
 }
 
-/// What is known of one request.
+/// The observations about one request.
 #[derive(Default)]
 struct Request<'a> {
     asked: Option<Asked<'a>>,
-    /// Who has agreed, or may have.
+    /// Approvals that took effect or may have, with their reviewers.
     agreed: Vec<(&'a Event, u8)>,
-    /// What has ended its grant.
+    /// The calls that ended its grant.
     ended: Vec<&'a Event>,
-    /// Renewals of which nobody knows whether they took place.
+    /// Renewals with an unknown outcome.
     open: Vec<&'a Event>,
-    /// How it was said to stand.
+    /// The reported states of the request.
     stood: Vec<(&'a Event, Standing)>,
-    /// Which grants its user was said to have had.
+    /// The listings of its user's grants.
     listed: Vec<(&'a Event, &'a [Held])>,
-    /// The latest end of its grant that was told, and by which call.
+    /// The latest reported end time of its grant, and the call that reported it.
     latest: Option<(&'a Event, u64)>,
-    /// What its user was told.
+    /// The checks for its user, with their decisions.
     looks: Vec<(&'a Event, bool)>,
 }
 
-/// What was seen, in numbers of requests.
+/// Coverage counters, in requests.
 #[derive(Default)]
 struct Seen {
     agreed: u64,
@@ -84,8 +85,9 @@ fn judge(history: &History) -> Findings {
     findings.untried = seen.lacks();
     let Seen { agreed, refused, later, given_up, ran_out } = seen;
     findings.facts.push(format!(
-        "of {} requests {agreed} were agreed to by reviewers and used, {refused} refused or taken back; {later} grants were seen to begin \
-         later, {given_up} to be over once they had been ended, {ran_out} to end by themselves",
+        "of {} requests, {agreed} were approved by reviewers and used, and {refused} denied or withdrawn; \
+         {later} grants were seen to start later, {given_up} to be inactive after being ended, and {ran_out} \
+         to expire",
         requests.len()
     ));
     findings.facts.extend(findings.margin_us.map(|us| format!("smallest margin: {us} us")));
@@ -138,14 +140,15 @@ impl<'a> Request<'a> {
         self.looks.iter().filter(|(_, is_allowed)| *is_allowed).map(|(look, _)| *look)
     }
 
-    /// Whatever shows a decision. What is given shows that it was a yes.
+    /// Returns the events that reveal a decision. An allow or a listed grant implies approval.
     fn decisions(&self) -> impl Iterator<Item = (&'a Event, Standing)> {
         let stood = self.stood.iter().copied().filter(|(_, standing)| *standing != Standing::Pending);
         let listed = self.listed.iter().filter(|(_, held)| !held.is_empty()).map(|(list, _)| *list);
         stood.chain(self.allows().chain(listed).map(|given| (given, Standing::Approved)))
     }
 
-    /// Two calls show different decisions, or one that began after another had shown a decision shows none.
+    /// Finds two calls with different decisions, or a call that reports a pending request after a decision was
+    /// observed.
     fn decided_twice(&self) -> Option<Violation> {
         let (first, decision) = self.decisions().min_by_key(|(shown, _)| shown.completed_us)?;
         let differs = self.decisions().find(|(_, other)| *other != decision).map(|(other, _)| other);
@@ -156,7 +159,7 @@ impl<'a> Request<'a> {
         differs.or(reopened).map(|other| about(Rule::DecidedTwice, &[first, other]))
     }
 
-    /// Something shows that the role was given, and too few had been asked to agree by then.
+    /// Finds evidence that the role was granted before enough approvals had been invoked.
     fn not_agreed(&self) -> Option<Violation> {
         let mut given = self.decisions().filter(|(_, decision)| *decision == Standing::Approved);
         let (given, _) = given.find(|(given, _)| !self.is_agreed_by(given.completed_us))?;
@@ -173,7 +176,7 @@ impl<'a> Request<'a> {
         reviewers.len() >= usize::from(asked.approvals)
     }
 
-    /// There is another grant than that of the request, or none after one was shown.
+    /// Finds a grant other than the request's own, or a missing grant after approval was observed.
     fn wrong_grants(&self, key: u64) -> Option<Violation> {
         let own = id(key);
         let is_more = |(_, held): &&(&Event, &[Held])| held.len() > 1 || held.iter().any(|held| held.id != own);
@@ -192,7 +195,7 @@ impl<'a> Request<'a> {
         Some(about(Rule::BeforeStart, &[event, early]))
     }
 
-    /// An allow at the end of the grant or later.
+    /// Finds an allow at or after the grant's end time.
     fn after_end(&self) -> Option<Violation> {
         let (told, end_us) = self.latest?;
         let is_known = |look: &Event| {
@@ -212,7 +215,7 @@ impl<'a> Request<'a> {
         self.ended.iter().copied().min_by_key(|ended| ended.completed_us)
     }
 
-    /// It was over, by whatever anybody was told, and is not.
+    /// Finds evidence that the grant is active after it was observed to have ended.
     fn came_back(&self) -> Option<Violation> {
         let over = self.over().min_by_key(|over| over.completed_us)?;
         let live = self.listed.iter().filter(|(_, held)| held.iter().any(|held| !held.is_over)).map(|(list, _)| *list);
@@ -220,7 +223,7 @@ impl<'a> Request<'a> {
         Some(about(Rule::CameBack, &[over, back]))
     }
 
-    /// Whatever shows that it is over. A denial does if somebody had been told an allow before.
+    /// Returns the events that show the grant has ended. A deny qualifies if an allow preceded it.
     fn over(&self) -> impl Iterator<Item = &'a Event> {
         let begun_us = self.allows().map(|look| look.completed_us).min().unwrap_or(u64::MAX);
         let is_end = move |(look, is_allowed): &&(&Event, bool)| !is_allowed && begun_us < look.invoked_us;
@@ -229,7 +232,8 @@ impl<'a> Request<'a> {
         denials.chain(listed.map(|(list, _)| *list)).chain(self.ended.iter().copied())
     }
 
-    /// How long before the return of what ended it an allow was asked for, at the least.
+    /// Returns the shortest time between the invocation of an allowed check and the return of the call that ended the
+    /// grant.
     fn margin_us(&self) -> Option<u64> {
         let ended_us = self.first_ended()?.completed_us;
         self.allows().filter_map(|look| ended_us.checked_sub(look.invoked_us)).min()
@@ -253,11 +257,11 @@ impl Seen {
 
     fn lacks(&self) -> Vec<String> {
         let all = [
-            (self.agreed, "nobody was seen to have what reviewers had agreed to"),
-            (self.refused, "no request was refused or taken back"),
-            (self.later, "nobody was seen to have what was to begin later"),
-            (self.given_up, "nobody was asked about a grant after it had been ended"),
-            (self.ran_out, "no grant was seen to end by itself"),
+            (self.agreed, "no reviewer-approved grant was seen in use"),
+            (self.refused, "no request was denied or withdrawn"),
+            (self.later, "no grant with a future start was seen in use"),
+            (self.given_up, "no grant was checked after it had been ended"),
+            (self.ran_out, "no grant was seen to expire"),
         ];
         all.into_iter().filter(|(count, _)| *count == 0).map(|(_, what)| what.to_owned()).collect()
     }

@@ -1,7 +1,8 @@
-//! Reads of the past: what was true at a revision stays true of it, at every node, at every time, by whichever call.
+//! Checks that historical reads are repeatable across nodes, time and APIs.
 //!
-//! Two things must hold of answers `at_exact` a revision. All of them agree; and the answer is what the writes up to that
-//! revision say, where all writes of the key are known. A node may refuse, by name, to look so far back; that is no answer.
+//! All responses `at_exact` a revision must agree. If all writes to the key are known, the responses must also match
+//! the writes up to that revision. A node may return a specific error for a revision that is too old; that is not
+//! counted as a response.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +11,8 @@ use crate::workload::exact::Deed;
 
 use super::{Findings, Judge, Rule, about, unreadable};
 
-/// The judge.
-pub const JUDGE: Judge = Judge { name: "exact", what: "answers as of a revision repeat exactly", judge };
+/// The checker.
+pub const JUDGE: Judge = Judge { name: "exact", what: "reads at an exact revision are repeatable", judge };
 
 fn judge(history: &History) -> Findings {
     let told = match history.told::<Deed>() {
@@ -41,16 +42,17 @@ fn judge(history: &History) -> Findings {
     let elsewhere = told.iter().filter(|told| matches!(told.deed, Deed::Ask { revision, .. } if told.event.revision().is_some_and(|at| at != revision)));
     findings.violations.extend(elsewhere.map(|told| about(Rule::AnswerOfRevision, &[told.event])));
     if repeated == 0 {
-        findings.untried.push("no question about the past was answered twice".to_owned());
+        findings.untried.push("no historical read was answered twice".to_owned());
     }
     let questions = answers.len();
     findings.facts.push(format!(
-        "{questions} questions about the past, answered {repeated} times more, {known} known from writes"
+        "{questions} historical reads, {repeated} repeats, {known} checked against writes"
     ));
     findings
 }
 
-/// The writes of each key, in the order of the log: where, and whether it is given then. Nothing for a write that is not known.
+/// Returns each key's writes in log order, as the revision and whether access is granted. A write with an unknown
+/// outcome is `None`.
 fn written(told: &[Told<'_, Deed>]) -> BTreeMap<u64, Vec<Option<(u64, bool)>>> {
     let mut written: BTreeMap<u64, Vec<Option<(u64, bool)>>> = BTreeMap::new();
     for Told { deed, event, .. } in told.iter().filter(|told| told.event.may_have_happened()) {
@@ -67,7 +69,7 @@ fn written(told: &[Told<'_, Deed>]) -> BTreeMap<u64, Vec<Option<(u64, bool)>>> {
     written
 }
 
-/// Whether it is given at a revision, if all writes are known.
+/// Returns whether access is granted at a revision, if all writes are known.
 fn at(writes: &[Option<(u64, bool)>], revision: u64) -> Option<bool> {
     let writes: Vec<(u64, bool)> = writes.iter().copied().collect::<Option<_>>()?;
     Some(writes.iter().rev().find(|(at, _)| *at <= revision).is_some_and(|(_, gives)| *gives))
@@ -96,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_that_repeat_and_are_those_of_their_revision_pass() {
+    fn repeatable_responses_that_match_their_revision_pass() {
         let asked = [ask(2, false), ask(3, true), ask(4, true), ask(4, true), ask(5, false), ask(9, false)];
         assert_eq!(found([vec![give(3), take(5)], asked.to_vec()].concat()), []);
         let not_kept = event(&Deed::Ask { key: 1, revision: 3, way: Way::Check }, 20, 25, refused());
@@ -104,14 +106,14 @@ mod tests {
     }
 
     #[test]
-    fn answers_that_differ_are_found() {
+    fn differing_responses_are_detected() {
         let lost = event(&Deed::Take { key: 1 }, 10, 15, lost());
         assert_eq!(found(vec![give(3), lost.clone(), ask(4, true), ask(4, false)]), [Rule::ExactDiffers]);
         assert_eq!(found(vec![give(3), lost, ask(4, false), ask(5, true)]), [], "nobody knows");
     }
 
     #[test]
-    fn an_answer_of_another_revision_is_found() {
+    fn a_response_from_another_revision_is_detected() {
         assert_eq!(found(vec![give(3), take(5), ask(3, false)]), [Rule::AnswerOfRevision]);
         assert_eq!(found(vec![give(3), take(5), ask(5, true)]), [Rule::AnswerOfRevision]);
         let elsewhere = event(&Deed::Ask { key: 1, revision: 4, way: Way::Check }, 20, 25, ok(true, 3));
@@ -119,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_without_repetition_proves_nothing() {
+    fn a_run_without_repeated_reads_is_inconclusive() {
         assert_eq!(judge(&of_events([give(3), ask(3, true)])).untried.len(), 1);
     }
 }

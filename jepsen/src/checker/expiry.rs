@@ -1,12 +1,13 @@
-//! What holds for a time only: it is never given outside its window of true time.
+//! Checks that time-limited access is never allowed outside its window of true time.
 //!
-//! True time is the clock of the harness. An allow says that true time lay within the window at some moment between question
-//! and answer, so one whose answer came before the start, or whose question came at the end or later, is wrong. Nodes know true
-//! time no better than `--max-clock-error-ms`, which makes them begin late and end early; it is theirs to allow for, and judged
-//! is what they said, without any slack. A restriction is the other way round: what it keeps closed is never open before its
-//! end. And time does not go back: once anybody was told that something has ended, nobody is told otherwise.
+//! True time is the harness's clock. An allow asserts that true time was within the window at some point between
+//! request and response. It is a violation if the response came before the start, or the request came at or after the
+//! end. Nodes know true time only to within `--max-clock-error-ms` and must compensate by starting late and ending
+//! early, so the checker allows no slack. A restriction is the reverse: it must deny access until its end. Expiry is
+//! also monotonic: once a client has observed an end, no later response may contradict it.
 //!
-//! No nemesis excuses an answer outside its window: a majority of voters corrects a wrong wall clock, the leader's included.
+//! The rules hold under every nemesis, because a majority of voters corrects a wrong wall clock, including the
+//! leader's.
 
 use std::collections::BTreeMap;
 
@@ -15,15 +16,15 @@ use crate::workload::expiry::{Deed, Window};
 
 use super::{Findings, Judge, Rule, Violation, about, unreadable};
 
-/// The judge.
+/// The checker.
 pub const JUDGE: Judge =
-    Judge { name: "expiry", what: "nothing is given outside its window, and nothing that ended comes back", judge };
+    Judge { name: "expiry", what: "access is never allowed outside its window, and expiry is permanent", judge };
 
-/// What was said of one key.
+/// The observations about one key.
 struct Said<'a> {
     scheduled: &'a Event,
     window: Window,
-    /// Every look with its answer, in the order of invocations.
+    /// Every check with its decision, in invocation order.
     looks: Vec<(&'a Event, bool)>,
 }
 
@@ -45,7 +46,7 @@ fn judge(history: &History) -> Findings {
                 let is_over = |(look, allowed): &(&Event, bool)| !allowed && look.invoked_us >= end_us;
                 ended += u64::from(said.looks.iter().any(is_over));
                 for allow in allows {
-                    // What begins at once has no beginning to be close to.
+                    // A window that starts immediately has no start margin.
                     let behind_us = if start_us == 0 { u64::MAX } else { allow.completed_us.saturating_sub(start_us) };
                     before_us = before_us.min(behind_us);
                     after_us = after_us.min(end_us.saturating_sub(allow.invoked_us));
@@ -58,7 +59,7 @@ fn judge(history: &History) -> Findings {
         }
     }
     if begun == 0 || ended == 0 {
-        findings.untried.push("nothing was seen to be given, or to have ended".to_owned());
+        findings.untried.push("no allow within a window was observed, or no expiry".to_owned());
     }
     findings.facts.push(format!(
         "{begun} seen within their windows, {ended} seen over; closest {} us after a beginning or the end of a restriction, \
@@ -77,7 +78,7 @@ fn said<'a>(told: &[Told<'a, Deed>]) -> BTreeMap<u64, Said<'a>> {
     let mut said: BTreeMap<u64, Said<'a>> = BTreeMap::new();
     for Told { deed, answer, event } in told {
         match deed {
-            // What was refused gives nothing, so that no allow has a reason, in its window or outside.
+            // A rejected write grants nothing, so it has no window to check.
             Deed::Schedule { key, window } if event.may_have_happened() => {
                 said.entry(*key).or_insert(Said { scheduled: event, window: *window, looks: Vec::new() });
             }
@@ -103,9 +104,9 @@ impl Said<'_> {
         })
     }
 
-    /// An answer after another had shown that it no longer holds.
+    /// Finds a response that contradicts an end observed earlier.
     fn comes_back(&self) -> Option<Violation> {
-        // What is given is denied, then allowed, then denied again; what is kept closed is denied, then allowed.
+        // A timed grant goes from deny to allow to deny. A restriction goes from deny to allow.
         let is_given = matches!(self.window, Window::Given { .. });
         let begun_us = if is_given { self.first(true, 0)?.completed_us + 1 } else { 0 };
         let ended = self.first(!is_given, begun_us)?;
@@ -114,7 +115,7 @@ impl Said<'_> {
         Some(about(Rule::CameBack, &[ended, back]))
     }
 
-    /// Of the looks from then on that were answered so, the one that was answered first.
+    /// Returns the first check to complete with this decision, among those invoked at or after `from_us`.
     fn first(&self, answer: bool, from_us: u64) -> Option<&Event> {
         let looks = self.looks.iter().filter(|(look, allowed)| *allowed == answer && look.invoked_us >= from_us);
         looks.map(|(look, _)| *look).min_by_key(|look| look.completed_us)
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_given_within_its_window_passes() {
+    fn an_allow_within_the_window_passes() {
         let sound =
             vec![given(), look(10, 20, false), look(90, 100, true), look(199, 250, true), look(251, 260, false)];
         assert_eq!(found(sound.clone()), []);
@@ -167,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_ended_does_not_come_back() {
+    fn a_response_that_contradicts_an_observed_end_is_detected() {
         let back = vec![given(), look(110, 111, true), look(150, 151, false), look(152, 153, true)];
         assert_eq!(found(back), [Rule::CameBack]);
         let concurrent = vec![given(), look(110, 111, true), look(150, 155, false), look(152, 153, true)];
@@ -178,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wall_clock_that_is_far_off_is_no_excuse() {
+    fn rules_still_apply_under_large_clock_offsets() {
         let rules = |events: Vec<Event>| {
             let mut history = of_events(events);
             history.run.nemeses = vec!["clock-far".to_owned()];
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_saw_nothing_begin_or_end_proves_nothing() {
+    fn a_run_without_an_observed_start_or_end_is_inconclusive() {
         let refused = event(&Deed::Schedule { key: 1, window: Window::Kept { end_us: 9 } }, 0, 5, refused());
         assert_eq!(judge(&of_events([refused])).untried.len(), 1);
     }

@@ -1,11 +1,12 @@
-//! A key, or a right, that was revoked lets nobody in any more; until then both do.
+//! Checks that API keys and permissions work until they are revoked, and never afterwards.
 //!
-//! A call is wrong that was let in although it began after the revocation of its secret had returned, or after that of every right that
-//! its service had ever been given, or may have been. It is wrong, too, if it was kept out although key and right had been made before
-//! it began and nobody had yet begun to take one of them away when it ended: what was made counts at every node once that has
-//! returned. A call that got no answer says nothing.
+//! An accepted call is a violation if it began after the revocation of its secret had returned, or after the revocation
+//! of every permission that its service account may have held. A rejected call is a violation if the key and the
+//! permission were created before it began and no revocation of either had been invoked when it ended, since a write
+//! applies on every node once it has returned. Calls without a response are ignored.
 //!
-//! A revocation of all secrets is one of those that had been told of when it began. One that is made at the same time may stay.
+//! Revoking all secrets covers those whose creation had returned when the revocation began. A concurrently created
+//! secret may survive.
 
 use std::collections::BTreeMap;
 
@@ -14,33 +15,33 @@ use crate::workload::keys::{Answer, Deed, Errand, KEPT_OUT};
 
 use super::{Findings, Judge, Rule, Violation, about, unreadable};
 
-/// The judge.
+/// The checker.
 pub const JUDGE: Judge = Judge {
     name: "keys",
-    what: "nobody is let in by a key or a right that was revoked, and nobody kept out before",
+    what: "API keys and permissions work until they are revoked, and never afterwards",
     judge,
 };
 
-/// What is known of one key, and of what its service may do.
+/// The observations about one API key and its service account's permission.
 #[derive(Default)]
 struct Key<'a> {
-    /// Its secrets, by their numbers.
+    /// The calls that created its secrets, by secret number.
     made: BTreeMap<u32, &'a Event>,
-    /// Revocations that took place, or may have, and of which secret; 0 is all.
+    /// Revocations that took effect or may have, with the secret number; 0 means all secrets.
     revoked: Vec<(&'a Event, u32)>,
-    /// The right, by how often it was given.
+    /// The grants of the permission, by round number.
     rounds: BTreeMap<u32, Round<'a>>,
     calls: Vec<Call<'a>>,
 }
 
-/// One right. Each of these took place, or may have.
+/// One round of granting and revoking the permission. Each event took effect or may have.
 #[derive(Default)]
 struct Round<'a> {
     given: Vec<&'a Event>,
     taken: Vec<&'a Event>,
 }
 
-/// A call that was let in or kept out.
+/// A call that was accepted or rejected.
 struct Call<'a> {
     event: &'a Event,
     secret: u32,
@@ -48,7 +49,7 @@ struct Call<'a> {
     is_let_in: bool,
 }
 
-/// What was seen, in numbers of calls.
+/// Coverage counters, in calls.
 #[derive(Default)]
 struct Seen {
     let_in: u64,
@@ -69,15 +70,15 @@ fn judge(history: &History) -> Findings {
             seen.add(key, call);
             findings.margin_us = [findings.margin_us, key.margin_us(call)].into_iter().flatten().min();
         }
-        // One call of each kind is enough to say what is wrong with a key.
+        // One violation of each kind per key is enough.
         findings.violations.extend(key.calls.iter().find_map(|call| key.let_in_after_revoke(call)));
         findings.violations.extend(key.calls.iter().find_map(|call| key.kept_out(call)));
     }
     findings.untried = seen.lacks();
     let Seen { let_in, without_key, without_right } = seen;
     findings.facts.push(format!(
-        "{} keys; {let_in} calls were let in, {without_key} kept out after their keys were revoked, {without_right} after their rights \
-         were",
+        "{} keys; {let_in} calls accepted, {without_key} rejected after a key revocation, {without_right} \
+         rejected after a permission revocation",
         keys.len()
     ));
     findings.facts.extend(findings.margin_us.map(|us| format!("smallest margin: {us} us")));
@@ -112,7 +113,7 @@ fn keys<'a>(told: &'a [Told<'a, Deed>]) -> BTreeMap<u64, Key<'a>> {
     keys
 }
 
-/// Whether a caller was let in, if that can be told.
+/// Returns whether a call was accepted, or `None` if that is unknown.
 fn is_let_in(event: &Event, answer: Option<&Answer>) -> Option<bool> {
     match (&event.came, answer) {
         (Came::Ok { .. }, Some(Answer::LetIn)) => Some(true),
@@ -123,7 +124,7 @@ fn is_let_in(event: &Event, answer: Option<&Answer>) -> Option<bool> {
 }
 
 impl<'a> Key<'a> {
-    /// What has surely revoked the secret of a call, and returned before anything else that has.
+    /// Returns the first acknowledged revocation that definitely covers this secret.
     fn revocation(&self, secret: u32) -> Option<&'a Event> {
         let made_us = self.made.get(&secret)?.completed_us;
         let is_of = |(revoked, of): &&(&Event, u32)| {
@@ -148,7 +149,7 @@ impl<'a> Key<'a> {
         Some(about(Rule::LetInAfterRevoke, &events))
     }
 
-    /// A call that was kept out, and nothing that was under way explains it.
+    /// Finds a rejection that no concurrent operation explains.
     fn kept_out(&self, call: &Call<'a>) -> Option<Violation> {
         let made = *self.made.get(&call.secret)?;
         let is_of = |of: u32| of == 0 || of == call.secret;
@@ -164,7 +165,7 @@ impl<'a> Key<'a> {
         Some(about(Rule::KeptOut, &[made, given, call.event]))
     }
 
-    /// How long before the return of the revocation of its secret a call began that was let in.
+    /// Returns how long an accepted call began before the revocation of its secret returned.
     fn margin_us(&self, call: &Call<'a>) -> Option<u64> {
         let revoked_us = self.revocation(call.secret).filter(|_| call.is_let_in)?.completed_us;
         revoked_us.checked_sub(call.event.invoked_us)
@@ -172,18 +173,18 @@ impl<'a> Key<'a> {
 }
 
 impl<'a> Round<'a> {
-    /// What has taken it away, and returned first.
+    /// Returns the first acknowledged revocation of the permission.
     fn first_taken(&self) -> Option<&'a Event> {
         self.taken.iter().copied().filter(|taken| taken.is_ok()).min_by_key(|taken| taken.completed_us)
     }
 
-    /// Whether a call may have had it at some moment.
+    /// Returns whether the permission may have been held at some point during the call.
     fn may_hold(&self, call: &Event) -> bool {
         let is_over = self.first_taken().is_some_and(|taken| taken.completed_us < call.invoked_us);
         !is_over && self.given.iter().any(|given| given.invoked_us <= call.completed_us)
     }
 
-    /// What has given it, if a call had it from its beginning to its end.
+    /// Returns the grant, if the permission was definitely held throughout the call.
     fn surely_given(&self, call: &Event) -> Option<&'a Event> {
         if self.taken.iter().any(|taken| taken.invoked_us <= call.completed_us) {
             return None;
@@ -206,9 +207,9 @@ impl Seen {
 
     fn lacks(&self) -> Vec<String> {
         let all = [
-            (self.let_in, "nobody was let in"),
-            (self.without_key, "nobody called with a key that had been revoked"),
-            (self.without_right, "nobody called whose right had been taken away"),
+            (self.let_in, "no call was accepted"),
+            (self.without_key, "no call used a revoked key"),
+            (self.without_right, "no call was made after its permission had been revoked"),
         ];
         all.into_iter().filter(|(count, _)| *count == 0).map(|(_, what)| what.to_owned()).collect()
     }
@@ -265,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_counts_until_it_is_revoked() {
+    fn a_key_is_valid_until_it_is_revoked() {
         for errand in Errand::ALL {
             let sound = [call(1, errand, 20, true), revoke(0, 30, done()), call(1, errand, 40, false)];
             assert_eq!(found(sound), [], "{errand:?}");
@@ -276,35 +277,35 @@ mod tests {
     }
 
     #[test]
-    fn what_is_under_way_explains_either_answer() {
+    fn a_concurrent_revocation_permits_either_outcome() {
         for is_let_in in [true, false] {
             let during = |came| [revoke(0, 30, came), call(1, Errand::Check, 32, is_let_in)];
             assert_eq!(found(during(done())), []);
             let after = |came| [revoke(0, 30, came), call(1, Errand::Check, 90, is_let_in)];
-            assert_eq!(found(after(lost())), [], "it may take place later, or never");
+            assert_eq!(found(after(lost())), [], "it may take effect later, or never");
             assert_eq!(found([take(1, 30, lost()), call(1, Errand::Write, 90, is_let_in)]), []);
         }
         let refused = [revoke(0, 30, refused()), call(1, Errand::Check, 90, false)];
-        assert_eq!(found(refused), [Rule::KeptOut], "it never took place");
+        assert_eq!(found(refused), [Rule::KeptOut], "it never took effect");
     }
 
     #[test]
-    fn each_secret_counts_for_itself() {
+    fn secrets_are_revoked_independently() {
         let rotated = || [rotate(20), revoke(1, 30, done())];
         let calls = |first, second| [call(1, Errand::Name, 40, first), call(2, Errand::Name, 40, second)];
         assert_eq!(found(rotated().into_iter().chain(calls(false, true))), []);
         assert_eq!(found(rotated().into_iter().chain(calls(true, true))), [Rule::LetInAfterRevoke]);
         assert_eq!(found(rotated().into_iter().chain(calls(false, false))), [Rule::KeptOut]);
         let meanwhile = [rotate(28), revoke(0, 30, done()), call(2, Errand::Name, 40, true)];
-        assert_eq!(found(meanwhile), [], "it may have been made behind the revocation");
+        assert_eq!(found(meanwhile), [], "it may have been created after the revocation");
     }
 
     #[test]
-    fn a_right_counts_until_it_is_taken_away_and_from_when_it_is_given_back() {
+    fn a_permission_applies_until_revoked_and_again_once_regranted() {
         let taken = || take(1, 30, done());
         assert_eq!(found([taken(), call(1, Errand::Check, 40, false), call(1, Errand::Name, 40, true)]), []);
         assert_eq!(found([taken(), call(1, Errand::Write, 40, true)]), [Rule::LetInAfterRevoke]);
-        assert_eq!(found([taken(), call(1, Errand::Name, 40, false)]), [Rule::KeptOut], "it needs no right");
+        assert_eq!(found([taken(), call(1, Errand::Name, 40, false)]), [Rule::KeptOut], "it needs no permission");
         let back = |is_let_in| [taken(), give(2, 40, done()), call(1, Errand::Check, 50, is_let_in)];
         assert_eq!(found(back(true)), []);
         assert_eq!(found(back(false)), [Rule::KeptOut]);
@@ -313,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_saw_too_little_proves_nothing() {
+    fn a_run_with_too_little_coverage_is_inconclusive() {
         let lacks = |events: Vec<Event>| judge(&of_events(events)).untried.len();
         assert_eq!(lacks(vec![create()]), 3);
         let both = vec![

@@ -1,11 +1,13 @@
-//! Is there an order in which everything happened, one thing after another, each between its invocation and its return?
+//! Checks linearizability: there is a total order in which each operation takes effect between its invocation and its
+//! return.
 //!
-//! Each grant is a register of its own that holds whether it allows. The search is that of the crate `porcupine-rs`, which
-//! knows nothing of revisions. An operation whose outcome is not known never returns, so the search may put it anywhere
-//! after its invocation; at the end, where nobody sees it, is as good as never.
+//! Each grant is modeled as a boolean register. The search is done by `porcupine-rs` and ignores revisions. An
+//! operation with an unknown outcome never returns, so the search may place it anywhere after its invocation; placing
+//! it last is equivalent to it never taking effect.
 //!
-//! A check whose time contains that of another with the same answer is left out: wherever the other has its place, it can have
-//! its own beside it. Many clients ask about few grants, and a search among hundreds of concurrent checks would not end.
+//! A check is omitted if its interval contains that of another check with the same decision, because it can always be
+//! placed next to that one. Many clients check few grants, and a search over hundreds of concurrent checks would not
+//! finish.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,30 +18,30 @@ use crate::history::{Action, Answer, History, Key, Operation};
 
 use super::{Findings, Judge, Rule, Violation, wrong};
 
-/// The judge.
-pub const JUDGE: Judge = Judge { name: "order", what: "there is an order of all calls about a grant", judge };
-/// How long the search may take for one grant.
+/// The checker.
+pub const JUDGE: Judge = Judge { name: "order", what: "the operations on each grant are linearizable", judge };
+/// The search timeout per grant.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the search came to.
+/// The result of the search.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Searched {
-    /// Grants for which there is no such order.
+    /// Grants whose operations are not linearizable.
     pub violations: Vec<Violation>,
-    /// Grants for which the search took too long.
+    /// Grants for which the search timed out.
     pub undecided: Vec<Key>,
-    /// How many grants were looked at.
+    /// The number of grants checked.
     pub keys: usize,
 }
 
 fn judge(history: &History) -> Findings {
     let Searched { violations, undecided, keys } = check(history);
-    let slow = |key: &Key| format!("the search for an order for grant {key} took too long");
-    let (doubts, facts) = (undecided.iter().map(slow).collect(), vec![format!("{keys} grants searched for an order")]);
+    let slow = |key: &Key| format!("the linearizability search for grant {key} timed out");
+    let (doubts, facts) = (undecided.iter().map(slow).collect(), vec![format!("{keys} grants checked for linearizability")]);
     Findings { violations, doubts, facts, ..Findings::default() }
 }
 
-/// Looks for an order for each grant.
+/// Searches for a linearization of each grant's operations.
 pub fn check(history: &History) -> Searched {
     let by_key = history.by_key();
     let mut searched = Searched { keys: by_key.len(), ..Searched::default() };
@@ -53,11 +55,11 @@ pub fn check(history: &History) -> Searched {
     searched
 }
 
-/// A grant: whether it allows.
+/// A grant, modeled as a boolean register.
 #[derive(Clone, Debug)]
 struct Register;
 
-/// What happens to it.
+/// An operation on the register.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Write(bool),
@@ -81,7 +83,7 @@ impl Model for Register {
     }
 }
 
-/// The operations that constrain the order: whatever wrote or may have, and whatever was answered.
+/// Returns the operations that constrain the order: writes that may have taken effect, and checks that got a decision.
 fn register(operations: &[&Operation]) -> Vec<porcupine_rs::Operation<Register>> {
     let known = operations.iter().filter_map(|operation| {
         let step = match (operation.action, operation.answer()) {
@@ -107,7 +109,8 @@ fn register(operations: &[&Operation]) -> Vec<porcupine_rs::Operation<Register>>
     kept.collect()
 }
 
-/// Which operations are no checks that contain another with the same answer. They come in the order of their invocations.
+/// Returns, for each operation, false if it is a check that contains another with the same decision. The input is
+/// sorted by invocation time.
 fn needed(known: &[(Step, &Operation)]) -> Vec<bool> {
     let mut first_us = [u64::MAX; 2];
     let mut needed: Vec<bool> = known
@@ -115,7 +118,7 @@ fn needed(known: &[(Step, &Operation)]) -> Vec<bool> {
         .rev()
         .map(|(step, operation)| {
             let Step::Read(value) = step else { return true };
-            // Of what was invoked at the same time or later, and answered the same, nothing has returned by then.
+            // A check is needed if it returns before all checks with the same decision that were invoked no earlier.
             let first_us = &mut first_us[usize::from(*value)];
             let is_needed = operation.completed_us < *first_us;
             *first_us = operation.completed_us.min(*first_us);
@@ -130,8 +133,8 @@ fn time(us: u64) -> i64 {
     i64::try_from(us).unwrap_or(i64::MAX)
 }
 
-/// The operations up to the return of the first without which there would be an order: what a reader has to look at. What
-/// returns later stays in as open, since it may have been seen.
+/// Returns the shortest non-linearizable prefix of the operations, for the report. Writes that return later are kept,
+/// since they may have been observed.
 fn shortest<'a>(operations: &[&'a Operation]) -> Vec<&'a Operation> {
     let answered = operations.iter().filter(|operation| operation.answer().is_some());
     let ends: BTreeSet<u64> = answered.map(|operation| operation.completed_us).collect();
@@ -140,7 +143,7 @@ fn shortest<'a>(operations: &[&'a Operation]) -> Vec<&'a Operation> {
         let begun = operations.iter().copied().filter(|operation| operation.invoked_us <= end_us);
         begun.filter(|operation| operation.action.is_write() || operation.completed_us <= end_us).collect()
     };
-    // What comes later takes no contradiction away, so halving finds the first end at which there is one.
+    // Later operations cannot remove a contradiction, so a binary search finds the first return that causes one.
     let is_possible = |end_us: &u64| {
         check_operations_timeout::<Register>(&register(&seen(*end_us)), SEARCH_TIMEOUT) != CheckResult::Illegal
     };
@@ -169,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_possible_passes() {
+    fn a_valid_history_passes() {
         assert!(is_linearizable(&[]));
         assert!(is_linearizable(&[asked(Deny, 0, 1, 1)]));
         assert!(is_linearizable(&[grant(), revoke(), asked(Allow, 20, 21, 5), asked(Deny, 61, 62, 7)]));
@@ -180,22 +183,22 @@ mod tests {
             asked(Deny, 51, 52, 7),
             asked(Deny, 61, 62, 7)
         ]));
-        assert!(is_linearizable(&[grant(), revoke(), asked(Allow, 60, 61, 6)]), "at the same time is concurrent");
+        assert!(is_linearizable(&[grant(), revoke(), asked(Allow, 60, 61, 6)]), "equal times are concurrent");
     }
 
     #[test]
-    fn stale_answers_are_found_either_way() {
+    fn stale_allows_and_denies_are_detected() {
         assert!(!is_linearizable(&[grant(), revoke(), asked(Allow, 61, 62, 6)]));
         assert!(!is_linearizable(&[grant(), asked(Deny, 11, 12, 4)]), "a denial after the grant returned");
         assert!(!is_linearizable(&[asked(Allow, 0, 1, 1)]));
         let back = [grant(), revoke(), asked(Deny, 51, 52, 7), asked(Allow, 53, 54, 6)];
-        assert!(!is_linearizable(&back), "no way back, even while the revocation is under way");
+        assert!(!is_linearizable(&back), "no regression, even while the revocation is in flight");
         let early = [done(Action::Grant, 0, 100, 5), asked(Allow, 10, 11, 5), asked(Deny, 12, 13, 4)];
-        assert!(!is_linearizable(&early), "no way back, even while the grant is under way");
+        assert!(!is_linearizable(&early), "no regression, even while the grant is in flight");
     }
 
     #[test]
-    fn what_is_unknown_may_happen_late_or_never_but_once() {
+    fn an_unknown_write_may_apply_late_or_never_but_at_most_once() {
         let lost = unknown(Action::Revoke, 20, 30);
         assert!(is_linearizable(&[grant(), lost.clone(), asked(Allow, 40, 41, 5)]));
         assert!(is_linearizable(&[grant(), lost.clone(), asked(Allow, 40, 41, 5), asked(Deny, 42, 43, 6)]));
@@ -230,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_violation_shows_what_a_reader_has_to_look_at() {
+    fn a_violation_shows_the_shortest_failing_prefix() {
         let later = asked(Deny, 90, 91, 9);
         let searched = check(&history([grant(), revoke(), asked(Allow, 61, 62, 6), later]));
         let shown = &searched.violations[0].operations;

@@ -16,9 +16,9 @@ pub const JUDGE: Judge =
 
 /// Covers an election, a lease and the transmission of a large entry.
 const STALL_US_MAX: u64 = 8_000_000;
-/// A stall is held against the cluster only if it was asked at least this often meanwhile.
+/// A stall is a violation only if at least this many calls were attempted during it.
 const ATTEMPTS_MIN: usize = 3;
-/// Faults that take their victims out of the cluster and leave the other nodes alone.
+/// Faults that take their victims out of the cluster without affecting the other nodes.
 const OUTAGES: [Nemesis; 7] = [
     Nemesis::Kill,
     Nemesis::Pause,
@@ -29,7 +29,7 @@ const OUTAGES: [Nemesis; 7] = [
     Nemesis::Operator,
 ];
 
-/// A time in which the same faults are active.
+/// An interval during which the same faults are active.
 struct Period {
     from_us: u64,
     until_us: u64,
@@ -42,7 +42,7 @@ fn check(history: &History) -> Findings {
     let calls: Vec<Call> = if history.operations.is_empty() { writes.collect() } else { revocations.collect() };
     let (mut findings, mut longest_us) = (Findings::default(), 0);
     for Period { from_us, until_us, affected } in periods(history) {
-        // A leader that nobody can call still serves its own clients, which does not help those of the majority.
+        // An isolated leader may still serve its own clients, but that does not help the majority's clients.
         let acknowledged =
             calls.iter().filter(|call| call.answered && !affected.contains(&call.node)).map(|call| call.completed_us);
         let mut times: Vec<u64> =
@@ -62,7 +62,7 @@ fn check(history: &History) -> Findings {
     findings
 }
 
-/// The periods in which the cluster has to make progress.
+/// Returns the periods in which the cluster must make progress.
 fn periods(history: &History) -> Vec<Period> {
     let (Some(&start_us), Some(&end_us)) = (history.phases.get(&Phase::Traffic), history.phases.get(&Phase::Healed))
     else {
@@ -92,8 +92,8 @@ mod tests {
 
     const SECOND_US: u64 = 1_000_000;
 
-    /// Whether a run of 30 s fails in which node 1 is asked every second and acknowledges nothing during `stall`. Faults are the
-    /// nemesis, its victims, and its first and last second.
+    /// Returns whether a 30 s run fails if node 1 is called every second and acknowledges nothing during `stall`. Each
+    /// fault is a nemesis, its victims, and its first and last second.
     fn fails(stall: std::ops::Range<u64>, faults: &[(Nemesis, &[u64], u64, u64)]) -> bool {
         let revocation = |second: u64| {
             let at_us = second * SECOND_US;
@@ -132,9 +132,9 @@ mod tests {
     }
 
     #[test]
-    fn a_stall_is_excused_where_progress_is_not_promised() {
+    fn a_stall_is_allowed_where_progress_is_not_guaranteed() {
         assert!(!fails(10..20, &[(Nemesis::Kill, &[2], 9, 25), (Nemesis::Pause, &[3], 9, 25)]), "no majority");
-        assert!(!fails(10..20, &[(Nemesis::Kill, &[1], 9, 25)]), "only the dead node was asked");
+        assert!(!fails(10..20, &[(Nemesis::Kill, &[1], 9, 25)]), "only the dead node was called");
         assert!(!fails(10..20, &[(Nemesis::Bandwidth, &[3], 9, 25)]), "a link below 2 Mbit/s");
         assert!(!fails(10..20, &[(Nemesis::Kill, &[2], 9, 14), (Nemesis::Kill, &[3], 15, 25)]), "two stalls");
     }

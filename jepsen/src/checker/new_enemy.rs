@@ -1,11 +1,11 @@
-//! The new enemy: who was taken out of a policy must not see what was put under it afterwards.
+//! Checks for the new enemy problem: a user removed from a policy must not see content added afterwards.
 //!
-//! The removal had returned when the content was put there, so at no node and in no mode of freshness is there a state in which
-//! both the old policy and the new content hold: every state that shows the content shows the removal too. So any allow of the
-//! enemy is wrong, however old the state may be that it was asked of. Somebody who stays shows that the content can be seen at
-//! all: once it was put, fresh checks must allow it.
+//! The removal returns before the content is added, so every state that contains the content also contains the removal,
+//! on any node and in any consistency mode. Any allow for the removed user is therefore a violation, however stale the
+//! state. A user who stays in the policy serves as a control: once the content has been added, fresh checks must allow
+//! that user.
 //!
-//! The problem is that of the paper on Zanzibar (Pang et al., USENIX ATC 2019, section 2.2).
+//! The problem is described in the Zanzibar paper (Pang et al., USENIX ATC 2019, section 2.2).
 
 use std::collections::BTreeMap;
 
@@ -14,16 +14,16 @@ use crate::workload::new_enemy::{Deed, Freshness, Who};
 
 use super::{Findings, Judge, Rule, Violation, about, unreadable};
 
-/// The judge.
+/// The checker.
 pub const JUDGE: Judge =
-    Judge { name: "new-enemy", what: "nobody sees by an old policy what was put under it later", judge };
+    Judge { name: "new-enemy", what: "new content is never authorized by an older policy", judge };
 
-/// What is known of one piece of content.
+/// The observations about one piece of content.
 #[derive(Default)]
 struct Content<'a> {
     /// The removal that returned first.
     removed: Option<&'a Event>,
-    /// The first attempt to put the content there.
+    /// The first attempt to add the content.
     put: Option<&'a Event>,
     /// The attempt that was acknowledged first.
     settled: Option<&'a Event>,
@@ -48,9 +48,9 @@ fn judge(history: &History) -> Findings {
         }
     }
     if refused == 0 || shown == 0 {
-        findings.untried.push("nobody asked about content after a removal, for the enemy and for a friend".to_owned());
+        findings.untried.push("new content was not checked for both a removed user and a remaining user".to_owned());
     }
-    findings.facts.push(format!("new content was refused to those removed {refused} times, and shown {shown} times"));
+    findings.facts.push(format!("new content was denied to removed users {refused} times, and allowed to remaining users {shown} times"));
     findings
 }
 
@@ -82,7 +82,7 @@ impl Content<'_> {
 
     fn wrong_about_allow(&self, look: &Event) -> Option<Violation> {
         match (self.removed, self.put) {
-            // The removal is known to have come before the content.
+            // The removal is known to precede the content.
             (Some(removed), Some(put)) if removed.completed_us < put.invoked_us => {
                 Some(about(Rule::NewEnemy, &[removed, put, look]))
             }
@@ -139,18 +139,18 @@ mod tests {
             assert_eq!(found(vec![removed(), put(), look(Who::Enemy, freshness, 31, true)]), [Rule::NewEnemy]);
         }
         let early = look(Who::Enemy, Freshness::Fresh, 21, true);
-        assert_eq!(found(vec![removed(), put(), early]), [Rule::NewEnemy], "also while the content is being put");
+        assert_eq!(found(vec![removed(), put(), early]), [Rule::NewEnemy], "also while the content is being added");
     }
 
     #[test]
-    fn without_an_order_of_the_two_nothing_is_wrong() {
+    fn an_allow_is_valid_unless_the_removal_precedes_the_content() {
         let late = event(&Deed::Remove { key: KEY }, 0, 25, ok((), 4));
         assert_eq!(found(vec![late, put(), look(Who::Enemy, Freshness::Fresh, 31, true)]), []);
         assert_eq!(found(vec![put(), look(Who::Enemy, Freshness::Fresh, 31, true)]), []);
     }
 
     #[test]
-    fn content_whose_outcome_is_unknown_may_be_there() {
+    fn content_with_an_unknown_outcome_may_exist() {
         let (lost, refused) =
             (event(&Deed::Put { key: KEY }, 20, 30, lost()), event(&Deed::Put { key: KEY }, 20, 30, refused()));
         let seen = look(Who::Enemy, Freshness::Any, 40, true);
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn who_stays_sees_the_content() {
+    fn a_remaining_user_sees_the_content() {
         for freshness in [Freshness::Fresh, Freshness::AsContent] {
             assert_eq!(found(vec![removed(), put(), look(Who::Friend, freshness, 31, false)]), [Rule::DenyAfterGrant]);
         }
@@ -168,13 +168,13 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_put_is_seen_by_nobody() {
+    fn an_allow_for_content_that_was_never_added_is_detected() {
         let seen = vec![removed(), look(Who::Enemy, Freshness::Fresh, 31, true)];
         assert_eq!(found(seen), [Rule::AllowBeforeGrant]);
     }
 
     #[test]
-    fn a_run_in_which_nobody_asked_proves_nothing() {
+    fn a_run_without_checks_is_inconclusive() {
         assert_eq!(judge(&of_events([])).untried.len(), 1);
     }
 }

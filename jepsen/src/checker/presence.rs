@@ -1,7 +1,8 @@
-//! What was acknowledged is there at the end, what was refused is not, and of what nobody knows all nodes say the same.
+//! Checks the final reads: acknowledged writes are present, rejected writes are absent, and all nodes agree on writes
+//! with an unknown outcome.
 //!
-//! A write of unknown outcome may take effect between two of the last looks, so the same is asked of equal revisions, and that it
-//! does not go away again.
+//! A write with an unknown outcome may take effect between two final reads, so the rule is that once it is present at a
+//! revision, it must be present at that and every later revision.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -10,7 +11,7 @@ use crate::history::{Came, Event, History, Phase};
 
 use super::{Findings, Rule, Violation, about};
 
-/// What was to be there, and what was seen in the end.
+/// The attempted writes and the results of the final reads.
 pub(super) struct Presence<'a, K> {
     finally_us: u64,
     writes: BTreeMap<K, Vec<&'a Event>>,
@@ -18,18 +19,19 @@ pub(super) struct Presence<'a, K> {
 }
 
 impl<'a, K: Ord + Clone + Debug> Presence<'a, K> {
-    /// Of a history whose calls come by [`Presence::add`] and [`Presence::look`].
+    /// Creates an empty record for a history. Fill it with [`Presence::add`] and [`Presence::look`].
     pub(super) fn of(history: &History) -> Self {
         let finally_us = history.phases.get(&Phase::FinalReads).copied().unwrap_or(u64::MAX);
         Self { finally_us, writes: BTreeMap::new(), seen: BTreeMap::new() }
     }
 
-    /// A call that was to make this so.
+    /// Records a call that attempted to write `what`.
     pub(super) fn add(&mut self, what: K, event: &'a Event) {
         self.writes.entry(what).or_default().push(event);
     }
 
-    /// A call that tells whether something is so; nothing of what it was not about. Calls before the end tell nothing here.
+    /// Records a final read, and ignores earlier reads. `tells` returns whether an item was present, or `None` if the
+    /// read did not cover it.
     pub(super) fn look(&mut self, event: &'a Event, tells: impl Fn(&K) -> Option<bool>) {
         if event.invoked_us < self.finally_us || !event.is_ok() {
             return;
@@ -42,7 +44,7 @@ impl<'a, K: Ord + Clone + Debug> Presence<'a, K> {
     }
 }
 
-/// Looks at everything that was looked at in the end.
+/// Checks every write that a final read covered.
 pub(super) fn check<K: Ord + Clone + Debug>(presence: &Presence<'_, K>) -> Findings {
     let mut findings = Findings::default();
     for (what, seen) in &presence.seen {
@@ -57,11 +59,11 @@ pub(super) fn check<K: Ord + Clone + Debug>(presence: &Presence<'_, K>) -> Findi
         let detail = format!("{what:?}");
         findings.violations.extend(wrong.map(|wrong| Violation { detail, ..wrong }));
     }
-    findings.facts.push(format!("{} of {} writes looked for at the end", presence.seen.len(), presence.writes.len()));
+    findings.facts.push(format!("{} of {} writes checked in the final reads", presence.seen.len(), presence.writes.len()));
     findings
 }
 
-/// A look that showed it, and one at no earlier revision that did not.
+/// Finds a read that contains the write and a read at the same or a later revision that does not.
 fn gone<'a>(seen: &[(&'a Event, bool)]) -> Option<(&'a Event, &'a Event)> {
     let present = seen.iter().filter(|(_, is)| *is).min_by_key(|(look, _)| look.revision())?.0;
     let absent = seen.iter().filter(|(_, is)| !is).find(|(look, _)| look.revision() >= present.revision())?.0;
@@ -74,7 +76,7 @@ mod tests {
     use crate::history::samples::{event, lost, of_events, ok, refused};
     use crate::workload::new_enemy::Deed;
 
-    /// The rules that are broken if a write came to this, and was seen so at the end.
+    /// Returns the violated rules, given a write's outcome and its presence in each final read.
     fn found(came: &Came, seen: &[bool]) -> Vec<Rule> {
         let write = event(&Deed::Put { key: 1 }, 0, 5, came.clone());
         let looks: Vec<Event> = seen.iter().map(|is| event(&Deed::Put { key: 1 }, 20, 21, ok(*is, 9))).collect();
@@ -89,19 +91,19 @@ mod tests {
     }
 
     #[test]
-    fn what_happened_stays() {
+    fn an_acknowledged_write_must_be_present() {
         assert_eq!(found(&ok((), 3), &[true, true]), []);
         assert_eq!(found(&ok((), 3), &[true, false]), [Rule::Lost]);
     }
 
     #[test]
-    fn what_was_refused_is_not_there() {
+    fn a_rejected_write_must_be_absent() {
         assert_eq!(found(&refused(), &[false, false]), []);
         assert_eq!(found(&refused(), &[false, true]), [Rule::Undead]);
     }
 
     #[test]
-    fn what_is_unknown_is_the_same_everywhere() {
+    fn an_unknown_write_must_be_the_same_on_all_nodes() {
         assert_eq!(found(&lost(), &[false, false]), []);
         assert_eq!(found(&lost(), &[true, true]), []);
         assert_eq!(found(&lost(), &[true, false]), [Rule::Torn]);

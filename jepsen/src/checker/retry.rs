@@ -1,8 +1,8 @@
-//! Retries: what is sent under one key takes place once, and is answered the same every time.
+//! Checks idempotency: a request is applied at most once per key, and every retry gets the same response.
 //!
-//! Each key has one request, for a grant whose id the cluster makes. So a request that was carried out twice leaves two grants,
-//! and its answers name two. A refusal is an answer too, and stays one when what it missed is there. Of a request of which
-//! nobody knows what came of it, there is one grant in the end or none, and the same at every node.
+//! Each key has one request, which creates a grant with a cluster-assigned ID. A request applied twice would leave two
+//! grants and return two IDs. A rejection is also a response, and must be repeated even after its cause has been fixed.
+//! A request with an unknown outcome leaves one grant or none, consistently on all nodes.
 
 use std::collections::BTreeMap;
 
@@ -11,28 +11,28 @@ use crate::workload::retry::{Answer, Deed};
 
 use super::{Findings, Judge, Rule, Violation, about, unreadable};
 
-/// The judge.
-pub const JUDGE: Judge = Judge { name: "retry", what: "what is sent under one key takes place once", judge };
+/// The checker.
+pub const JUDGE: Judge = Judge { name: "retry", what: "a request is applied at most once per idempotency key", judge };
 
-/// What an acceptance under the wrong request, or none, comes to.
+/// The error reason for a key that was already used for a different request.
 const REUSED: &str = "IDEMPOTENCY_KEY_REUSED";
-/// Refusals of a node that is in no state to decide, which are no outcome and are not kept.
+/// Transient rejections by a node that cannot process the request. They are not outcomes and are not recorded.
 const PASSING: [&str; 5] = ["TOO_MANY_PENDING", "DISK_RESERVE", "CLOCK_DEVIATES", "QUOTA_EXCEEDED", "TENANT_CROWDED"];
 
-/// What is known of one key.
+/// The observations about one idempotency key.
 #[derive(Default)]
 struct Request<'a> {
-    /// Requests, in the order of their invocations.
+    /// The attempts, in invocation order.
     sent: Vec<&'a Event>,
-    /// Answers that decide, with what they say.
+    /// Definitive responses, with their content.
     answered: Vec<(&'a Event, Said)>,
-    /// Requests of another kind under the same key.
+    /// Different requests sent under the same key.
     misused: Vec<&'a Event>,
-    /// What nodes had in the end.
+    /// The grant IDs in each final read.
     had: Vec<(&'a Event, Vec<String>)>,
 }
 
-/// What an answer says.
+/// The content of a definitive response.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Said {
     Made { id: String, revision: u64 },
@@ -60,7 +60,7 @@ fn judge(history: &History) -> Findings {
         findings.untried.push("no request was answered twice".to_owned());
     }
     let keys = requests.len();
-    findings.facts.push(format!("of {keys} keys {repeated} were answered more than once, and {open} never"));
+    findings.facts.push(format!("of {keys} keys, {repeated} were answered more than once and {open} never"));
     findings
 }
 
@@ -100,7 +100,7 @@ impl<'a> Request<'a> {
         Some(about(Rule::AnswerChanged, &[first, other]))
     }
 
-    /// The other request was accepted, or this one was not the first under its key any more.
+    /// Finds a different request under this key that was accepted, or was rejected for the wrong reason.
     fn misused(&self) -> Option<Violation> {
         if self.came_too_late() {
             return None;
@@ -118,7 +118,7 @@ impl<'a> Request<'a> {
         Some(about(Rule::KeyReused, &[self.answered[0].0, misuse]))
     }
 
-    /// Whether the other request was carried out under this key, and this one never: what the cluster has is that of the other.
+    /// Returns whether the different request claimed the key first, in which case any grant belongs to that request.
     fn came_too_late(&self) -> bool {
         let is_reuse = |said: &Said| matches!(said, Said::Refused { reason } if reason == REUSED);
         self.answered.first().is_some_and(|(_, said)| is_reuse(said))
@@ -137,7 +137,7 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// One node has it, and another, no earlier, has not.
+    /// Finds a grant that one read contains and another, at the same or a later revision, does not.
     fn nodes_differ(&self) -> Option<Violation> {
         let present = self.had.iter().filter(|(_, had)| !had.is_empty()).min_by_key(|(look, _)| look.revision())?.0;
         let absent = self.had.iter().filter(|(_, had)| had.is_empty());
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_changes_is_found() {
+    fn a_changed_response_is_detected() {
         assert_eq!(found(vec![made(0, "a", 3), made(10, "b", 4)]), [Rule::AnswerChanged]);
         assert_eq!(found(vec![made(0, "a", 3), made(10, "a", 4)]), [Rule::AnswerChanged]);
         assert_eq!(found(vec![make(0, refused("ROLE_NOT_FOUND")), made(10, "a", 4)]), [Rule::AnswerChanged]);
@@ -190,18 +190,18 @@ mod tests {
     }
 
     #[test]
-    fn what_took_place_twice_is_found() {
+    fn a_request_applied_twice_is_detected() {
         assert_eq!(found(vec![made(0, "a", 3), make(10, lost()), had(&["a", "b"], 9)]), [Rule::AppliedTwice]);
         assert_eq!(found(vec![make(0, lost()), make(10, lost()), had(&["a", "b"], 9)]), [Rule::AppliedTwice]);
     }
 
     #[test]
-    fn what_is_there_is_what_was_said() {
+    fn the_final_state_must_match_the_response() {
         assert_eq!(found(vec![made(0, "a", 3), had(&[], 9)]), [Rule::Lost]);
         assert_eq!(found(vec![make(0, refused("ROLE_NOT_FOUND")), had(&["a"], 9)]), [Rule::Undead]);
         assert_eq!(found(vec![make(0, lost()), had(&["a"], 9), had(&["a"], 9)]), []);
         assert_eq!(found(vec![make(0, lost()), had(&["a"], 9), had(&[], 9)]), [Rule::Torn]);
-        assert_eq!(found(vec![make(0, lost()), had(&["a"], 9), had(&[], 8)]), [], "it came in between");
+        assert_eq!(found(vec![make(0, lost()), had(&["a"], 9), had(&[], 8)]), [], "it was applied between the reads");
     }
 
     #[test]
@@ -216,6 +216,6 @@ mod tests {
             [],
             "it was the first"
         );
-        assert_eq!(found(vec![make(0, refused(REUSED)), had(&["b"], 9)]), [Rule::Undead], "nobody sent another");
+        assert_eq!(found(vec![make(0, refused(REUSED)), had(&["b"], 9)]), [Rule::Undead], "no other request was sent");
     }
 }

@@ -1,42 +1,43 @@
-//! The promise: when a revocation returns, no node may still say yes.
+//! Checks the revocation guarantee: once a revocation returns, no node allows.
 //!
-//! For every allow, no revocation of its grant had returned before the check was invoked; and no denial that showed the
-//! revocation had been answered before, by whichever node. An allow may have another reason, which is looked for first: a
-//! grant that can have taken effect after that revocation. One whose outcome is not known can take effect at any time, until
-//! an allow has shown that it did: a write takes effect once.
+//! For every allow, no revocation of its grant may have returned before the check was invoked, and no node may have
+//! returned a deny that revealed the revocation. The allow is valid if a grant could have taken effect after that
+//! revocation, so that is tested first. A grant with an unknown outcome can take effect at any time until an allow
+//! shows that it has, because a write takes effect only once.
 
 use crate::history::{Action, Answer, History, Operation};
 
 use super::{Findings, Judge, Rule, Violation, wrong};
 
-/// The judge.
+/// The checker.
 pub const JUDGE: Judge =
     Judge { name: "revocation", what: "no allow once a revocation has returned or was seen", judge };
 
-/// How close it was.
+/// How close the history came to a violation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Margin {
-    /// The shortest time, in microseconds, between the invocation of a check that was answered by an allow and the return of a
-    /// revocation behind it.
+    /// The shortest time, in microseconds, between the invocation of an allowed check and the return of a later
+    /// revocation.
     pub smallest_us: Option<u64>,
 }
 
 fn judge(history: &History) -> Findings {
     let (violations, Margin { smallest_us: margin_us }) = check(history);
     let margin = match margin_us {
-        Some(margin_us) => format!("{margin_us} us from an allow's question to its revocation's return"),
+        Some(margin_us) => format!("{margin_us} us from the start of an allowed check to the return of its revocation"),
         None => "none, no allow was followed by a revocation".to_owned(),
     };
     let mut facts = vec![format!("smallest margin: {margin}")];
     if let Some((stale_us, count)) = staleness(&violations) {
         facts.push(format!(
-            "largest staleness: {stale_us} us from the return of a revocation to the question of an allow; {count} in all"
+            "largest staleness: {stale_us} us from the return of a revocation to the start of an allowed \
+             check; {count} in all"
         ));
     }
     Findings { violations, facts, margin_us, ..Findings::default() }
 }
 
-/// How long after the return of its revocation an allow was asked for, at the most, and how many such allows there are.
+/// Returns the longest time between a revocation's return and a later allowed check, and the number of such checks.
 fn staleness(violations: &[Violation]) -> Option<(u64, usize)> {
     let stale = violations.iter().filter(|violation| violation.rule == Rule::AllowAfterRevoke);
     let stale = stale.filter_map(|violation| match violation.operations.as_slice() {
@@ -46,7 +47,7 @@ fn staleness(violations: &[Violation]) -> Option<(u64, usize)> {
     Some((stale.clone().max()?, stale.count()))
 }
 
-/// Every allow that must not have been given, and how close the others were.
+/// Returns the invalid allows and the margin of the valid ones.
 pub fn check(history: &History) -> (Vec<Violation>, Margin) {
     let (mut violations, mut margin) = (Vec::new(), Margin::default());
     for operations in history.by_key().values() {
@@ -59,9 +60,9 @@ pub fn check(history: &History) -> (Vec<Violation>, Margin) {
     (violations, margin)
 }
 
-/// The calls about one grant, by what they say of it.
+/// The operations on one grant, by kind.
 struct Grant<'a> {
-    /// What grants, or may have, with the time by which it had taken effect.
+    /// Grants that took effect or may have, each with the latest time at which it did.
     grants: Vec<(&'a Operation, u64)>,
     /// Revocations that returned.
     revoked: Vec<&'a Operation>,
@@ -74,7 +75,7 @@ impl<'a> Grant<'a> {
             |wanted: fn(&Operation) -> bool| operations.iter().copied().filter(move |operation| wanted(operation));
         let grants: Vec<&Operation> =
             all(|operation| operation.action == Action::Grant && operation.may_have_written()).collect();
-        // With a second grant it could be that one which the allow shows.
+        // With two grants, an allow does not show which one took effect.
         let shown_us = all(|operation| operation.is_check_answered(Answer::Allow))
             .map(Operation::until_us)
             .min()
@@ -93,7 +94,7 @@ impl<'a> Grant<'a> {
             return Some(wrong(Rule::AllowBeforeGrant, &[allow]));
         }
         let latest_us = reasons.map(|(_, until_us)| *until_us).max().unwrap_or_default();
-        // Everything that can have granted had done so before it was invoked.
+        // Every candidate grant took effect before `end` was invoked.
         let ends = |end: &&&Operation| end.completed_us < allow.invoked_us && latest_us < end.invoked_us;
         if let Some(revoked) = self.revoked.iter().find(ends) {
             return Some(wrong(Rule::AllowAfterRevoke, &[revoked, allow]));
@@ -101,7 +102,7 @@ impl<'a> Grant<'a> {
         self.denials.iter().find(ends).map(|denial| wrong(Rule::AllowAfterDeny, &[denial, allow]))
     }
 
-    /// What can have granted what an allow shows.
+    /// Returns the grants that could explain an allow.
     fn reasons(&self, allow: &Operation) -> impl Iterator<Item = &(&'a Operation, u64)> {
         let completed_us = allow.completed_us;
         self.grants.iter().filter(move |(grant, _)| grant.invoked_us <= completed_us)
@@ -132,13 +133,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_possible_passes() {
+    fn a_valid_history_passes() {
         assert!(
             found(&[grant(), revoke(), asked(Allow, 20, 21, 5), asked(Allow, 60, 70, 6), asked(Deny, 61, 62, 7)])
                 .is_empty()
         );
         assert!(found(&[grant(), revoke(), asked(Deny, 52, 53, 7), asked(Allow, 40, 55, 6)]).is_empty());
-        assert!(found(&[grant(), asked(Deny, 1, 2, 4), asked(Allow, 3, 4, 5)]).is_empty(), "the grant was under way");
+        assert!(found(&[grant(), asked(Deny, 1, 2, 4), asked(Allow, 3, 4, 5)]).is_empty(), "the grant was in flight");
     }
 
     #[test]
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_staleness_is_told() {
+    fn the_largest_staleness_is_reported() {
         let stale = [grant(), revoke(), asked(Allow, 61, 62, 6), asked(Allow, 160, 162, 6)];
         let facts = judge(&history(stale)).facts;
         assert!(facts[1].starts_with("largest staleness: 100 us") && facts[1].ends_with("2 in all"), "{facts:?}");
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_grant_is_a_reason() {
+    fn a_second_grant_explains_an_allow() {
         let again = done(Action::Grant, 70, 80, 9);
         assert!(found(&[grant(), revoke(), again.clone(), asked(Allow, 75, 76, 9)]).is_empty());
         assert_eq!(found(&[grant(), revoke(), again, asked(Allow, 61, 62, 6)]), [Rule::AllowAfterRevoke]);

@@ -1,8 +1,8 @@
-//! Watches: everything once, in order, each commit as a whole, the same to everybody, from whichever node.
+//! Checks that watches deliver each commit once, in order, whole and identically to all watchers, from any node.
 //!
-//! What a watcher has to be told lies between its first message and its last, however often it went on at another node
-//! meanwhile: every acknowledged write there, with exactly what it changed, and whatever anybody else was told of there. What
-//! nobody acknowledged may be told if its outcome is unknown.
+//! Between its first and last message, however often it resumed on another node, a watcher must receive every
+//! acknowledged write with exactly its changes, and every event that any other watcher received. An unacknowledged
+//! write may be delivered if its outcome is unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,18 +11,18 @@ use crate::workload::watch::{Answer, Deed, is_final};
 
 use super::{Findings, Judge, Rule, Violation, about, unreadable};
 
-/// The judge.
-pub const JUDGE: Judge = Judge { name: "watch", what: "watches tell everything once, in order, and the same", judge };
+/// The checker.
+pub const JUDGE: Judge = Judge { name: "watch", what: "watches deliver every change once, in order, and identically", judge };
 
-/// Something that a watcher was told.
+/// A message that a watcher received.
 struct Message<'a> {
     event: &'a Event,
     revision: u64,
-    /// Nothing is a checkpoint.
+    /// `None` for a checkpoint.
     changes: Option<&'a [String]>,
 }
 
-/// What was done, or told, at a revision.
+/// The changes that were written or delivered at each revision.
 type Commits<'a> = BTreeMap<u64, (&'a Event, &'a [String])>;
 
 fn judge(history: &History) -> Findings {
@@ -53,14 +53,15 @@ fn judge(history: &History) -> Findings {
     }
     let reached = watchers.iter().filter(|(client, _)| is_final(**client));
     let short = reached.filter(|(_, messages)| messages.last().is_none_or(|message| message.revision < last));
-    findings.doubts.extend(short.map(|(client, _)| format!("watcher {client} was not told up to the end")));
+    findings.doubts.extend(short.map(|(client, _)| format!("watcher {client} did not reach the last revision")));
     let moves = moves(&watchers);
     if moves == 0 {
-        findings.untried.push("no watcher went on at another node".to_owned());
+        findings.untried.push("no watcher resumed on another node".to_owned());
     }
     let messages: usize = watchers.values().map(Vec::len).sum();
     findings.facts.push(format!(
-        "{messages} messages to {} watchers, which went on elsewhere {moves} times, about {acknowledged} acknowledged writes",
+        "{messages} messages to {} watchers, which resumed on another node {moves} times, for {acknowledged} \
+         acknowledged writes",
         watchers.len()
     ));
     findings
@@ -88,7 +89,7 @@ fn acknowledged<'a>(told: &'a [Told<'a, Deed>]) -> Commits<'a> {
     done.collect()
 }
 
-/// A message that comes before one that came before it, or again. A checkpoint may repeat.
+/// Finds a message that is out of order or duplicated. A checkpoint may repeat a revision.
 fn out_of_order(messages: &[Message<'_>]) -> Option<Violation> {
     let is_wrong = |pair: &&[Message<'_>]| {
         let (before, after) = (pair[0].revision, pair[1].revision);
@@ -97,7 +98,7 @@ fn out_of_order(messages: &[Message<'_>]) -> Option<Violation> {
     messages.windows(2).find(is_wrong).map(|pair| about(Rule::WatchOrder, &[pair[0].event, pair[1].event]))
 }
 
-/// A message about what nobody can have done.
+/// Reports a message that matches no possible write.
 fn never_written(told: &[Told<'_, Deed>], message: &Message<'_>, changes: &[String]) -> Option<Violation> {
     let is_it = |told: &Told<'_, Deed>| match &told.deed {
         Deed::Change(done) => done == changes && !told.event.is_ok() && told.event.may_have_happened(),
@@ -107,7 +108,7 @@ fn never_written(told: &[Told<'_, Deed>], message: &Message<'_>, changes: &[Stri
     (!told.iter().any(is_it)).then_some(violation)
 }
 
-/// What a watcher was not told between its first message and its last.
+/// Finds a commit that a watcher missed between its first and last message.
 fn gaps(messages: &[Message<'_>], commits: &Commits<'_>) -> Option<Violation> {
     let (first, last) = (messages.first()?, messages.last()?);
     if first.revision >= last.revision {
@@ -146,7 +147,7 @@ mod tests {
         change(names, ok(Answer::Done, revision))
     }
 
-    /// What a watcher is told at a node: names of changes, or a checkpoint.
+    /// Builds a message from a node to a watcher. Empty `names` make a checkpoint.
     fn tell(client: u32, node: u64, at_us: u64, revision: u64, names: &[&str]) -> Event {
         let answer = if names.is_empty() { Answer::Checkpoint } else { Answer::Changed(changes(names)) };
         Event { client, node, ..event(&Deed::Watch, at_us, at_us, ok(answer, revision)) }
@@ -176,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_twice_or_late_is_found() {
+    fn a_duplicate_or_late_event_is_detected() {
         let mut twice = sound();
         twice.push(tell(2, 3, 16, 5, &["c"]));
         assert_eq!(found(twice), [Rule::WatchOrder]);
@@ -186,17 +187,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_is_found() {
+    fn a_missing_event_is_detected() {
         let mut left_out = sound();
         left_out.remove(3);
         assert_eq!(found(left_out), [Rule::WatchGap]);
         let mut behind = sound();
         behind[7] = tell(2, 1, 15, 6, &[]);
-        assert_eq!(found(behind), [Rule::WatchGap], "a checkpoint says that everything before it was told");
+        assert_eq!(found(behind), [Rule::WatchGap], "a checkpoint asserts that all earlier events were delivered");
     }
 
     #[test]
-    fn a_commit_is_told_as_a_whole_and_to_everybody() {
+    fn a_commit_is_delivered_whole_and_to_every_watcher() {
         let mut part = sound();
         part[3] = tell(1, 1, 11, 3, &["a"]);
         assert_eq!(found(part), [Rule::WatchDiffers]);
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_did_is_not_told() {
+    fn an_event_without_a_write_is_detected() {
         let mut foreign = sound();
         foreign.push(tell(1, 2, 16, 7, &["d"]));
         assert_eq!(found(foreign.clone()), [Rule::NeverWritten]);
@@ -218,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_that_does_not_reach_the_end_leaves_it_open() {
+    fn a_watch_that_does_not_reach_the_end_is_inconclusive() {
         let mut short = sound();
         let last = crate::workload::watch::last_watcher(1);
         short.extend([tell(last, 1, 20, 2, &[]), tell(last, 1, 21, 3, &["a", "b"])]);

@@ -1,6 +1,6 @@
-//! Control groups: a node in a group of its own gets only so much of the processor, or of its disk. Both versions are known.
+//! Control groups (v1 and v2) that limit a node's CPU or disk I/O.
 //!
-//! A group carries the mark of its harness in its name, and is removed when nobody is in it any more.
+//! A group's name contains the mark of the harness that created it. The group is removed once it is empty.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,25 +11,25 @@ use anyhow::{Context, ensure};
 
 use super::leftovers::{Mark, VARIABLE};
 
-/// What the kernel tells about mounted file systems.
+/// The kernel's mount table.
 const MOUNTS: &str = "/proc/mounts";
-/// What the names of all our groups begin with.
+/// The name prefix of the harness's groups.
 const PREFIX: &str = "jepsen-";
-/// Over which time a share of the processor is counted, in microseconds.
+/// The CPU quota period, in microseconds.
 const PERIOD_US: u64 = 100_000;
-/// How much of the processor is left to see whether the rest is taken away.
+/// The CPU quota used to probe whether throttling works.
 const PROBE_PERCENT: u8 = 10;
-/// How long that may take to show.
+/// The timeout for throttling to appear.
 const PROBE_PATIENCE: Duration = Duration::from_secs(3);
-/// How long the kernel may take to let a group go whose last process has ended.
+/// The timeout for the kernel to release a group after its last process has exited.
 const REMOVE_PATIENCE: Duration = Duration::from_secs(1);
 
-/// What a group limits.
+/// The resource that a group limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Controller {
-    /// The processor.
+    /// CPU time.
     Cpu,
-    /// Disks.
+    /// Disk I/O.
     Io,
 }
 
@@ -59,25 +59,25 @@ impl Controller {
 }
 
 impl Cgroups {
-    /// Finds where groups with this controller are made.
+    /// Finds the cgroup hierarchy for this controller.
     pub fn find(controller: Controller, mark: Mark) -> anyhow::Result<Self> {
         let mounts = fs::read_to_string(MOUNTS)?;
         let (version, root) = place(controller, &mounts)
-            .with_context(|| format!("no control groups are mounted that limit `{}`", controller.name(Version::V2)))?;
+            .with_context(|| format!("no cgroup hierarchy with the `{}` controller is mounted", controller.name(Version::V2)))?;
         if version == Version::V2 {
             let name = controller.name(version);
             let switch = root.join("cgroup.subtree_control");
             fs::write(&switch, format!("+{name}"))
-                .with_context(|| format!("`{name}` cannot be switched on in `{}`", switch.display()))?;
+                .with_context(|| format!("cannot enable `{name}` in `{}`", switch.display()))?;
         }
         Ok(Self { mark, version, root, groups: Vec::new() })
     }
 
-    /// Puts a process, and all that it starts from now on, into the group of a node.
+    /// Moves a process, and its future children, into a node's group.
     pub fn put(&mut self, node: u64, pid: u32) -> anyhow::Result<()> {
         let group = self.group(node);
         if !group.is_dir() {
-            fs::create_dir(&group).with_context(|| format!("`{}` cannot be made", group.display()))?;
+            fs::create_dir(&group).with_context(|| format!("cannot create `{}`", group.display()))?;
         }
         if !self.groups.contains(&group) {
             self.groups.push(group.clone());
@@ -85,7 +85,7 @@ impl Cgroups {
         write(&group, "cgroup.procs", &pid.to_string())
     }
 
-    /// Leaves so much of one processor to a node, in percent; without a number, all.
+    /// Limits a node to a percentage of one CPU. `None` removes the limit.
     pub fn limit_cpu(&self, node: u64, percent: Option<u8>) -> anyhow::Result<()> {
         let group = self.group(node);
         let quota_us = percent.map(|percent| u64::from(percent) * PERIOD_US / 100);
@@ -101,14 +101,14 @@ impl Cgroups {
         }
     }
 
-    /// How often a node was kept from the processor so far.
+    /// Returns how often a node has been throttled.
     pub fn throttled(&self, node: u64) -> anyhow::Result<u64> {
         let stat = fs::read_to_string(self.group(node).join("cpu.stat"))?;
         let mut counts = stat.lines().filter_map(|line| line.strip_prefix("nr_throttled "));
-        counts.next().context("`cpu.stat` does not count")?.trim().parse().context("`cpu.stat` is not understood")
+        counts.next().context("`cpu.stat` has no `nr_throttled`")?.trim().parse().context("cannot parse `cpu.stat`")
     }
 
-    /// Lets a node write to a device, given as `major:minor`, so often a second; without a number, as often as it can.
+    /// Limits a node's writes per second to a device, given as `major:minor`. `None` removes the limit.
     pub fn limit_writes(&self, node: u64, device: &str, per_second: Option<u32>) -> anyhow::Result<()> {
         let group = self.group(node);
         match self.version {
@@ -123,7 +123,7 @@ impl Cgroups {
         }
     }
 
-    /// Says why the processor cannot be limited here, if so: a busy process is limited, and has to be kept waiting.
+    /// Verifies that CPU limits work on this machine by throttling a busy process.
     pub fn try_cpu(mark: Mark) -> anyhow::Result<()> {
         let mut groups = Self::find(Controller::Cpu, mark)?;
         let mut busy = Busy::start(mark)?;
@@ -133,7 +133,7 @@ impl Cgroups {
         while groups.throttled(0)? == 0 {
             ensure!(
                 began.elapsed() < PROBE_PATIENCE,
-                "a busy process with little of the processor is never kept waiting"
+                "a busy process with a low CPU quota was never throttled"
             );
             std::thread::sleep(super::wait::PAUSE);
         }
@@ -151,13 +151,13 @@ impl Drop for Cgroups {
     fn drop(&mut self) {
         for group in &self.groups {
             if let Err(error) = remove(group) {
-                eprintln!("the control group `{}` cannot be removed: {error}", group.display());
+                eprintln!("cannot remove the control group `{}`: {error}", group.display());
             }
         }
     }
 }
 
-/// A process that keeps a processor busy. It ends when this is dropped.
+/// A process that keeps a CPU busy. It is killed on drop.
 struct Busy(Child);
 
 impl Busy {
@@ -170,13 +170,13 @@ impl Busy {
 
 impl Drop for Busy {
     fn drop(&mut self) {
-        // It may have ended already.
+        // It may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// Removes the groups of harnesses that no longer live, and returns which.
+/// Removes the groups left by dead harness processes and returns their paths.
 pub(super) fn remove_left(lives: impl Fn(Mark) -> bool) -> anyhow::Result<Vec<PathBuf>> {
     let mounts = fs::read_to_string(MOUNTS)?;
     let mut removed = Vec::new();
@@ -187,7 +187,7 @@ pub(super) fn remove_left(lives: impl Fn(Mark) -> bool) -> anyhow::Result<Vec<Pa
             let path = entry?.path();
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
             if mark_of(name).is_some_and(|mark| !lives(mark)) {
-                remove(&path).with_context(|| format!("`{}` cannot be removed", path.display()))?;
+                remove(&path).with_context(|| format!("cannot remove `{}`", path.display()))?;
                 removed.push(path);
             }
         }
@@ -195,14 +195,14 @@ pub(super) fn remove_left(lives: impl Fn(Mark) -> bool) -> anyhow::Result<Vec<Pa
     Ok(removed)
 }
 
-/// Who made a group; nothing if it was no harness.
+/// Returns the mark in a group's name, or `None` if no harness created the group.
 fn mark_of(name: &str) -> Option<Mark> {
     let (mark, part) = name.strip_prefix(PREFIX)?.rsplit_once("-n")?;
     part.parse::<u64>().ok()?;
     mark.parse().ok()
 }
 
-/// Where groups with a controller are, by what is mounted.
+/// Finds a controller's hierarchy in the mount table.
 fn place(controller: Controller, mounts: &str) -> Option<(Version, PathBuf)> {
     let mut newer = None;
     for line in mounts.lines() {
@@ -218,7 +218,7 @@ fn place(controller: Controller, mounts: &str) -> Option<(Version, PathBuf)> {
     newer
 }
 
-/// A group whose last process has only just ended is still in use for a moment.
+/// Removes a group, retrying because it stays busy briefly after its last process exits.
 fn remove(group: &Path) -> std::io::Result<()> {
     let began = Instant::now();
     loop {
@@ -231,7 +231,7 @@ fn remove(group: &Path) -> std::io::Result<()> {
 
 fn write(group: &Path, file: &str, text: &str) -> anyhow::Result<()> {
     let path = group.join(file);
-    fs::write(&path, text).with_context(|| format!("`{}` does not take `{text}`", path.display()))
+    fs::write(&path, text).with_context(|| format!("cannot set `{}` to `{text}`", path.display()))
 }
 
 #[cfg(test)]
@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_are_where_the_controller_is() {
+    fn the_hierarchy_is_found_in_the_mount_table() {
         let both = "cgroup2 /sys/fs/cgroup/unified cgroup2 rw 0 0\ncgroup /sys/fs/cgroup/cpu cgroup rw,cpu,cpuacct 0 0\n\
                     cgroup /sys/fs/cgroup/blkio cgroup rw,blkio 0 0\n";
         assert_eq!(place(Controller::Cpu, both), Some((Version::V1, "/sys/fs/cgroup/cpu".into())));

@@ -1,8 +1,7 @@
-//! Clocks of nodes, moved by libfaketime: a library that stands before the calls by which a process reads its clocks, and a file
-//! that says what it makes of them.
+//! Node clocks, shifted with libfaketime, which intercepts a process's clock calls and is configured by a control file.
 //!
-//! A file says how far a clock is off, and how fast it runs since its process began. So that a clock that is to run faster does
-//! not jump as well, how far it is off is worked out anew whenever its rate changes.
+//! The file holds the clock's offset and its rate since process start. The offset is recomputed whenever the rate
+//! changes, so that the clock does not also jump.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,21 +14,21 @@ use anyhow::{Context, ensure};
 use super::leftovers::{Mark, VARIABLE};
 use super::shell;
 
-/// The library, in the folder of libraries of the machine.
+/// The library's path, relative to the system library directory.
 const LIBRARY: &str = "faketime/libfaketimeMT.so.1";
-/// Where that folder may be.
+/// Candidate system library directories.
 const FOLDERS: [&str; 4] = ["/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/lib64", "/usr/lib"];
-/// How far a clock is moved to see whether it moves, in seconds.
+/// The offset, in seconds, used to probe whether clocks can be shifted.
 const PROBE_S: f64 = 1_000.0;
-/// How far off it may be then.
+/// The probe's tolerance, in seconds.
 const PROBE_ERROR_S: f64 = 5.0;
 
-/// Which clocks are moved.
+/// Which clocks are shifted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Which {
     /// The wall clock only.
     Wall,
-    /// All clocks, those too that measure elapsed time.
+    /// All clocks, including monotonic ones.
     All,
 }
 
@@ -42,24 +41,24 @@ pub struct Clocks {
     hands: BTreeMap<u64, Hand>,
 }
 
-/// How a clock runs.
+/// A clock's offset and rate.
 #[derive(Clone, Copy, Debug)]
 struct Hand {
-    /// How far it was off when its process began, in seconds.
+    /// The offset at process start, in seconds.
     off_s: f64,
-    /// How fast it runs; 1 is right.
+    /// The rate; 1 is real time.
     rate: f64,
-    /// When its process began.
+    /// The process start time.
     began: Instant,
 }
 
 impl Hand {
-    /// How far it is off at a moment, in seconds.
+    /// Returns the offset at an instant, in seconds.
     fn off_at(&self, now: Instant) -> f64 {
         self.off_s + (self.rate - 1.0) * now.duration_since(self.began).as_secs_f64()
     }
 
-    /// The same clock at another rate, from now on.
+    /// Returns the same clock with a different rate from `now` on.
     fn at_rate(self, rate: f64, now: Instant) -> Self {
         let off_s = self.off_at(now) - (rate - 1.0) * now.duration_since(self.began).as_secs_f64();
         Self { off_s, rate, ..self }
@@ -71,21 +70,21 @@ impl Hand {
 }
 
 impl Clocks {
-    /// Clocks that are right, moved by files in a folder.
+    /// Creates unshifted clocks whose control files are in `folder`.
     pub fn make(which: Which, folder: &Path) -> anyhow::Result<Self> {
         let found = FOLDERS.iter().map(|folder| Path::new(folder).join(LIBRARY)).find(|path| path.is_file());
-        let library = found.context("there is no libfaketime: install faketime")?;
+        let library = found.context("libfaketime not found: install faketime")?;
         let folder = folder.join("clocks");
         fs::create_dir_all(&folder)?;
         Ok(Self { library, folder, which, hands: BTreeMap::new() })
     }
 
-    /// The library.
+    /// Returns the library's path.
     pub(super) fn library(&self) -> &Path {
         &self.library
     }
 
-    /// What tells it where to look.
+    /// Returns the environment variables that configure the library for a node.
     pub(super) fn variables(&self, node: u64) -> Vec<(&'static str, String)> {
         let mut variables = vec![
             ("FAKETIME_TIMESTAMP_FILE", self.control(node).display().to_string()),
@@ -98,7 +97,7 @@ impl Clocks {
         variables
     }
 
-    /// Notes that the process of a node begins. Its clock goes on from where it is.
+    /// Records that a node's process is starting. Its clock keeps its current offset and rate.
     pub(super) fn begins(&mut self, node: u64) -> anyhow::Result<()> {
         let now = Instant::now();
         let off_s = self.hands.get(&node).map_or(0.0, |hand| hand.off_at(now));
@@ -106,20 +105,20 @@ impl Clocks {
         self.set(node, Hand { off_s, rate, began: now })
     }
 
-    /// Lets the clock of a node jump.
+    /// Steps a node's clock.
     pub fn jump(&mut self, node: u64, by_s: f64) -> anyhow::Result<()> {
         let hand = self.hand(node)?;
         self.set(node, Hand { off_s: hand.off_s + by_s, ..hand })
     }
 
-    /// Lets the clock of a node run at another rate, without a jump.
+    /// Changes the rate of a node's clock without stepping it.
     pub fn run_at(&mut self, node: u64, rate: f64) -> anyhow::Result<()> {
         let hand = self.hand(node)?.at_rate(rate, Instant::now());
         self.set(node, hand)
     }
 
-    /// Puts the clock of a node right after a trial, and returns whether it did. Clocks that measure elapsed time never jump
-    /// back, so where those are moved, too, all nodes stay in the future alike.
+    /// Resets a node's clock after a probe and returns whether it did. Monotonic clocks must not go back, so if they
+    /// are shifted too, all nodes keep the same forward offset.
     pub(super) fn jumps_back(&mut self, node: u64) -> anyhow::Result<bool> {
         match self.which {
             Which::Wall => self.put_right(node).map(|()| true),
@@ -127,20 +126,20 @@ impl Clocks {
         }
     }
 
-    /// Puts the clock of a node right, which may be a jump.
+    /// Resets a node's clock, which may step it.
     pub fn put_right(&mut self, node: u64) -> anyhow::Result<()> {
         let hand = self.hand(node)?;
         self.set(node, Hand { off_s: 0.0, rate: 1.0, ..hand })
     }
 
     fn hand(&self, node: u64) -> anyhow::Result<Hand> {
-        self.hands.get(&node).copied().with_context(|| format!("the clock of node {node} cannot be moved"))
+        self.hands.get(&node).copied().with_context(|| format!("the clock of node {node} cannot be shifted"))
     }
 
     fn set(&mut self, node: u64, hand: Hand) -> anyhow::Result<()> {
         let new = self.folder.join(format!("n{node}.new"));
         fs::write(&new, hand.words())?;
-        // At once, so that nobody reads a part of it.
+        // The rename is atomic, so the node never reads a partial file.
         fs::rename(new, self.control(node))?;
         self.hands.insert(node, hand);
         Ok(())
@@ -151,9 +150,9 @@ impl Clocks {
     }
 }
 
-/// Says why clocks cannot be moved here, if so.
+/// Verifies that clocks can be shifted on this machine.
 pub(super) fn try_clocks(which: Which, mark: Mark, folder: &Path) -> anyhow::Result<()> {
-    ensure!(shell::has("date"), "there is no `date`");
+    ensure!(shell::has("date"), "`date` not found");
     let mut clocks = Clocks::make(which, folder)?;
     clocks.begins(0)?;
     for by_s in [0.0, PROBE_S, -PROBE_S] {
@@ -162,14 +161,14 @@ pub(super) fn try_clocks(which: Which, mark: Mark, folder: &Path) -> anyhow::Res
         let mut date = Command::new("date");
         date.arg("+%s").env("LD_PRELOAD", clocks.library()).envs(clocks.variables(0)).env(VARIABLE, mark.to_string());
         let told = date.stdin(Stdio::null()).output()?;
-        let told: f64 = String::from_utf8_lossy(&told.stdout).trim().parse().context("`date` says no number")?;
+        let told: f64 = String::from_utf8_lossy(&told.stdout).trim().parse().context("`date` did not print a number")?;
         let off_s = told - wall().as_secs_f64();
-        ensure!((off_s - by_s).abs() < PROBE_ERROR_S, "a clock that is to be {by_s} s off is {off_s} s off");
+        ensure!((off_s - by_s).abs() < PROBE_ERROR_S, "a clock shifted by {by_s} s is off by {off_s} s");
     }
     Ok(fs::remove_dir_all(&clocks.folder)?)
 }
 
-/// The wall clock of the harness, which nobody moves.
+/// Returns the harness's wall clock, which is never shifted.
 pub(super) fn wall() -> Duration {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }

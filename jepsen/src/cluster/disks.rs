@@ -1,8 +1,8 @@
-//! Disks of nodes: each has its data on a file system of its own, in a file that is mounted, so that it can be slow, hang, be
-//! full, or lose power.
+//! Node disks. Each node's data is on its own loop-mounted file system, which can be slowed, frozen, filled or powered
+//! off.
 //!
-//! All are mounted below one folder that carries the mark of the harness in its name. It is a mount too, and shared, since a
-//! node lives in a namespace of mounts that begins as a copy of ours: without that, what is unmounted here would stay mounted there.
+//! All disks are mounted under one directory whose name contains the harness's mark. That directory is a shared mount,
+//! because a node's mount namespace starts as a copy of the harness's and unmounts would otherwise not propagate to it.
 
 mod proof;
 
@@ -22,24 +22,24 @@ use super::shell;
 
 pub(super) use proof::{try_disks, try_hangs, try_power, try_slow};
 
-/// What the kernel tells about mounted file systems.
+/// The kernel's mount table.
 const MOUNTS: &str = "/proc/mounts";
-/// How much a disk of a node holds. The file has holes, so it takes what is used. Nodes keep half a GiB for revocations.
+/// The capacity of a node's disk. The image is sparse. Nodes reserve half a GiB for revocations.
 const SIZE_BYTES: u64 = 2 << 30;
-/// What the name of the folder of our mounts begins with.
+/// The name prefix of the mount directory.
 const PREFIX: &str = "jepsen-";
-/// And ends with.
+/// The name suffix of the mount directory.
 const SUFFIX: &str = "-disks";
 /// The file that fills a disk.
 const FILLER: &str = "filler";
-/// How much of a disk is filled bit by bit.
+/// The final part of a disk, which is filled in small chunks.
 const MARGIN_BYTES: u64 = 8 << 20;
-/// How much is one bit of that.
+/// The size of one such chunk.
 const BIT_BYTES: usize = 64 << 10;
-/// How long the kernel may take to let a disk go whose last user was killed.
+/// The timeout for the kernel to release a disk after its last user was killed.
 const UNMOUNT_PATIENCE: Duration = Duration::from_secs(5);
 
-/// The disks of a run. They are unmounted when this is dropped; the files stay.
+/// The disks of a run. They are unmounted on drop; the images remain.
 #[derive(Debug)]
 pub struct Disks {
     root: PathBuf,
@@ -57,18 +57,18 @@ struct Disk {
 }
 
 impl Disks {
-    /// A place for disks, whose files are to lie in this folder.
+    /// Creates the mount directory for disks whose images are stored in `folder`.
     pub fn make(mark: Mark, folder: &Path) -> anyhow::Result<Self> {
         let root = folder.join(format!("{PREFIX}{mark}{SUFFIX}"));
-        fs::create_dir(&root).with_context(|| format!("`{}` cannot be made", root.display()))?;
-        // From here on it is dropped if anything fails.
+        fs::create_dir(&root).with_context(|| format!("cannot create `{}`", root.display()))?;
+        // From here on, dropping the value cleans up after a failure.
         let made = Self { root, images: folder.to_path_buf(), of_nodes: BTreeMap::new() };
         mount(&["-t", "tmpfs", "-o", "size=1m,mode=755", "jepsen"], &made.root)?;
         shell::run_words(&["mount", "--make-shared", path(&made.root)?])?;
         Ok(made)
     }
 
-    /// Makes a disk for a node, and returns the folder for its data.
+    /// Creates a disk for a node and returns its data directory.
     pub fn add(&mut self, node: u64) -> anyhow::Result<PathBuf> {
         self.add_sized(node, SIZE_BYTES)
     }
@@ -83,31 +83,31 @@ impl Disks {
         Ok(self.folder(node)?.join("data"))
     }
 
-    /// Where the disk of a node is mounted.
+    /// Returns the mount point of a node's disk.
     pub fn folder(&self, node: u64) -> anyhow::Result<&Path> {
         Ok(&self.disk(node)?.mount)
     }
 
-    /// The files that disks are in.
+    /// Returns the paths of the disk images.
     pub fn images(&self) -> Vec<PathBuf> {
         self.of_nodes.values().map(|disk| disk.image.clone()).collect()
     }
 
-    /// The device of a disk, as `major:minor`.
+    /// Returns a disk's device as `major:minor`.
     pub fn device(&self, node: u64) -> anyhow::Result<String> {
         let device = fs::metadata(&self.disk(node)?.mount)?.dev();
         Ok(format!("{}:{}", major(device), minor(device)))
     }
 
-    /// Cuts the power of a disk: nothing is written any more, and what was not synced is gone. Who uses it gets errors until it
-    /// is killed; then [`Self::unmount`].
+    /// Simulates a power loss: writes stop and unsynced data is lost. Processes using the disk get errors. Kill them,
+    /// then call [`Self::unmount`].
     pub fn power_off(&mut self, node: u64) -> anyhow::Result<()> {
         self.go_on(node)?;
         let mount = path(&self.disk(node)?.mount)?;
         shell::run_words(&["xfs_io", "-x", "-c", "shutdown", mount]).map(drop)
     }
 
-    /// Unmounts a disk that nobody uses any more.
+    /// Unmounts a disk that is not in use.
     pub fn unmount(&mut self, node: u64) -> anyhow::Result<()> {
         let disk = self.disk_mut(node)?;
         if disk.is_mounted {
@@ -117,7 +117,7 @@ impl Disks {
         Ok(())
     }
 
-    /// Mounts a disk, which repairs it.
+    /// Mounts a disk, which recovers its file system.
     pub fn power_on(&mut self, node: u64) -> anyhow::Result<()> {
         let disk = self.disk_mut(node)?;
         if !disk.is_mounted {
@@ -127,7 +127,7 @@ impl Disks {
         if disk.is_to_be_emptied { self.empty(node) } else { Ok(()) }
     }
 
-    /// Hangs a disk: who writes to it waits.
+    /// Freezes a disk, so that writes block.
     pub fn hang(&mut self, node: u64) -> anyhow::Result<()> {
         let disk = self.disk_mut(node)?;
         if !disk.is_hung {
@@ -137,7 +137,7 @@ impl Disks {
         Ok(())
     }
 
-    /// Lets a disk that hangs go on.
+    /// Unfreezes a disk.
     pub fn go_on(&mut self, node: u64) -> anyhow::Result<()> {
         let disk = self.disk_mut(node)?;
         if disk.is_hung {
@@ -147,12 +147,13 @@ impl Disks {
         Ok(())
     }
 
-    /// Whether a disk hangs.
+    /// Returns whether a disk is frozen.
     pub fn is_hung(&self, node: u64) -> bool {
         self.of_nodes.get(&node).is_some_and(|disk| disk.is_hung)
     }
 
-    /// Fills a disk until so much is left. Returns how much that took. One that hangs goes on for that, or we would wait, too.
+    /// Fills a disk until `left_bytes` remain and returns the bytes added. A frozen disk is unfrozen meanwhile, or this
+    /// call would block.
     pub fn fill(&mut self, node: u64, left_bytes: u64) -> anyhow::Result<u64> {
         let was_hung = self.is_hung(node);
         self.go_on(node)?;
@@ -163,7 +164,7 @@ impl Disks {
     fn fill_now(&self, node: u64, left_bytes: u64) -> anyhow::Result<u64> {
         let disk = self.disk(node)?;
         let filler = disk.mount.join(FILLER);
-        // The node writes meanwhile, and what is taken at once has its own price, so the last of it is taken bit by bit.
+        // The node keeps writing and a large allocation has overhead, so the final part is filled in small chunks.
         let at_once = free_bytes(&disk.mount)?.saturating_sub(left_bytes + MARGIN_BYTES);
         if at_once > 0 {
             shell::run_words(&["fallocate", "-l", &at_once.to_string(), path(&filler)?])?;
@@ -174,12 +175,12 @@ impl Disks {
         Ok(file.metadata()?.len())
     }
 
-    /// Gives back what filled a disk.
+    /// Frees the space taken by the filler file.
     pub fn empty(&mut self, node: u64) -> anyhow::Result<()> {
         let was_hung = self.is_hung(node);
         self.go_on(node)?;
         let disk = self.disk_mut(node)?;
-        // What is not mounted now is emptied when it is.
+        // An unmounted disk is emptied when it is next mounted.
         disk.is_to_be_emptied = !disk.is_mounted;
         match fs::remove_file(disk.mount.join(FILLER)) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error.into()),
@@ -189,23 +190,23 @@ impl Disks {
     }
 
     fn disk(&self, node: u64) -> anyhow::Result<&Disk> {
-        self.of_nodes.get(&node).with_context(|| format!("node {node} has no disk of its own"))
+        self.of_nodes.get(&node).with_context(|| format!("node {node} has no dedicated disk"))
     }
 
     fn disk_mut(&mut self, node: u64) -> anyhow::Result<&mut Disk> {
-        self.of_nodes.get_mut(&node).with_context(|| format!("node {node} has no disk of its own"))
+        self.of_nodes.get_mut(&node).with_context(|| format!("node {node} has no dedicated disk"))
     }
 }
 
 impl Drop for Disks {
     fn drop(&mut self) {
         if let Err(error) = clear(&self.root) {
-            eprintln!("`{}` cannot be unmounted: {error:#}", self.root.display());
+            eprintln!("cannot unmount `{}`: {error:#}", self.root.display());
         }
     }
 }
 
-/// Unmounts the disks of harnesses that no longer live, and returns where they were.
+/// Unmounts the disks left by dead harness processes and returns their mount directories.
 pub(super) fn remove_left(lives: impl Fn(Mark) -> bool) -> anyhow::Result<Vec<PathBuf>> {
     let mut removed = Vec::new();
     for mounted in mounted()? {
@@ -217,10 +218,10 @@ pub(super) fn remove_left(lives: impl Fn(Mark) -> bool) -> anyhow::Result<Vec<Pa
     Ok(removed)
 }
 
-/// Unmounts a folder of disks and all in it, and removes it.
+/// Recursively unmounts a mount directory and removes it.
 fn clear(root: &Path) -> anyhow::Result<()> {
     for mount in mounted()?.iter().filter(|mount| mount.starts_with(root) && *mount != root) {
-        // One that hangs could not be unmounted. Most do not.
+        // A frozen disk cannot be unmounted. Most are not frozen, so errors are ignored.
         let _ = shell::run_words(&["fsfreeze", "-u", path(mount)?]);
     }
     if mounted()?.iter().any(|mount| mount == root) {
@@ -229,15 +230,15 @@ fn clear(root: &Path) -> anyhow::Result<()> {
     Ok(fs::remove_dir(root)?)
 }
 
-/// Who made a folder of disks; nothing if it was no harness.
+/// Returns the mark in a mount directory's name, or `None` if no harness created it.
 fn mark_of(root: &Path) -> Option<Mark> {
     root.file_name()?.to_str()?.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?.parse().ok()
 }
 
-/// Where something is mounted.
+/// Returns all mount points.
 fn mounted() -> anyhow::Result<Vec<PathBuf>> {
     let mounts = fs::read_to_string(MOUNTS)?;
-    // What the kernel writes as an escape is not in the names of ours.
+    // The harness's paths contain no characters that the kernel escapes.
     Ok(mounts.lines().filter_map(|line| line.split(' ').nth(1)).map(PathBuf::from).collect())
 }
 
@@ -245,7 +246,7 @@ fn mount(what: &[&str], at: &Path) -> anyhow::Result<()> {
     shell::run_words(&[&["mount"], what, &[path(at)?]].concat()).map(drop)
 }
 
-/// Unmounts as soon as the last user is gone.
+/// Unmounts, retrying until the last user is gone.
 fn unmount(mount: &Path, with_all_in_it: bool) -> anyhow::Result<()> {
     let began = Instant::now();
     let words = if with_all_in_it { vec!["umount", "-R", path(mount)?] } else { vec!["umount", path(mount)?] };
@@ -264,11 +265,11 @@ fn free_bytes(mount: &Path) -> anyhow::Result<u64> {
 }
 
 fn path(path: &Path) -> anyhow::Result<&str> {
-    let text = path.to_str().with_context(|| format!("`{}` is no text", path.display()))?;
+    let text = path.to_str().with_context(|| format!("`{}` is not valid UTF-8", path.display()))?;
     if text.contains(char::is_whitespace) {
-        bail!("`{text}` has a space in it, which tables of mounts do not take: give another folder");
+        bail!("`{text}` contains a space, which is not supported in mount paths: choose another directory");
     }
-    ensure!(text.starts_with('/'), "`{text}` is no whole path");
+    ensure!(text.starts_with('/'), "`{text}` is not an absolute path");
     Ok(text)
 }
 
@@ -277,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_our_own_folders_have_a_mark() {
+    fn only_harness_directories_have_a_mark() {
         assert_eq!(mark_of(Path::new("/tmp/run/jepsen-12-34-disks")), "12-34".parse().ok());
         for foreign in ["/tmp/jepsen-12-34-disks/n1", "/tmp/jepsen-disks", "/home", "/tmp/my-jepsen-1-2-disks"] {
             assert_eq!(mark_of(Path::new(foreign)), None, "{foreign}");

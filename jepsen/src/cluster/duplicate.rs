@@ -1,4 +1,4 @@
-//! A second process under the id of a node, on the node's machine but at other ports.
+//! A second process with a node's ID, on the same host but with different ports.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use super::{Cluster, node, shell};
 pub struct Duplicate(Child);
 
 impl Cluster {
-    /// Copies the data folder of a stopped node, replacing any earlier copy.
+    /// Copies the data directory of a stopped node, replacing any earlier copy.
     pub fn copy_data(&self, id: u64) -> anyhow::Result<PathBuf> {
         let copy = self.folder.join("copied-data");
         if copy.exists() {
@@ -23,7 +23,7 @@ impl Cluster {
         Ok(copy)
     }
 
-    /// Starts a duplicate of a node on a data folder. It logs to `duplicate-ID.log`.
+    /// Starts a duplicate of a node on a data directory. It logs to `duplicate-ID.log`.
     pub fn start_duplicate(&self, id: u64, data_dir: &Path) -> anyhow::Result<Duplicate> {
         let log = File::options().create(true).append(true).open(self.folder.join(format!("duplicate-{id}.log")))?;
         let address = format!("{}:0", self.network.host(id));
@@ -37,7 +37,7 @@ impl Cluster {
 }
 
 impl Duplicate {
-    /// Returns the exit status once the process has ended; -1 stands for a signal.
+    /// Returns the exit code once the process has exited, or -1 if a signal killed it.
     pub fn exit_code(&mut self) -> anyhow::Result<Option<i32>> {
         Ok(self.0.try_wait()?.map(|status| status.code().unwrap_or(-1)))
     }

@@ -1,5 +1,5 @@
-//! What a machine may allow to be done to nodes. Each is tried before it is relied on: a fault that does nothing would make
-//! every run pass.
+//! The fault-injection facilities that a machine may support. Each is probed before use, because a fault with no effect
+//! would make every run pass.
 
 use std::path::Path;
 
@@ -10,42 +10,42 @@ use super::leftovers::Mark;
 use super::network::Network;
 use super::{shim, tripwires};
 
-/// Something that faults are made with.
+/// A mechanism for injecting faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Facility {
-    /// Each node has a network of its own, and ways between them can be cut.
+    /// Each node has its own network namespace, and links between nodes can be cut.
     Namespaces,
-    /// Packets between nodes can be lost.
+    /// Packets between nodes can be dropped.
     Loss,
-    /// A node can be kept from the processor.
+    /// A node's CPU can be throttled.
     Cpu,
-    /// A node can have its data on a disk of its own.
+    /// A node can keep its data on a dedicated disk.
     Disks,
-    /// Power can be cut from such a disk.
+    /// A dedicated disk can lose power.
     Power,
-    /// Such a disk can be slow.
+    /// A dedicated disk can be throttled.
     SlowDisk,
-    /// Such a disk can hang.
+    /// A dedicated disk can be frozen.
     HungDisk,
-    /// The wall clock of a node can be moved.
+    /// A node's wall clock can be shifted.
     WallClocks,
-    /// All clocks of a node can be moved.
+    /// All of a node's clocks can be shifted.
     Clocks,
-    /// What `fsync` does at a node can be changed.
+    /// A node's `fsync` can be intercepted.
     Fsync,
-    /// The log of a node can be short.
+    /// A node can snapshot and purge its log frequently.
     ShortLogs,
-    /// The ways to and from a node can be made to hold less.
+    /// The bandwidth to and from a node can be limited.
     Bandwidth,
-    /// What nodes send each other can be late, overtaken, or come twice.
+    /// Packets between nodes can be delayed, reordered or duplicated.
     Switch,
-    /// A node can be frozen at a point.
+    /// A node can be frozen at a failpoint.
     Tripwires,
     /// Nodes can be in several regions.
     Regions,
 }
 
-/// Where facilities are tried.
+/// The environment in which facilities are probed.
 pub struct Lab<'a> {
     network: &'a Network,
     lesser: Option<&'a str>,
@@ -55,7 +55,7 @@ pub struct Lab<'a> {
 }
 
 impl Facility {
-    /// All of them.
+    /// All facilities.
     pub const ALL: [Self; 15] = [
         Self::Namespaces,
         Self::Loss,
@@ -74,7 +74,7 @@ impl Facility {
         Self::Regions,
     ];
 
-    /// Its name.
+    /// Returns the facility's name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Namespaces => "namespaces",
@@ -95,31 +95,31 @@ impl Facility {
         }
     }
 
-    /// How it was seen to work.
+    /// Describes what a successful probe observed.
     pub fn proof(self) -> &'static str {
         match self {
-            Self::Namespaces => "two were joined, cut apart and healed",
-            Self::Loss => "of packets between the two, some were lost as they should be",
-            Self::Cpu => "a busy process in a control group was kept waiting",
-            Self::Disks => "one was mounted and filled",
-            Self::Power => "what was synced was there afterwards, and what was not was gone",
-            Self::SlowDisk => "synced writes took the longer",
-            Self::HungDisk => "a write did not end until it went on",
+            Self::Namespaces => "two namespaces were connected, partitioned and healed",
+            Self::Loss => "packets between two namespaces were dropped at the configured rate",
+            Self::Cpu => "a busy process in a control group was throttled",
+            Self::Disks => "a disk was mounted and filled",
+            Self::Power => "synced data survived and unsynced data was lost",
+            Self::SlowDisk => "synced writes took longer",
+            Self::HungDisk => "a write blocked until the disk was unfrozen",
             Self::WallClocks | Self::Clocks => {
-                "that of a process was moved; those of nodes are before they have a part in anything"
+                "a test process's clock was shifted; each node's clock is probed before the node votes"
             }
-            Self::Fsync => "that of a process failed, and lied",
-            Self::Tripwires => "the binary says that it has them; a fault counts once its node has come to one",
-            Self::ShortLogs | Self::Regions => "nodes take it as a setting",
-            Self::Bandwidth => "what was sent from one to the other took the longer",
-            Self::Switch => "what was sent one way was late, or came twice, and the other way it did not",
+            Self::Fsync => "a test process's `fsync` failed, and falsely reported success",
+            Self::Tripwires => "the binary reports failpoint support; a fault counts once its node reaches the failpoint",
+            Self::ShortLogs | Self::Regions => "it is a node setting",
+            Self::Bandwidth => "a transfer between two namespaces took longer",
+            Self::Switch => "packets were delayed and duplicated in one direction only",
         }
     }
 }
 
 impl<'a> Lab<'a> {
-    /// Facilities are tried with this network, which is not the better one for this reason, with files in this folder, and with
-    /// this binary of the nodes.
+    /// Creates a lab that probes with this network, directory and node binary. `lesser` is the reason why the network
+    /// is the loopback fallback, if it is.
     pub fn new(
         network: &'a Network,
         lesser: Option<&'a str>,
@@ -130,11 +130,11 @@ impl<'a> Lab<'a> {
         Self { network, lesser, mark, folder, binary }
     }
 
-    /// Tries whether a facility works here, and says why it does not.
+    /// Probes a facility and returns the reason if it does not work on this machine.
     pub fn try_out(&self, facility: Facility) -> Result<(), String> {
         match facility {
             Facility::Namespaces if self.network.can_cut() => Ok(()),
-            Facility::Namespaces => Err(self.lesser.unwrap_or("the network cannot be cut").to_owned()),
+            Facility::Namespaces => Err(self.lesser.unwrap_or("the network cannot be partitioned").to_owned()),
             Facility::Loss => self.network.can_lose(),
             Facility::Cpu => told(Cgroups::try_cpu(self.mark)),
             Facility::Disks => told(disks::try_disks(self.mark, self.folder)),
@@ -151,7 +151,7 @@ impl<'a> Lab<'a> {
         }
     }
 
-    /// What keeps somebody from acting who needs these, if anything does.
+    /// Returns the reason why one of these facilities is unavailable, if any is.
     pub fn obstacle(&self, needs: &[Facility]) -> Option<String> {
         needs.iter().find_map(|facility| self.try_out(*facility).err())
     }

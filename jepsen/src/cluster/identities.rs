@@ -1,8 +1,9 @@
-//! Whether nodes and callers of a cluster have to prove who they are, and what they do it with.
+//! Whether the cluster authenticates nodes and callers, and the credentials that they use.
 //!
-//! Where they have to, everything is as `docs/secured.md` has it: the first node makes an authority, the cluster is made on its
-//! machine, and every other node is let in by a token of its own. The harness administers the cluster by the key that it is given
-//! then. A node that comes later would need a token, too, and making one takes a leader, so no fault adds nodes to such a cluster.
+//! With authentication, setup follows `docs/secured.md`: the first node creates a certificate authority, the cluster is
+//! initialized from that node's host, and each other node joins with its own join token. The harness administers the
+//! cluster with the API key returned by initialization. A later node would also need a token, and creating one needs a
+//! leader, so no fault adds nodes to such a cluster.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -13,27 +14,27 @@ use portcullis_client::{Credential, Options, Trust, v1};
 use super::node::program;
 use super::{Cluster, LOOK_TIMEOUT, PATIENCE, wait};
 
-/// Who administers a cluster whose callers have to prove who they are.
+/// The administrator of an authenticated cluster.
 const ADMIN: &str = "user:root";
-/// How the certificates of authorities end, in PEM. A file without that is still being written.
+/// The last line of a PEM certificate. A file without it is still being written.
 const END: &str = "-----END CERTIFICATE-----\n";
 
-/// Whether anybody has to prove who it is.
+/// Whether the cluster requires authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Callers {
-    /// Callers and nodes are believed, and nothing is encrypted.
+    /// No authentication and no encryption.
     Believed,
-    /// They prove it, over TLS.
+    /// Callers and nodes authenticate over TLS.
     Proven,
 }
 
-/// What the clients of the harness connect with.
+/// The credentials of the harness's clients.
 #[derive(Debug)]
 pub(super) struct Identities {
     pub(super) callers: Callers,
-    /// Whom they take for a node, once there is an authority.
+    /// The trust bundle, once the certificate authority exists.
     trust: Option<Trust>,
-    /// By what they administer the cluster, once there is one.
+    /// The administrator's credential, once the cluster is initialized.
     credential: Option<Credential>,
 }
 
@@ -42,7 +43,7 @@ impl Identities {
         Self { callers, trust: None, credential: None }
     }
 
-    /// Options of a client of these nodes.
+    /// Returns the client options for these nodes.
     pub(super) fn options(&self, addresses: impl IntoIterator<Item = String>) -> Options {
         let (trust, credential) = (self.trust.clone(), self.credential.clone());
         Options { trust, credential, ..Options::new(addresses) }
@@ -50,36 +51,36 @@ impl Identities {
 }
 
 impl Cluster {
-    /// What a node is told that is about to start.
+    /// Returns the authentication flags for a node.
     pub(super) fn identity_arguments(&self, id: u64) -> Vec<String> {
         match self.identities.callers {
             Callers::Believed => vec!["--insecure".to_owned()],
             Callers::Proven if id == 1 => vec!["--tls".to_owned()],
             Callers::Proven => {
-                // One that was let in already does not look at it.
+                // A node that has already joined ignores the token.
                 let token = self.token_file(id).display().to_string();
                 vec!["--tls".to_owned(), "--join-token-file".to_owned(), token]
             }
         }
     }
 
-    /// Whom a node asks to let it in.
+    /// Returns the addresses through which a node joins.
     pub(super) fn introducers(&self, id: u64) -> String {
         match self.identities.callers {
             Callers::Believed => self.addresses_but(id).join(","),
-            // The others may still be asking themselves.
+            // The other nodes may not have joined yet.
             Callers::Proven => self.node(1).client_address(),
         }
     }
 
-    /// Learns whom to take for a node, as soon as the first one has made an authority.
+    /// Loads the trust bundle as soon as the first node has created its certificate authority.
     pub(super) async fn trust_first(&mut self) -> anyhow::Result<()> {
         if self.identities.callers == Callers::Believed {
             return Ok(());
         }
         let path = self.data_dir(1).join("tls/ca.crt");
         let node = self.node_mut(1);
-        let authorities = wait::until("node 1 to make an authority", PATIENCE, async || {
+        let authorities = wait::until("node 1 to create a certificate authority", PATIENCE, async || {
             node.ensure_runs()?;
             Ok(std::fs::read_to_string(&path).ok().filter(|pem| pem.ends_with(END)))
         });
@@ -87,24 +88,24 @@ impl Cluster {
         Ok(())
     }
 
-    /// Makes a cluster of the first node.
+    /// Initializes the cluster on the first node.
     pub(super) async fn initialise(&mut self) -> anyhow::Result<()> {
         if self.identities.callers == Callers::Believed {
             self.client(1, PATIENCE)?.init(v1::InitRequest::default()).await?;
             return Ok(());
         }
-        // Nobody can prove anything yet, so a node listens only to who is on its own machine.
+        // No credentials exist yet, so the node accepts this call only from its own host.
         let mut command = program(self.network.command(1), &self.binary);
         command.args(["--endpoint", &self.node(1).client_address(), "--ca-file"]);
         command.arg(self.data_dir(1).join("tls/ca.crt")).args(["cluster", "init", "--admin", ADMIN]);
         let output = command.stdin(Stdio::null()).output()?;
         let (key, said) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        ensure!(output.status.success(), "`cluster init` ended with {}: {}", output.status, said.trim());
+        ensure!(output.status.success(), "`cluster init` exited with {}: {}", output.status, said.trim());
         self.identities.credential = Some(Credential::new(key.trim()));
         Ok(())
     }
 
-    /// Makes the token that lets a node in, if it takes one.
+    /// Creates a node's join token, if the cluster requires one.
     pub(super) async fn invite(&self, id: u64) -> anyhow::Result<()> {
         if self.identities.callers == Callers::Believed {
             return Ok(());

@@ -1,9 +1,9 @@
-//! What a harness that died has left behind: processes and namespaces, each with the mark of its harness.
+//! Cleanup of the processes and namespaces left by a harness that died. Each carries its harness's mark.
 //!
-//! A mark is the process id of a harness and the time when that process began, so an id that is used again is not taken for
-//! the same process. Processes carry it in their environment, and namespaces in their names.
+//! A mark is the harness's process ID and start time, so a reused ID is not mistaken for the same process. Processes
+//! carry the mark in their environment, and namespaces in their names.
 //!
-//! INVARIANT: nothing is touched that does not carry the mark of a harness, or whose harness lives.
+//! INVARIANT: only resources that carry the mark of a dead harness are touched.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -15,22 +15,22 @@ use nix::unistd::{Pid, geteuid};
 
 use super::{cgroups, disks, namespaces, shell};
 
-/// The variable that carries the mark of a process.
+/// The environment variable that holds a process's mark.
 pub(super) const VARIABLE: &str = "JEPSEN_MARK";
-/// Where the kernel tells about processes.
+/// The procfs mount point.
 const PROC: &str = "/proc";
-/// Which word of `/proc/N/stat`, behind the name of the program, says when it began.
+/// The index of the start time in `/proc/N/stat`, among the fields after the program name.
 const STARTED_WORD: usize = 19;
 
-/// Who made something.
+/// Identifies the harness process that created a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark {
     pid: u32,
-    /// In ticks since the machine began.
+    /// The start time, in clock ticks since boot.
     started: u64,
 }
 
-/// What was removed.
+/// The resources that were removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Removed {
     /// Processes that were killed.
@@ -39,7 +39,7 @@ pub struct Removed {
     pub namespaces: Vec<String>,
     /// Control groups that were removed.
     pub groups: Vec<PathBuf>,
-    /// Folders of disks that were unmounted.
+    /// Disk mount directories that were unmounted.
     pub disks: Vec<PathBuf>,
 }
 
@@ -47,15 +47,15 @@ impl fmt::Display for Removed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { processes, namespaces, groups, disks } = self;
         let (processes, namespaces, groups, disks) = (processes.len(), namespaces.len(), groups.len(), disks.len());
-        write!(f, "{processes} processes, {namespaces} namespaces, {groups} control groups, {disks} folders of disks")
+        write!(f, "{processes} processes, {namespaces} namespaces, {groups} control groups, {disks} disk directories")
     }
 }
 
 impl Mark {
-    /// The mark of this process.
+    /// Returns the mark of this process.
     pub fn own() -> anyhow::Result<Self> {
         let pid = std::process::id();
-        let started = started(pid).context("this process cannot be seen in /proc")?;
+        let started = started(pid).context("this process is not visible in /proc")?;
         Ok(Self { pid, started })
     }
 
@@ -79,15 +79,15 @@ impl FromStr for Mark {
     }
 }
 
-/// Removes what harnesses that no longer live have left.
+/// Removes the resources left by dead harness processes.
 pub fn remove() -> anyhow::Result<Removed> {
     let mut removed = Removed::default();
     for (pid, _) in marked()?.into_iter().filter(|(_, mark)| !mark.lives()) {
-        // It may have ended by itself since.
+        // It may have exited in the meantime.
         let _ = kill(Pid::from_raw(i32::try_from(pid)?), Signal::SIGKILL);
         removed.processes.push(pid);
     }
-    // Only root has made anything else, and only root can remove it.
+    // Only root can create or remove the other resources.
     if !geteuid().is_root() {
         return Ok(removed);
     }
@@ -102,7 +102,7 @@ pub fn remove() -> anyhow::Result<Removed> {
     Ok(removed)
 }
 
-/// The processes that carry a mark, of those that this user may look at.
+/// Returns the marked processes among those that this user may inspect.
 fn marked() -> anyhow::Result<Vec<(u32, Mark)>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(PROC)? {
@@ -122,10 +122,10 @@ fn mark_in(environment: &[u8]) -> Option<Mark> {
     values.find_map(|value| value.parse().ok())
 }
 
-/// When a process began; nothing if it has ended, or is only waited for.
+/// Returns a process's start time, or `None` if it has exited or is a zombie.
 fn started(pid: u32) -> Option<u64> {
     let stat = std::fs::read_to_string(Path::new(PROC).join(pid.to_string()).join("stat")).ok()?;
-    // The name of the program may hold anything, and ends with the last parenthesis.
+    // The program name may contain any character, and ends at the last parenthesis.
     let words: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let is_dead = matches!(*words.first()?, "Z" | "X");
     words.get(STARTED_WORD).filter(|_| !is_dead)?.parse().ok()
@@ -137,7 +137,7 @@ mod tests {
 
     use super::*;
 
-    /// A harness that has died: no process has such an id.
+    /// The mark of a dead harness. No process has this ID.
     const DEAD: &str = "4294967295-0";
 
     fn marked_process(mark: &str) -> std::process::Child {
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_dead_harness_left_is_killed_and_what_a_live_one_uses_is_not() {
+    fn only_processes_of_a_dead_harness_are_killed() {
         let own = Mark::own().unwrap();
         let (mut left, mut used) = (marked_process(DEAD), marked_process(&own.to_string()));
         let mut foreign = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_is_read_as_it_was_written() {
+    fn a_mark_round_trips() {
         let mark = Mark::own().unwrap();
         assert_eq!(mark.to_string().parse(), Ok(mark));
         assert!(mark.lives());

@@ -1,34 +1,34 @@
-//! What this machine lets be done to nodes.
+//! Detection of this machine's fault-injection capabilities.
 
 use super::namespaces::Cutter;
 use super::shell;
 
-/// What was found.
+/// The detected capabilities.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Machine {
-    /// Whether this is root.
+    /// Whether the harness runs as root.
     pub root: bool,
-    /// Whether there is `ip`.
+    /// Whether `ip` is installed.
     pub ip: bool,
-    /// What can drop packets.
+    /// The available packet filter.
     pub cutter: Option<Cutter>,
 }
 
 impl Machine {
-    /// Looks at the machine.
+    /// Inspects the machine.
     pub fn look() -> Self {
         Self { root: nix::unistd::geteuid().is_root(), ip: shell::has("ip"), cutter: Cutter::find() }
     }
 
-    /// What cuts the network between namespaces, or why there are none.
+    /// Returns the packet filter to use between namespaces, or the reason why namespaces are unavailable.
     pub fn namespaces(&self) -> Result<Cutter, String> {
         if !self.root {
             return Err("network namespaces need root".to_owned());
         }
         if !self.ip {
-            return Err("there is no `ip`: install iproute2".to_owned());
+            return Err("`ip` not found: install iproute2".to_owned());
         }
-        self.cutter.ok_or_else(|| "there is neither `nft` nor `iptables`: install nftables".to_owned())
+        self.cutter.ok_or_else(|| "neither `nft` nor `iptables` was found: install nftables".to_owned())
     }
 }
 
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_missing_is_named() {
+    fn the_error_names_the_missing_prerequisite() {
         let all = Machine { root: true, ip: true, cutter: Some(Cutter::Iptables) };
         assert_eq!(all.namespaces(), Ok(Cutter::Iptables));
         assert!(Machine { root: false, ..all }.namespaces().unwrap_err().contains("root"));

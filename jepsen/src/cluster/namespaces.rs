@@ -1,8 +1,8 @@
-//! A network of namespaces: each node in one of its own, joined by a bridge that has one, too.
+//! A network in which each node has its own namespace, connected by a bridge in a further namespace.
 //!
-//! The harness itself moves into the namespace of the bridge, so it reaches every node whatever is cut: what goes from a node to
-//! another is forwarded by the bridge and can be dropped there, and what goes to the harness is not forwarded. The host's
-//! own interfaces are not touched, and addresses of several runs at the same time do not meet.
+//! The harness moves into the bridge's namespace, so it reaches every node during any partition: traffic between nodes
+//! is forwarded by the bridge and can be dropped there, while traffic to the harness is not forwarded. The host's
+//! interfaces are untouched, and the addresses of concurrent runs do not collide.
 
 mod bandwidth;
 mod loss;
@@ -24,33 +24,33 @@ use super::network::Wires;
 use super::shell;
 use super::switch::{Switch, device};
 
-/// What the names of all our namespaces begin with.
+/// The name prefix of the harness's namespaces.
 const PREFIX: &str = "jepsen-";
-/// Where namespaces with names are.
+/// The directory of named network namespaces.
 const FOLDER: &str = "/run/netns";
-/// How long a connection may take that is made to see whether it can be.
+/// The timeout for a probe connection.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
-/// The port of such connections.
+/// The port for probe connections.
 const PROBE_PORT: u16 = 8600;
-/// The table of the bridge: whatever comes in by one interface and would leave by another is dropped if the set has the two.
-/// What is not cut off goes on to where some of it may be lost.
+/// The bridge's nftables table. A forwarded frame is dropped if its pair of interfaces is in the `cut` set. Other
+/// frames continue to the chain that applies random packet loss.
 const TABLE: &str = "table bridge jepsen {
     set cut { type ifname . ifname; }
     chain between { type filter hook forward priority 0; policy accept; iifname . oifname @cut drop; }
     chain lossy { type filter hook forward priority 1; policy accept; }
 }";
 
-/// What drops packets.
+/// The packet filter that drops packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cutter {
-    /// A table of the bridge, which changes as a whole.
+    /// An nftables table on the bridge, updated atomically.
     Nft,
-    /// Rules at each listener, where there is no `nft`.
+    /// Rules in each receiver's namespace, used if `nft` is unavailable.
     Iptables,
 }
 
 impl Cutter {
-    /// What this machine has.
+    /// Returns the packet filter installed on this machine.
     pub fn find() -> Option<Self> {
         let found = [(Self::Nft, "nft"), (Self::Iptables, "iptables")];
         found.into_iter().find(|(_, program)| shell::has(program)).map(|(cutter, _)| cutter)
@@ -63,21 +63,21 @@ pub(super) struct Namespaces {
     mark: Mark,
     nodes: u64,
     cutter: Cutter,
-    /// Who is cut off from whom.
+    /// The blocked links, as (sender, receiver).
     cuts: BTreeSet<(u64, u64)>,
-    /// How many packets of a hundred are lost from whom to whom.
+    /// The packet loss percentage of each link.
     losses: BTreeMap<(u64, u64), u8>,
-    /// Whether losses were seen to lose, or why not.
+    /// The result of the packet loss probe.
     can_lose: Result<(), String>,
-    /// What frames pass between nodes and the bridge, if not devices of the kernel.
+    /// The user-space switch that carries frames between nodes and the bridge, if veth pairs are not used.
     switch: Option<Switch>,
 }
 
 impl Namespaces {
-    /// Makes the namespaces, proves that cuts between them cut, and tries whether losses lose.
+    /// Creates the namespaces, verifies that partitions work, and probes packet loss.
     pub(super) fn make(mark: Mark, nodes: u64, cutter: Cutter, wires: Wires) -> anyhow::Result<Self> {
-        // From here on it is dropped if anything fails, and with it what was made so far.
-        let can_lose = Err("it takes two nodes to lose packets between them".to_owned());
+        // From here on, dropping the value cleans up after a failure.
+        let can_lose = Err("packet loss requires two nodes".to_owned());
         let switch = match wires {
             Wires::Kernel => None,
             Wires::Switch => Some(Switch::new()),
@@ -96,14 +96,14 @@ impl Namespaces {
         made.proven()
     }
 
-    /// Makes a namespace for one more node, and returns its number.
+    /// Creates a namespace for a new node and returns the node's ID.
     pub(super) fn add(&mut self) -> anyhow::Result<u64> {
         self.nodes += 1;
         self.join(self.nodes)?;
         Ok(self.nodes)
     }
 
-    /// Makes the namespace of a node, and joins it to the bridge.
+    /// Creates a node's namespace and connects it to the bridge.
     fn join(&self, node: u64) -> anyhow::Result<()> {
         let (bridge, name) = (self.bridge(), self.name(node));
         shell::run(&format!("ip netns add {name}"))?;
@@ -123,19 +123,19 @@ impl Namespaces {
         shell::run(&format!("ip -n {name} link set lo up")).map(drop)
     }
 
-    /// Moves this thread, and all that it starts from now on, into the namespace of the bridge.
+    /// Moves this thread, and the threads and processes that it starts later, into the bridge's namespace.
     pub(super) fn enter(&self) -> anyhow::Result<()> {
         enter(&self.bridge())
     }
 
-    /// Begins a command in the namespace of a node.
+    /// Returns a command prefix that runs a program in a node's namespace.
     pub(super) fn command(&self, node: u64) -> Command {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.name(node)]);
         command
     }
 
-    /// Cuts exactly these ways, as (speaker, listener).
+    /// Blocks exactly these directed links, given as (sender, receiver).
     pub(super) fn cut(&mut self, cuts: &BTreeSet<(u64, u64)>) -> anyhow::Result<()> {
         match self.cutter {
             Cutter::Nft => {
@@ -180,22 +180,22 @@ impl Namespaces {
         .map(drop)
     }
 
-    /// A cut that cuts nothing would make every run pass.
+    /// Verifies that partitions work, because an ineffective partition would make every run pass.
     fn proven(mut self) -> anyhow::Result<Self> {
         if self.nodes >= 2 {
-            ensure!(self.hears()?, "nodes cannot hear each other in their namespaces");
+            ensure!(self.hears()?, "nodes cannot reach each other across their namespaces");
             self.cut(&BTreeSet::from([(1, 2)]))?;
-            ensure!(!self.hears()?, "a cut from node 1 to node 2 cuts nothing");
+            ensure!(!self.hears()?, "blocking the link from node 1 to node 2 has no effect");
             self.cut(&BTreeSet::from([(2, 1)]))?;
-            ensure!(!self.hears()?, "a cut from node 2 to node 1 cuts nothing");
+            ensure!(!self.hears()?, "blocking the link from node 2 to node 1 has no effect");
             self.cut(&BTreeSet::new())?;
-            ensure!(self.hears()?, "a cut between nodes 1 and 2 does not heal");
+            ensure!(self.hears()?, "a partition between nodes 1 and 2 does not heal");
             self.can_lose = self.try_losses();
         }
         Ok(self)
     }
 
-    /// Whether a connection from node 1 to node 2 can be made.
+    /// Returns whether node 1 can connect to node 2.
     fn hears(&self) -> anyhow::Result<bool> {
         let to: SocketAddr = format!("{}:{PROBE_PORT}", host(2)).parse()?;
         let listener = within(&self.name(2), move || TcpListener::bind(to))??;
@@ -218,18 +218,18 @@ impl Drop for Namespaces {
         let names = (1..=self.nodes).map(|node| self.name(node)).chain([self.bridge()]);
         for name in names.filter(|name| Path::new(FOLDER).join(name).exists()) {
             if let Err(error) = shell::run(&format!("ip netns delete {name}")) {
-                eprintln!("a namespace stays: {error:#}");
+                eprintln!("cannot delete a namespace: {error:#}");
             }
         }
     }
 }
 
-/// The address of a node.
+/// Returns a node's IP address.
 pub(super) fn host(node: u64) -> String {
     format!("10.77.0.{node}")
 }
 
-/// The names of all namespaces of this machine, whoever made them.
+/// Returns the names of all namespaces on this machine, including those not created by a harness.
 pub(super) fn all() -> anyhow::Result<Vec<String>> {
     let entries = match std::fs::read_dir(FOLDER) {
         Ok(entries) => entries,
@@ -239,7 +239,7 @@ pub(super) fn all() -> anyhow::Result<Vec<String>> {
     entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
 }
 
-/// Who made a namespace; nothing if it was no harness.
+/// Returns the mark in a namespace's name, or `None` if no harness created it.
 pub(super) fn mark_of(name: &str) -> Option<Mark> {
     let (mark, part) = name.strip_prefix(PREFIX)?.rsplit_once('-')?;
     let node = part.strip_prefix('n').and_then(|node| node.parse::<u64>().ok());
@@ -252,11 +252,11 @@ fn enter(name: &str) -> anyhow::Result<()> {
     setns(namespace, CloneFlags::CLONE_NEWNET).with_context(|| format!("namespace `{name}` cannot be entered"))
 }
 
-/// Does something in a namespace, on a thread of its own.
+/// Runs a closure in a namespace, on a separate thread.
 fn within<T: Send + 'static>(name: &str, act: impl FnOnce() -> T + Send + 'static) -> anyhow::Result<T> {
     let name = name.to_owned();
     let thread = std::thread::spawn(move || enter(&name).map(|()| act()));
-    thread.join().expect("INVARIANT: what is done in a namespace does not panic")
+    thread.join().expect("INVARIANT: the closure run in a namespace does not panic")
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! How nodes reach each other.
+//! The network between nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -10,44 +10,44 @@ use super::machine::Machine;
 use super::namespaces::{self, Namespaces};
 use super::switch::Slowness;
 
-/// The port for clients. Every node has an address of its own, so ports are the same for all.
+/// The client port. Each node has its own address, so all nodes use the same ports.
 pub const CLIENT_PORT: u16 = 8620;
-/// The port for other nodes.
+/// The peer port.
 pub const PEER_PORT: u16 = 8621;
 /// The port for HTTP.
 pub const HTTP_PORT: u16 = 8622;
 
-/// Which network is wanted.
+/// The requested kind of network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wanted {
     /// Namespaces where they work, else loopback.
     Any,
-    /// Namespaces, or nothing.
+    /// Namespaces, with no fallback.
     Namespaces,
-    /// Loopback, whatever works.
+    /// Loopback, even if namespaces work.
     Loopback,
 }
 
-/// What joins nodes to the bridge, where they have namespaces.
+/// How node namespaces are attached to the bridge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wires {
-    /// Pairs of devices of the kernel.
+    /// Kernel veth pairs.
     Kernel,
-    /// A switch of ours, which can be slow.
+    /// The harness's user-space switch, which can delay packets.
     Switch,
 }
 
-/// How nodes are joined.
+/// The network that connects the nodes.
 pub struct Network(Joined);
 
 enum Joined {
     Namespaces(Namespaces),
-    /// With the second half of the addresses, so that runs at the same time do not meet.
+    /// Holds the third octet of the addresses, which keeps concurrent runs apart.
     Loopback(u8),
 }
 
 impl Network {
-    /// Makes a network for so many nodes. The second value says why it is not the better one, if it is not.
+    /// Creates a network for this many nodes. If it is loopback, the second value gives the reason.
     pub fn make(wanted: Wanted, wires: Wires, nodes: u64, mark: Mark) -> anyhow::Result<(Self, Option<String>)> {
         let machine = Machine::look();
         let possible = machine.namespaces();
@@ -55,19 +55,20 @@ impl Network {
             (Wanted::Any | Wanted::Namespaces, Ok(cutter)) => {
                 Ok((Self(Joined::Namespaces(Namespaces::make(mark, nodes, cutter, wires)?)), None))
             }
-            (Wanted::Namespaces, Err(reason)) => bail!("there are no namespaces: {reason}"),
+            (Wanted::Namespaces, Err(reason)) => bail!("network namespaces are unavailable: {reason}"),
             (Wanted::Any, Err(reason)) => Ok((Self::loopback()?, Some(reason))),
-            (Wanted::Loopback, _) => Ok((Self::loopback()?, Some("loopback was asked for".to_owned()))),
+            (Wanted::Loopback, _) => Ok((Self::loopback()?, Some("loopback was requested".to_owned()))),
         }
     }
 
     fn loopback() -> anyhow::Result<Self> {
-        // All of 127.0.0.0/8 is loopback. A part in which nobody listens at the first address is taken.
+        // All of 127.0.0.0/8 is loopback. Pick a subnet in which the first address is not in use.
         let free = (1..=254).find(|part| std::net::TcpListener::bind((loopback_host(*part, 1), CLIENT_PORT)).is_ok());
         Ok(Self(Joined::Loopback(free.context("every loopback address is in use")?)))
     }
 
-    /// Moves this thread, and all that it starts from now on, to where it reaches the nodes.
+    /// Moves this thread, and the threads and processes that it starts later, into the namespace that reaches the
+    /// nodes.
     pub fn enter(&self) -> anyhow::Result<()> {
         match &self.0 {
             Joined::Namespaces(namespaces) => namespaces.enter(),
@@ -75,7 +76,7 @@ impl Network {
         }
     }
 
-    /// Its name.
+    /// Returns the network's name.
     pub fn name(&self) -> &'static str {
         match &self.0 {
             Joined::Namespaces(_) => "namespaces",
@@ -83,7 +84,7 @@ impl Network {
         }
     }
 
-    /// Whether ways between nodes can be cut.
+    /// Returns whether links between nodes can be cut.
     pub fn can_cut(&self) -> bool {
         match &self.0 {
             Joined::Namespaces(_) => true,
@@ -91,27 +92,27 @@ impl Network {
         }
     }
 
-    /// Whether packets between nodes can be lost, or why not.
+    /// Returns an error with the reason if packet loss cannot be injected.
     pub fn can_lose(&self) -> Result<(), String> {
         match &self.0 {
             Joined::Namespaces(namespaces) => namespaces.can_lose(),
-            Joined::Loopback(_) => Err("loopback loses nothing".to_owned()),
+            Joined::Loopback(_) => Err("loopback does not support packet loss".to_owned()),
         }
     }
 
-    /// Lets the ways to a node, and those from it, hold so many kilobits a second each; without a number, what they can.
+    /// Limits a node's inbound and outbound traffic to this many kilobits per second each. `None` removes the limit.
     pub fn limit(&self, node: u64, kilobits: Option<u32>) -> anyhow::Result<()> {
         match &self.0 {
             Joined::Namespaces(namespaces) => namespaces.limit(node, kilobits),
-            Joined::Loopback(_) => bail!("loopback holds what it can"),
+            Joined::Loopback(_) => bail!("loopback does not support bandwidth limits"),
         }
     }
 
-    /// Does this to what is sent on exactly these ways, as (speaker, listener), by dice of this seed.
+    /// Applies these impairments to exactly these directed links, given as (sender, receiver), using this random seed.
     pub fn slow(&self, ways: BTreeMap<(u64, u64), Slowness>, seed: u64) -> anyhow::Result<()> {
         match &self.0 {
             Joined::Namespaces(namespaces) => namespaces.slow(ways, seed),
-            Joined::Loopback(_) => bail!("loopback is never slow"),
+            Joined::Loopback(_) => bail!("loopback does not support packet delay"),
         }
     }
 
@@ -123,23 +124,23 @@ impl Network {
         }
     }
 
-    /// Says why that cannot be done, if so.
+    /// Verifies that packets can be delayed.
     pub(super) fn try_slow(&self) -> anyhow::Result<()> {
         match &self.0 {
             Joined::Namespaces(namespaces) => namespaces.try_slow(),
-            Joined::Loopback(_) => bail!("loopback is never slow"),
+            Joined::Loopback(_) => bail!("loopback does not support packet delay"),
         }
     }
 
-    /// Says why that cannot be limited, if so.
+    /// Verifies that bandwidth can be limited.
     pub(super) fn try_limit(&self) -> anyhow::Result<()> {
         match &self.0 {
             Joined::Namespaces(namespaces) => namespaces.try_limit(),
-            Joined::Loopback(_) => bail!("loopback holds what it can"),
+            Joined::Loopback(_) => bail!("loopback does not support bandwidth limits"),
         }
     }
 
-    /// The address of a node, without a port.
+    /// Returns a node's address, without a port.
     pub(super) fn host(&self, node: u64) -> String {
         match &self.0 {
             Joined::Namespaces(_) => namespaces::host(node),
@@ -147,7 +148,7 @@ impl Network {
         }
     }
 
-    /// Makes room for one more node, after so many.
+    /// Adds a node after the existing `nodes` and returns its ID.
     pub(super) fn add(&mut self, nodes: u64) -> anyhow::Result<u64> {
         match &mut self.0 {
             Joined::Namespaces(namespaces) => namespaces.add(),
@@ -155,7 +156,7 @@ impl Network {
         }
     }
 
-    /// Begins a command that runs where a node is; nothing if that is here.
+    /// Returns a command prefix that runs a program in a node's namespace, or `None` on loopback.
     pub(super) fn command(&self, node: u64) -> Option<Command> {
         match &self.0 {
             Joined::Namespaces(namespaces) => Some(namespaces.command(node)),
@@ -163,21 +164,21 @@ impl Network {
         }
     }
 
-    /// Cuts exactly these ways, as (speaker, listener).
+    /// Blocks exactly these directed links, given as (sender, receiver).
     pub(super) fn cut(&mut self, cuts: &BTreeSet<(u64, u64)>) -> anyhow::Result<()> {
         match &mut self.0 {
             Joined::Namespaces(namespaces) => namespaces.cut(cuts),
             Joined::Loopback(_) if cuts.is_empty() => Ok(()),
-            Joined::Loopback(_) => bail!("loopback cannot be cut"),
+            Joined::Loopback(_) => bail!("loopback does not support partitions"),
         }
     }
 
-    /// Loses so many packets of a hundred on exactly these ways, as (speaker, listener).
+    /// Sets the packet loss percentage on exactly these directed links, given as (sender, receiver).
     pub(super) fn lose(&mut self, losses: &BTreeMap<(u64, u64), u8>) -> anyhow::Result<()> {
         match &mut self.0 {
             Joined::Namespaces(namespaces) => namespaces.lose(losses),
             Joined::Loopback(_) if losses.is_empty() => Ok(()),
-            Joined::Loopback(_) => bail!("loopback loses nothing"),
+            Joined::Loopback(_) => bail!("loopback does not support packet loss"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One node: a process, and what it leaves behind.
+//! One node: its process, data directory and log.
 
 use std::fs::File;
 use std::ops::Range;
@@ -14,7 +14,7 @@ use nix::unistd::Pid;
 use super::leftovers::{Mark, VARIABLE};
 use super::network::{CLIENT_PORT, HTTP_PORT, PEER_PORT};
 
-/// How many errors of one node are told.
+/// The maximum number of errors reported per node.
 const ERRORS_MAX: usize = 5;
 
 /// A node, running or not.
@@ -22,19 +22,19 @@ pub(super) struct Node {
     pub(super) id: u64,
     pub(super) data_dir: PathBuf,
     host: String,
-    /// What it was last started as.
+    /// The binary that it was last started with.
     pub(super) binary: PathBuf,
     log_path: PathBuf,
     process: Option<Child>,
-    /// Whether its process was told to stop.
+    /// Whether its process was asked to shut down.
     told_to_stop: bool,
-    /// Why it never starts again.
+    /// The reason why it was retired, if it was.
     pub(super) retired: Arc<OnceLock<String>>,
-    /// Where in its log errors are expected, in bytes. The last one may have no end yet.
+    /// The byte ranges of its log in which errors are expected. The last may be open-ended.
     excused: Vec<Range<u64>>,
 }
 
-/// Where a part of a log ends that has not ended.
+/// The end of an open-ended range.
 const NOT_YET: u64 = u64::MAX;
 
 impl Node {
@@ -56,13 +56,13 @@ impl Node {
         self.process.is_some()
     }
 
-    /// Whether its process was told to stop and has not ended yet.
+    /// Returns whether its process was asked to shut down and has not exited yet.
     pub(super) fn is_stopping(&self) -> bool {
         self.runs() && self.told_to_stop
     }
 
-    /// Starts the process, by a command that takes it to where it belongs. It may not answer yet on return.
-    /// Returns its process id.
+    /// Starts the process, using the namespace prefix `place` if given, and returns its process ID. Does not wait for
+    /// the node to respond.
     pub(super) fn start(
         &mut self,
         binary: PathBuf,
@@ -71,21 +71,21 @@ impl Node {
         variables: Vec<(&'static str, String)>,
         arguments: Vec<String>,
     ) -> anyhow::Result<u32> {
-        ensure!(self.process.is_none(), "node {} runs already", self.id);
+        ensure!(self.process.is_none(), "node {} is already running", self.id);
         let log = File::options().create(true).append(true).open(&self.log_path)?;
         self.binary = binary;
         let mut command = program(place, &self.binary);
         let at = |port: u16| format!("{}:{port}", self.host);
         command.arg("serve").args(["--node-id", &self.id.to_string()]).arg("--data-dir").arg(&self.data_dir);
         command.args(["--listen", &at(CLIENT_PORT), "--peer-listen", &at(PEER_PORT), "--http-listen", &at(HTTP_PORT)]);
-        // All nodes have the clock of this machine, and whether anything keeps that right is not for a run to say.
+        // All nodes share this machine's clock, and a run must not depend on whether that clock is synchronized.
         command.args(["--clock-sync", "ignore"]);
         command.args(arguments);
         if let Some(join) = join {
             command.args(["--join", &join]);
         }
         command.env(VARIABLE, Mark::own()?.to_string()).envs(variables);
-        // Ctrl-C on a terminal is for the harness, which ends its nodes itself.
+        // A separate process group keeps Ctrl-C from reaching the node. The harness stops its nodes itself.
         command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         let process = command.spawn().with_context(|| format!("node {} cannot be started", self.id))?;
         let pid = process.id();
@@ -94,7 +94,7 @@ impl Node {
         Ok(pid)
     }
 
-    /// Tells its process to stop in order.
+    /// Requests a graceful shutdown.
     pub(super) fn terminate(&mut self) -> anyhow::Result<()> {
         self.signal(Signal::SIGTERM)?;
         self.told_to_stop = true;
@@ -102,26 +102,26 @@ impl Node {
     }
 
     pub(super) fn signal(&mut self, signal: Signal) -> anyhow::Result<()> {
-        let process = self.process.as_ref().with_context(|| format!("node {} does not run", self.id))?;
+        let process = self.process.as_ref().with_context(|| format!("node {} is not running", self.id))?;
         Ok(kill(Pid::from_raw(i32::try_from(process.id())?), signal)?)
     }
 
-    /// How its process ended, if it has since the last time that was asked, and not as it was told to.
+    /// Returns the exit status if the process has exited unexpectedly since the last call.
     pub(super) fn ended(&mut self) -> anyhow::Result<Option<ExitStatus>> {
         let Some(process) = &mut self.process else { return Ok(None) };
         let Some(status) = process.try_wait()? else { return Ok(None) };
         self.process = None;
-        // One that was only just started does not heed signals yet, so that this one ends it.
+        // A process that has just started has no signal handler yet, so SIGTERM kills it.
         let in_order = status.success() || status.signal() == Some(Signal::SIGTERM as i32);
         if self.told_to_stop && in_order {
             return Ok(None);
         }
-        // Where errors are expected it may end, if it says why. It cannot say why a signal ended it.
+        // While errors are expected, the node may exit if it logs the cause. Death by a signal is never expected.
         let gave_up = status.code().is_some() && self.is_excused() && !self.excused_errors()?.is_empty();
         Ok((!gave_up).then_some(status))
     }
 
-    /// Expects errors from now on.
+    /// Starts expecting errors.
     pub(super) fn excuse(&mut self) -> anyhow::Result<()> {
         if !self.is_excused() {
             self.excused.push(self.log_bytes()?..NOT_YET);
@@ -129,7 +129,7 @@ impl Node {
         Ok(())
     }
 
-    /// Expects no more of them.
+    /// Stops expecting errors.
     pub(super) fn excuse_no_more(&mut self) -> anyhow::Result<()> {
         let now = self.log_bytes()?;
         if let Some(last) = self.excused.last_mut().filter(|part| part.end == NOT_YET) {
@@ -142,7 +142,7 @@ impl Node {
         self.excused.last().is_some_and(|part| part.end == NOT_YET)
     }
 
-    /// The errors that it has reported since they are expected.
+    /// Returns the errors logged since errors were last declared expected.
     pub(super) fn excused_errors(&self) -> anyhow::Result<Vec<String>> {
         let Some(from) = self.excused.last().map(|part| part.start) else { return Ok(Vec::new()) };
         let log = self.log()?;
@@ -159,14 +159,14 @@ impl Node {
     }
 
     pub(super) fn ensure_runs(&mut self) -> anyhow::Result<()> {
-        let Some(process) = &mut self.process else { bail!("node {} does not run", self.id) };
+        let Some(process) = &mut self.process else { bail!("node {} is not running", self.id) };
         match process.try_wait()? {
-            Some(status) => bail!("node {} ended with {status}: see `{}`", self.id, self.log_path.display()),
+            Some(status) => bail!("node {} exited with {status}: see `{}`", self.id, self.log_path.display()),
             None => Ok(()),
         }
     }
 
-    /// Ends its process at once, as a crash would, and waits until it is gone. Does nothing if there is none.
+    /// Kills the process, simulating a crash, and waits for it to exit. Does nothing if it is not running.
     pub(super) fn kill(&mut self) -> anyhow::Result<()> {
         if let Some(mut process) = self.process.take() {
             process.kill()?;
@@ -175,13 +175,13 @@ impl Node {
         Ok(())
     }
 
-    /// The errors that it reported and was not expected to, and its panics.
+    /// Returns its unexpected errors and its panics.
     pub(super) fn errors(&self) -> anyhow::Result<Vec<String>> {
         Ok(errors_in(&self.log()?, &self.excused).into_iter().take(ERRORS_MAX).collect())
     }
 }
 
-/// A program that runs by a command which takes it to where it belongs, or here.
+/// Returns a command that runs `binary`, using the namespace prefix `place` if given.
 pub(super) fn program(place: Option<Command>, binary: &Path) -> Command {
     match place {
         Some(mut place) => {
@@ -192,14 +192,14 @@ pub(super) fn program(place: Option<Command>, binary: &Path) -> Command {
     }
 }
 
-/// The errors of a log, and its panics, without the errors in those parts where they are expected.
+/// Returns the panics in a log, and the errors outside the expected ranges.
 fn errors_in(log: &[u8], excused: &[Range<u64>]) -> Vec<String> {
     let mut errors = Vec::new();
     let mut at: u64 = 0;
     for line in log.split_inclusive(|byte| *byte == b'\n') {
         let text = String::from_utf8_lossy(line);
         let is_excused = excused.iter().any(|part| part.contains(&at));
-        // What is said as a process ends is an error even if it is not written as one.
+        // A fatal message at exit is an error even though it is not a structured log line.
         let is_error = text.contains("\"level\":\"ERROR\"") || text.starts_with("error: ");
         if text.contains("panicked") || (is_error && !is_excused) {
             errors.push(text.trim_end().to_owned());

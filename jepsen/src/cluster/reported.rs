@@ -1,4 +1,5 @@
-//! What time a node itself says that it is: the date of its answers by HTTP, and by gRPC where it speaks TLS only.
+//! Reads a node's wall clock from the `date` header of its HTTP responses, or of its gRPC responses if it serves only
+//! TLS.
 
 use std::time::Duration;
 
@@ -9,19 +10,19 @@ use tokio::net::TcpStream;
 
 use super::clocks::wall;
 
-/// How long an answer may take.
+/// The response timeout.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// How much of an answer is read. Its head is shorter.
+/// The number of bytes read from a response, which is enough for its headers.
 const HEAD_BYTES: usize = 4_096;
-/// The seconds of a day.
+/// The number of seconds in a day.
 const DAY_S: i64 = 24 * 60 * 60;
 
-/// How far the wall clock of a node is off, in whole seconds, to the nearest day; nothing while it does not answer.
+/// Returns a node's wall clock offset in whole seconds, modulo one day, or `None` if it does not respond.
 pub(super) async fn off_s(address: &str) -> Option<i64> {
     compared(&tokio::time::timeout(TIMEOUT, head(address)).await.ok()?.ok()?)
 }
 
-/// The same by a call. What it is answered does not matter, a refusal has a date, too.
+/// Returns the same offset using a gRPC call. Error responses carry a date too.
 pub(super) async fn off_s_by_call(client: &Client) -> Option<i64> {
     let mut cluster = v1::cluster_client::ClusterClient::new(client.channel());
     let answered = tokio::time::timeout(TIMEOUT, cluster.status(v1::StatusRequest {})).await.ok()?;
@@ -32,7 +33,7 @@ pub(super) async fn off_s_by_call(client: &Client) -> Option<i64> {
     compared(&format!("date: {}", metadata.get("date")?.to_str().ok()?))
 }
 
-/// How far the date in the head of an answer, which came just now, is off.
+/// Returns the offset of the date in the headers of a response that has just arrived.
 fn compared(head: &str) -> Option<i64> {
     let now = i64::try_from(wall().as_secs()).ok()?;
     Some(nearest(of_day(head)? - now.rem_euclid(DAY_S)))
@@ -43,10 +44,10 @@ async fn head(address: &str) -> anyhow::Result<String> {
     stream.write_all(b"GET /livez HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n").await?;
     let mut head = vec![0; HEAD_BYTES];
     let length = stream.read(&mut head).await?;
-    Ok(String::from_utf8_lossy(head.get(..length).context("more was read than there is room for")?).into_owned())
+    Ok(String::from_utf8_lossy(head.get(..length).context("the read length exceeds the buffer")?).into_owned())
 }
 
-/// The second of the day in the head of an answer, such as `date: Thu, 26 Nov 2026 09:26:42 GMT`.
+/// Parses the second of the day from a header such as `date: Thu, 26 Nov 2026 09:26:42 GMT`.
 fn of_day(head: &str) -> Option<i64> {
     let date = head.lines().find_map(|line| line.to_ascii_lowercase().strip_prefix("date:").map(str::to_owned))?;
     let clock: Vec<i64> = date.split_whitespace().nth(4)?.split(':').filter_map(|part| part.parse().ok()).collect();
@@ -54,7 +55,7 @@ fn of_day(head: &str) -> Option<i64> {
     Some((hours * 60 + minutes) * 60 + seconds)
 }
 
-/// A difference of two times of day, to the nearest day.
+/// Normalizes a difference between two times of day to within half a day.
 fn nearest(difference_s: i64) -> i64 {
     (difference_s + DAY_S / 2).rem_euclid(DAY_S) - DAY_S / 2
 }

@@ -1,4 +1,4 @@
-//! What stands between nodes and the machine, so that faults can reach them. Only what some nemesis needs is made.
+//! The fault-injection layer between nodes and the machine. Only the facilities that a nemesis needs are set up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use super::leftovers::Mark;
 use super::shim::Shim;
 use super::tripwires::Tripwires;
 
-/// What stands between nodes and the machine.
+/// The fault-injection facilities of a run.
 #[derive(Debug, Default)]
 pub struct Rig {
     cpu: Option<Cgroups>,
@@ -23,19 +23,19 @@ pub struct Rig {
     shim: Option<Shim>,
     tripwires: Option<Tripwires>,
     has_regions: bool,
-    /// After how many entries a node makes a snapshot and cuts its log off, if not by default.
+    /// The number of entries after which a node snapshots and purges its log, if not the default.
     snapshot_every: Option<u32>,
-    /// What is to happen at points that a node passes.
+    /// The failpoint configuration of each node.
     plans: BTreeMap<u64, &'static str>,
 }
 
-/// The environment variable that says what is to happen at points. Only nodes built with planted faults heed it.
+/// The environment variable that configures failpoints. Only nodes built with `planted-faults` read it.
 const FAILPOINTS: &str = "PORTCULLIS_FAILPOINTS";
 
-/// After how many entries a node does so whose log is to be short.
+/// The snapshot interval, in entries, for runs with short logs.
 pub const SNAPSHOT_EVERY: u32 = 200;
 
-/// The region of a node, where nodes have one.
+/// Returns a node's region, for runs that use regions.
 pub fn region_of(node: u64) -> &'static str {
     match node % 3 {
         1 => "west",
@@ -45,7 +45,7 @@ pub fn region_of(node: u64) -> &'static str {
 }
 
 impl Rig {
-    /// Makes what these facilities take, with files in a folder.
+    /// Sets up these facilities, keeping their files in `folder`.
     pub fn make(needs: &BTreeSet<Facility>, mark: Mark, folder: &Path) -> anyhow::Result<Self> {
         let mut rig = Self::default();
         for need in needs {
@@ -70,47 +70,47 @@ impl Rig {
         Ok(rig)
     }
 
-    /// Control groups that limit the processor.
+    /// Returns the control groups that limit CPU.
     pub fn cpu(&self) -> anyhow::Result<&Cgroups> {
-        self.cpu.as_ref().context("no control groups limit the processor")
+        self.cpu.as_ref().context("CPU control groups are not set up")
     }
 
-    /// Control groups that limit writes to disks.
+    /// Returns the control groups that limit disk writes.
     pub fn io(&self) -> anyhow::Result<&Cgroups> {
-        self.io.as_ref().context("no control groups limit disks")
+        self.io.as_ref().context("I/O control groups are not set up")
     }
 
-    /// The disks of the nodes.
+    /// Returns the nodes' disks.
     pub fn disks(&mut self) -> anyhow::Result<&mut Disks> {
-        self.disks.as_mut().context("nodes have no disks of their own")
+        self.disks.as_mut().context("nodes have no dedicated disks")
     }
 
-    /// The clocks of the nodes.
+    /// Returns the nodes' clocks.
     pub fn clocks(&mut self) -> anyhow::Result<&mut Clocks> {
-        self.clocks.as_mut().context("clocks of nodes cannot be moved")
+        self.clocks.as_mut().context("node clocks cannot be shifted")
     }
 
-    /// Whether clocks of nodes can be moved.
+    /// Returns whether node clocks can be shifted.
     pub(super) fn moves_clocks(&self) -> bool {
         self.clocks.is_some()
     }
 
-    /// What stands before `fsync`.
+    /// Returns the `fsync` shim.
     pub fn shim(&mut self) -> anyhow::Result<&mut Shim> {
-        self.shim.as_mut().context("nothing stands before `fsync`")
+        self.shim.as_mut().context("the `fsync` shim is not set up")
     }
 
-    /// What has nodes freeze at points.
+    /// Returns the tripwires that freeze nodes at failpoints.
     pub fn tripwires(&self) -> anyhow::Result<&Tripwires> {
-        self.tripwires.as_ref().context("nodes look for no tripwires")
+        self.tripwires.as_ref().context("tripwires are not set up")
     }
 
-    /// Whether `fsync` lies at a node now.
+    /// Returns whether a node's `fsync` currently reports success without syncing.
     pub fn lies(&self, node: u64) -> bool {
         self.shim.as_ref().is_some_and(|shim| shim.lies(node))
     }
 
-    /// Makes what a node needs before it starts for the first time, and returns the folder for its data.
+    /// Prepares a node for its first start and returns its data directory.
     pub(super) fn prepare(&mut self, node: u64, folder: &Path) -> anyhow::Result<PathBuf> {
         match &mut self.disks {
             Some(disks) => disks.add(node),
@@ -118,12 +118,12 @@ impl Rig {
         }
     }
 
-    /// Has things happen at points that a node passes, from its next start on.
+    /// Sets a node's failpoint configuration, effective from its next start.
     pub fn plan(&mut self, node: u64, plans: &'static str) {
         self.plans.insert(node, plans);
     }
 
-    /// What the environment of a node has to hold that is about to start.
+    /// Returns the environment variables for a node that is about to start.
     pub(super) fn dress(&mut self, node: u64) -> anyhow::Result<Vec<(&'static str, String)>> {
         let mut variables = Vec::new();
         let mut libraries = Vec::new();
@@ -144,19 +144,19 @@ impl Rig {
         Ok(variables)
     }
 
-    /// What a node has to be told that is about to start.
+    /// Returns the flags for a node that is about to start.
     pub(super) fn arguments(&self, node: u64) -> Vec<String> {
         let snapshots = self.snapshot_every.map(|entries| format!("--snapshot-every={entries}"));
         let region = self.has_regions.then(|| format!("--region={}", region_of(node)));
         snapshots.into_iter().chain(region).collect()
     }
 
-    /// Takes in a node that has just started.
+    /// Moves a newly started node into its control groups.
     pub(super) fn adopt(&mut self, node: u64, pid: u32) -> anyhow::Result<()> {
         self.cpu.iter_mut().chain(&mut self.io).try_for_each(|groups| groups.put(node, pid))
     }
 
-    /// Lets a node end: who waits for a disk that hangs cannot even be killed.
+    /// Unfreezes a node's disk, because a process blocked on a frozen disk cannot be killed.
     pub(super) fn let_go(&mut self, node: u64) -> anyhow::Result<()> {
         match &mut self.disks {
             Some(disks) if disks.is_hung(node) => disks.go_on(node),
@@ -164,7 +164,7 @@ impl Rig {
         }
     }
 
-    /// What is left of the data of nodes, if they do not have it in folders.
+    /// Returns the disk images, if nodes have dedicated disks.
     pub(super) fn images(&self) -> Option<Vec<PathBuf>> {
         self.disks.as_ref().map(Disks::images)
     }

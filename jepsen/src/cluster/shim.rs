@@ -1,4 +1,4 @@
-//! A library that stands before the `fsync` of nodes, so that it can fail, lie or be slow. Its source is compiled where it is used.
+//! A preloaded library that makes a node's `fsync` fail, skip the sync or run slowly. It is compiled at run time.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,25 +10,25 @@ use anyhow::{Context, ensure};
 use super::leftovers::{Mark, VARIABLE};
 use super::shell;
 
-/// What it is made of.
+/// The library's C source.
 const SOURCE: &str = include_str!("../../shim/fsync.c");
-/// The variable that names the file by which it is told what to do.
+/// The environment variable that names the control file.
 const CONTROL: &str = "JEPSEN_FSYNC";
 
-/// What `fsync` does.
+/// The behavior of `fsync`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fsync {
-    /// What it should.
+    /// It works normally.
     Honest,
     /// It fails.
     Fails,
-    /// It says that it has synced, and has not.
+    /// It reports success without syncing.
     Lies,
-    /// It takes so many milliseconds more.
+    /// It is delayed by this many milliseconds.
     Slow(u32),
 }
 
-/// The library, and what it does at each node.
+/// The library and its current behavior on each node.
 #[derive(Debug)]
 pub struct Shim {
     library: PathBuf,
@@ -37,9 +37,9 @@ pub struct Shim {
 }
 
 impl Shim {
-    /// Compiles the library into a folder.
+    /// Compiles the library into `folder`.
     pub fn make(folder: &Path) -> anyhow::Result<Self> {
-        ensure!(shell::has("cc"), "there is no `cc`: install a C compiler");
+        ensure!(shell::has("cc"), "`cc` not found: install a C compiler");
         let folder = folder.join("shim");
         fs::create_dir_all(&folder)?;
         let (source, library) = (folder.join("fsync.c"), folder.join("fsync.so"));
@@ -51,17 +51,17 @@ impl Shim {
         Ok(Self { library, folder, told: BTreeMap::new() })
     }
 
-    /// The library.
+    /// Returns the library's path.
     pub(super) fn library(&self) -> &Path {
         &self.library
     }
 
-    /// What tells it where to look.
+    /// Returns the environment variables that configure the library for a node.
     pub(super) fn variables(&self, node: u64) -> Vec<(&'static str, String)> {
         vec![(CONTROL, self.control(node).display().to_string())]
     }
 
-    /// Says what `fsync` does at a node from now on.
+    /// Sets the behavior of a node's `fsync`.
     pub fn tell(&mut self, node: u64, fsync: Fsync) -> anyhow::Result<()> {
         let words = match fsync {
             Fsync::Honest => "ok".to_owned(),
@@ -71,18 +71,18 @@ impl Shim {
         };
         let (control, new) = (self.control(node), self.folder.join(format!("n{node}.new")));
         fs::write(&new, words)?;
-        // At once, so that nobody reads a part of it.
+        // The rename is atomic, so the node never reads a partial file.
         fs::rename(new, control)?;
         self.told.insert(node, fsync);
         Ok(())
     }
 
-    /// Whether `fsync` lies at a node.
+    /// Returns whether a node's `fsync` reports success without syncing.
     pub fn lies(&self, node: u64) -> bool {
         self.told.get(&node) == Some(&Fsync::Lies)
     }
 
-    /// How often it has done something else than it should.
+    /// Returns the number of faults that the shim has injected on a node.
     pub fn done(&self, node: u64) -> u64 {
         let mut done = self.control(node).into_os_string();
         done.push(".done");
@@ -94,7 +94,7 @@ impl Shim {
     }
 }
 
-/// Says why `fsync` cannot be made to fail here, if so.
+/// Verifies that `fsync` faults can be injected on this machine.
 pub(super) fn try_shim(mark: Mark, folder: &Path) -> anyhow::Result<()> {
     let mut shim = Shim::make(folder)?;
     let file = folder.join("synced");
@@ -106,10 +106,10 @@ pub(super) fn try_shim(mark: Mark, folder: &Path) -> anyhow::Result<()> {
         Ok::<_, anyhow::Error>(status.context("`dd` cannot be started")?.success())
     };
     shim.tell(0, Fsync::Honest)?;
-    ensure!(syncs(&shim)? && shim.done(0) == 0, "an honest `fsync` fails");
+    ensure!(syncs(&shim)? && shim.done(0) == 0, "`fsync` fails without an injected fault");
     shim.tell(0, Fsync::Fails)?;
-    ensure!(!syncs(&shim)? && shim.done(0) == 1, "an `fsync` that is to fail does not");
+    ensure!(!syncs(&shim)? && shim.done(0) == 1, "an injected `fsync` failure had no effect");
     shim.tell(0, Fsync::Lies)?;
-    ensure!(syncs(&shim)? && shim.done(0) == 2, "an `fsync` that is to lie does not");
+    ensure!(syncs(&shim)? && shim.done(0) == 2, "an injected false `fsync` success had no effect");
     Ok(fs::remove_dir_all(folder)?)
 }

@@ -1,8 +1,8 @@
-//! A switch in user space: what goes from one node to another can be late, overtaken, or come twice, by dice.
+//! A user-space switch that randomly delays, reorders or duplicates frames between nodes.
 //!
-//! Each node has a device in its own namespace and one at the bridge, where there would be a pair of the kernel's otherwise, and what
-//! goes in by one comes out by the other. What a node sends to another waits here as long as it is to be late. Cuts, losses
-//! and limits are at the bridge and at devices, and stay what they are.
+//! Instead of a veth pair, each node has one TAP device in its namespace and one on the bridge, and the switch copies
+//! frames between them. Frames for another node are queued for their delay. Partitions, packet loss and bandwidth
+//! limits are applied on the bridge and the devices, and work unchanged.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -15,27 +15,27 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tun_rs::{DeviceBuilder, Layer, SyncDevice};
 
-/// How large a frame may be.
+/// The maximum frame size.
 const FRAME_BYTES: usize = 2_048;
-/// How many frames of a node may wait. What comes beyond that is lost.
+/// The maximum number of queued frames per node. Further frames are dropped.
 const WAITING_MAX: usize = 10_000;
-/// Why a lock is not poisoned.
+/// The reason why a lock cannot be poisoned.
 const UNBROKEN: &str = "INVARIANT: nothing panics while holding it";
 
-/// What is done to frames on one way.
+/// The impairment of one directed link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Slowness {
-    /// How late they are at the least, in milliseconds.
+    /// The minimum delay, in milliseconds.
     pub delay_ms: u32,
-    /// How much later at the most.
+    /// The maximum additional delay, in milliseconds.
     pub jitter_ms: u32,
-    /// How many of a hundred are not late, and so overtake others.
+    /// The percentage of frames that skip the delay and so are reordered.
     pub overtake_percent: u8,
-    /// How many of a hundred come twice.
+    /// The percentage of frames that are duplicated.
     pub twice_percent: u8,
 }
 
-/// What is done on which way, as (speaker, listener), and the dice for it.
+/// The impairment of each (sender, receiver) link, and the random number generator.
 #[derive(Debug)]
 struct Rules {
     ways: BTreeMap<(u64, u64), Slowness>,
@@ -47,17 +47,17 @@ struct Rules {
 pub(super) struct Switch(Arc<Mutex<Rules>>);
 
 impl Switch {
-    /// A switch without nodes.
+    /// Creates a switch with no nodes.
     pub(super) fn new() -> Self {
         Self(Arc::new(Mutex::new(Rules { ways: BTreeMap::new(), dice: StdRng::seed_from_u64(0) })))
     }
 
-    /// Does this on exactly these ways, by dice of this seed.
+    /// Applies these impairments to exactly these links, using this random seed.
     pub(super) fn slow(&self, ways: BTreeMap<(u64, u64), Slowness>, seed: u64) {
         *self.0.lock().expect(UNBROKEN) = Rules { ways, dice: StdRng::seed_from_u64(seed) };
     }
 
-    /// Joins the device of a node and its device at the bridge.
+    /// Connects a node's device to its device on the bridge.
     pub(super) fn join(&self, node: u64, own: SyncDevice, bridge: SyncDevice) -> anyhow::Result<()> {
         let (own, bridge) = (Arc::new(own), Arc::new(bridge));
         let queue = Arc::new(Queue::default());
@@ -69,7 +69,7 @@ impl Switch {
         spawn("switch-out", move || {
             let mut last = BTreeMap::new();
             forward(&own, |frame| match late(&rules, node, frame, &mut last) {
-                // A frame that the kernel does not take is lost, as on any network.
+                // A frame that the kernel rejects is dropped, as on any network.
                 None => drop(to.send(frame)),
                 Some(dues) => dues.into_iter().for_each(|due| queue.push(due, frame)),
             });
@@ -77,17 +77,17 @@ impl Switch {
     }
 }
 
-/// Makes a device in the namespace that this thread is in.
+/// Creates a TAP device in this thread's namespace.
 pub(super) fn device(name: &str) -> anyhow::Result<SyncDevice> {
     let made = DeviceBuilder::new().name(name).layer(Layer::L2).build_sync();
-    made.with_context(|| format!("the device `{name}` cannot be made"))
+    made.with_context(|| format!("cannot create the device `{name}`"))
 }
 
 fn spawn(name: &str, act: impl FnOnce() + Send + 'static) -> anyhow::Result<()> {
     thread::Builder::new().name(name.to_owned()).spawn(act).map(drop).context("a thread cannot be started")
 }
 
-/// Takes frames until the device is gone.
+/// Forwards frames until the device is removed.
 fn forward(from: &SyncDevice, mut give: impl FnMut(&[u8])) {
     let mut frame = vec![0; FRAME_BYTES];
     while let Ok(length) = from.recv(&mut frame) {
@@ -95,7 +95,7 @@ fn forward(from: &SyncDevice, mut give: impl FnMut(&[u8])) {
     }
 }
 
-/// When a frame is due, once or twice; nothing if at once.
+/// Returns the delivery time of each copy of a frame, or `None` to deliver it immediately.
 fn late(rules: &Mutex<Rules>, node: u64, frame: &[u8], last: &mut BTreeMap<u64, Instant>) -> Option<Vec<Instant>> {
     let listener = listener(frame)?;
     let mut rules = rules.lock().expect(UNBROKEN);
@@ -106,7 +106,7 @@ fn late(rules: &Mutex<Rules>, node: u64, frame: &[u8], last: &mut BTreeMap<u64, 
     let due = if dice.random_range(0..100) < slowness.overtake_percent {
         now
     } else {
-        // Jitter alone overtakes nobody.
+        // Jitter alone never reorders frames.
         let due = (now + Duration::from_millis(delay_ms.into())).max(last.get(&listener).copied().unwrap_or(now));
         last.insert(listener, due);
         due
@@ -115,23 +115,23 @@ fn late(rules: &Mutex<Rules>, node: u64, frame: &[u8], last: &mut BTreeMap<u64, 
     Some(if twice { vec![due, due] } else { vec![due] })
 }
 
-/// Which node a frame is for, by the last part of its address.
+/// Returns a frame's destination node, which is the last octet of its IP address.
 fn listener(frame: &[u8]) -> Option<u64> {
     let kind = frame.get(12..14)?;
     let address = frame.get(30..34)?;
-    // Only what has an address of nodes; how they look for each other is never late.
+    // Only IPv4 packets in the nodes' subnet are delayed. ARP never is.
     (kind == [0x08, 0x00] && address.starts_with(&[10, 77, 0])).then(|| address.last().copied().map(u64::from))?
 }
 
-/// Frames that wait, by when they are due and in their order.
+/// Queued frames, ordered by delivery time and then by arrival.
 #[derive(Debug, Default)]
 struct Waiting {
     frames: BinaryHeap<Reverse<(Instant, u64, Vec<u8>)>>,
-    /// How many have come so far.
+    /// The number of frames queued so far.
     come: u64,
 }
 
-/// The same, to be waited for.
+/// A blocking queue of frames.
 #[derive(Debug, Default)]
 struct Queue {
     waiting: Mutex<Waiting>,
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_ways_that_are_meant_are_late_and_nobody_is_overtaken_by_jitter() {
+    fn only_configured_links_are_delayed_and_jitter_does_not_reorder() {
         let slow = Slowness { delay_ms: 50, jitter_ms: 40, overtake_percent: 0, twice_percent: 100 };
         let rules = Rules { ways: BTreeMap::from([((1, 2), slow)]), dice: StdRng::seed_from_u64(7) };
         let (rules, mut last) = (Mutex::new(rules), BTreeMap::new());
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_late_overtakes() {
+    fn undelayed_frames_overtake_delayed_ones() {
         let slow = Slowness { delay_ms: 1_000, jitter_ms: 0, overtake_percent: 50, twice_percent: 0 };
         let rules = Rules { ways: BTreeMap::from([((1, 2), slow)]), dice: StdRng::seed_from_u64(7) };
         let (rules, mut last) = (Mutex::new(rules), BTreeMap::new());

@@ -1,6 +1,7 @@
-//! Files that have a node freeze itself at a point. Only nodes that were built with planted faults look for them.
+//! Marker files that make a node freeze itself at a failpoint. Only nodes built with `planted-faults` check for them.
 //!
-//! INVARIANT: a file is removed once, by the node that freezes or by who takes it back, so both know which it was.
+//! INVARIANT: a file is removed exactly once, either by the node as it freezes or by the harness as it disarms the
+//! tripwire, so both know which happened.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -11,28 +12,28 @@ use portcullis_fault::Point;
 
 use super::shell;
 
-/// A folder for each node.
+/// The directory that holds one subdirectory per node.
 #[derive(Debug)]
 pub struct Tripwires(PathBuf);
 
 impl Tripwires {
-    /// In the folder of a run, whose path is absolute.
+    /// Creates the tripwires in a run's directory, whose path must be absolute.
     pub(super) fn new(folder: &Path) -> Self {
         Self(folder.join("tripwires"))
     }
 
-    /// Has a node freeze when it next comes to a point.
+    /// Arms a tripwire, so that the node freezes when it next reaches the failpoint.
     pub fn lay(&self, node: u64, point: Point) -> anyhow::Result<()> {
         fs::create_dir_all(self.folder(node))?;
         Ok(fs::write(self.file(node, point), "")?)
     }
 
-    /// Whether the node has yet to come there.
+    /// Returns whether the tripwire is still armed.
     pub fn lies(&self, node: u64, point: Point) -> bool {
         self.file(node, point).exists()
     }
 
-    /// Returns whether that was in time; else the node freezes.
+    /// Disarms a tripwire. Returns false if it has already fired, in which case the node freezes.
     pub fn take_back(&self, node: u64, point: Point) -> anyhow::Result<bool> {
         match fs::remove_file(self.file(node, point)) {
             Ok(()) => Ok(true),
@@ -41,7 +42,7 @@ impl Tripwires {
         }
     }
 
-    /// Where a node has to look.
+    /// Returns the directory that a node checks.
     pub(super) fn folder(&self, node: u64) -> PathBuf {
         self.0.join(format!("n{node}"))
     }
@@ -51,12 +52,13 @@ impl Tripwires {
     }
 }
 
-/// Says why nodes of this binary would not freeze, if so.
+/// Verifies that this binary supports tripwires.
 pub(super) fn try_tripwires(binary: Option<&Path>) -> anyhow::Result<()> {
     let binary = binary.context("there is no binary")?.display().to_string();
     ensure!(
         shell::run_words(&[&binary, "version"])?.contains("planted faults"),
-        "they take a build with the feature `planted-faults`, which `cargo xtask jepsen` makes for runs that need it"
+        "tripwires require a build with the feature `planted-faults`, which `cargo xtask jepsen` makes for \
+         runs that need it"
     );
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! A rolling upgrade: whichever node starts again, for whatever reason, comes back as the newer binary.
+//! A rolling upgrade: any node that restarts, for any reason, runs the newer binary.
 
 use std::path::Path;
 
@@ -7,19 +7,19 @@ use portcullis_client::v1;
 use super::{Cluster, PATIENCE, wait};
 
 impl Cluster {
-    /// Has every start from now on be one of this binary. Nodes that run are left alone.
+    /// Uses this binary for all future starts. Running nodes are not affected.
     pub fn begin_upgrade(&mut self, binary: &Path) {
         binary.clone_into(&mut self.binary);
     }
 
-    /// Stops those that still run the older binary and starts them again, each once all are ready.
+    /// Restarts the nodes that still run the older binary, one at a time, each once all nodes are ready.
     pub async fn finish_upgrade(&mut self) -> anyhow::Result<()> {
         for id in self.ids() {
             if !self.runs(id) || self.node(id).binary == self.binary {
                 continue;
             }
             self.until_all_ready().await?;
-            eprintln!("upgrading node {id}, which no fault has started again");
+            eprintln!("upgrading node {id}, which no fault has restarted");
             self.terminate(id)?;
             let has_stopped = async || self.notice_ended().map(|()| !self.is_stopping(id));
             wait::until_true(&format!("node {id} to stop"), PATIENCE, has_stopped).await?;
@@ -29,7 +29,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The version of commands that the cluster is at.
+    /// Returns the active cluster version.
     pub async fn active_version(&self) -> anyhow::Result<u32> {
         Ok(self.client_of_all(PATIENCE)?.status(v1::StatusRequest {}).await?.active_version)
     }

@@ -1,13 +1,13 @@
-//! Waiting for a condition, with a limit.
+//! Polling for a condition, with a timeout.
 
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
 
-/// The pause between two looks.
+/// The polling interval.
 pub const PAUSE: Duration = Duration::from_millis(50);
 
-/// Looks until there is something to see, and returns it; fails when `timeout` has passed before.
+/// Polls until `look` returns a value. Fails after `timeout`.
 pub async fn until<T>(
     what: &str,
     timeout: Duration,
@@ -25,7 +25,7 @@ pub async fn until<T>(
     }
 }
 
-/// Looks until it holds.
+/// Polls until `look` returns true.
 pub async fn until_true(
     what: &str,
     timeout: Duration,

@@ -1,4 +1,4 @@
-//! A run in a process of its own, since a process moves between namespaces before it has threads.
+//! A run in a child process, because a process must switch namespaces before it starts threads.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -10,7 +10,7 @@ use portcullis_jepsen::run::VERDICT;
 use portcullis_jepsen::schedule::Nemesis;
 use portcullis_jepsen::verdict::Judgement;
 
-/// What to run.
+/// The parameters of the run.
 pub(super) struct Child<'a> {
     pub(super) workload: &'a str,
     pub(super) nodes: u64,
@@ -19,12 +19,12 @@ pub(super) struct Child<'a> {
     pub(super) time: Duration,
     pub(super) binary: &'a Path,
     pub(super) folder: &'a Path,
-    /// What the nodes are told to break.
+    /// The mutant to enable in the nodes.
     pub(super) broken: Option<&'a str>,
 }
 
 impl Child<'_> {
-    /// Runs it to its end, and returns the verdict.
+    /// Executes the run and returns its verdict.
     pub(super) fn run(&self) -> anyhow::Result<Judgement> {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("run").args([
@@ -45,14 +45,14 @@ impl Child<'_> {
         let verdict = self.folder.join(VERDICT);
         if !verdict.is_file() {
             let said = String::from_utf8_lossy(&output.stderr);
-            bail!("the run in `{}` did not end: {}", self.folder.display(), said.trim());
+            bail!("the run in `{}` did not finish: {}", self.folder.display(), said.trim());
         }
         let text = std::fs::read_to_string(&verdict)?;
-        serde_json::from_str(&text).with_context(|| format!("`{}` is no verdict", verdict.display()))
+        serde_json::from_str(&text).with_context(|| format!("`{}` is not a valid verdict", verdict.display()))
     }
 }
 
-/// The names of nemeses, as a flag takes them.
+/// Returns the nemesis names as a flag value.
 pub(super) fn names(nemeses: &[Nemesis]) -> String {
     nemeses.iter().map(|nemesis| nemesis.name()).collect::<Vec<_>>().join(",")
 }

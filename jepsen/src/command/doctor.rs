@@ -12,7 +12,7 @@ use portcullis_jepsen::schedule::Nemesis;
 
 use super::output;
 
-/// How many nodes it takes to see whether a cut cuts and a loss loses.
+/// The number of nodes needed to probe partitions and packet loss.
 const NODES: u64 = 2;
 
 pub(crate) fn run() -> anyhow::Result<ExitCode> {
@@ -26,7 +26,7 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         Ok(path) => row("portcullis", true, &path.display().to_string()),
         Err(error) => row("portcullis", false, &format!("{error:#}")),
     }
-    // What is there may still not work, so it is tried.
+    // An installed tool may still not work, so each facility is probed.
     let mark = Mark::own()?;
     let (network, lesser) = match join(Wanted::Any, mark) {
         Ok(made) => made,
@@ -43,17 +43,17 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
     }
     let works = |nemesis: &Nemesis| nemesis.needs().iter().all(|facility| tried[facility].is_ok());
     let (can, cannot): (Vec<_>, Vec<_>) = Nemesis::ALL.into_iter().partition(works);
-    output::line(format_args!("{} nemeses can act here: {}", can.len(), names(&can)));
+    output::line(format_args!("{} nemeses are available on this machine: {}", can.len(), names(&can)));
     if !cannot.is_empty() {
         output::line(format_args!("{} are skipped: {}", cannot.len(), names(&cannot)));
     }
     if !network.can_cut() {
-        output::line("nodes run on loopback, and the network between them is left alone");
+        output::line("nodes run on loopback, without network faults");
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// By a switch of ours if that works, since what else is tried works with it, too.
+/// Creates the network with the user-space switch if possible, since all other probes work with it too.
 fn join(wanted: Wanted, mark: Mark) -> anyhow::Result<(Network, Option<String>)> {
     let switched = Network::make(wanted, Wires::Switch, NODES, mark);
     switched.or_else(|_| Network::make(wanted, Wires::Kernel, NODES, mark))

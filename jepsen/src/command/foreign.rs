@@ -1,4 +1,4 @@
-//! `jepsen run --system`: another system than a cluster of ours.
+//! `jepsen run --system`: runs against a system other than Portcullis.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -15,33 +15,33 @@ use super::{output, run, tell};
 
 #[derive(Debug, Args)]
 pub(crate) struct Flags {
-    /// Which system is asked, and judged by the same rules; another than ours is not started, and meets no faults
+    /// The system to test with the same checkers; an external system is not started and gets no faults
     #[arg(long, value_enum, default_value = "portcullis")]
     system: Kind,
-    /// Where the nodes of the other system listen, `host:port`
+    /// The addresses of the external system's nodes, as `host:port`
     #[arg(long, value_delimiter = ',', required_if_eq("system", "spicedb"))]
     address: Vec<String>,
-    /// The key that the other system asks for
+    /// The bearer token for the external system
     #[arg(long, default_value = "")]
     token: String,
-    /// How fresh the other system has to answer
+    /// The consistency to request from the external system
     #[arg(long, value_enum, default_value = "minimize-latency")]
     consistency: Freshness,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Kind {
-    /// A cluster of our nodes, which is started for the run
+    /// A Portcullis cluster that is started for the run
     Portcullis,
-    /// Whatever answers `authzed.api.v1`
+    /// Any server that implements `authzed.api.v1`
     Spicedb,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Freshness {
-    /// As is fastest
+    /// The lowest latency
     MinimizeLatency,
-    /// As fresh as can be
+    /// Fully consistent
     Full,
 }
 
@@ -54,7 +54,7 @@ impl Flags {
 pub(super) fn run(flags: &run::Flags, elsewhere: &Flags) -> anyhow::Result<ExitCode> {
     ensure!(
         flags.workload.name == revocation::NAME,
-        "another system is asked by the workload `{}` only",
+        "an external system is supported by the workload `{}` only",
         revocation::NAME
     );
     make_folder(&flags.dir)?;

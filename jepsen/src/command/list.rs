@@ -18,7 +18,7 @@ pub(crate) fn run() {
     for nemesis in Nemesis::ALL {
         line(format_args!("  {:<12} {}", nemesis.name(), nemesis.describe()));
     }
-    line("rules that nodes can break on purpose");
+    line("mutants: rules that nodes can deliberately break");
     for mutant in mutants::ALL {
         line(format_args!("  {:<12} {}", mutant.name, mutant.what));
     }
@@ -33,12 +33,12 @@ pub(crate) fn run() {
             line(format_args!("  {:<12} {}", judge.name, judge.what));
         }
     }
-    line("points at which a node can be stopped, held (or, with !, made to fail) on purpose");
+    line("failpoints at which a node can be stopped, held or (with !) made to fail");
     for point in Point::ALL {
         let mark = if point.kind() == Kind::Fails { "!" } else { " " };
         line(format_args!("  {:<36} {mark} {}", point.name(), point.about()));
     }
-    line("what a run fails by");
+    line("violations that fail a run");
     for rule in Rule::ALL {
         line(format_args!("  {rule}"));
     }

@@ -18,7 +18,7 @@ use super::child::{Child, names};
 use super::exit_status;
 use super::output::line;
 
-/// Who acts together, beside each of them alone.
+/// The nemesis combinations to run, in addition to each nemesis alone.
 const TOGETHER: &[&[Nemesis]] = &[
     &[Nemesis::Partition, Nemesis::Kill],
     &[Nemesis::Partition, Nemesis::Pause],
@@ -29,30 +29,31 @@ const TOGETHER: &[&[Nemesis]] = &[
     &[Nemesis::Pause, Nemesis::Loss],
     &[Nemesis::Partition, Nemesis::Kill, Nemesis::Pause, Nemesis::Restart, Nemesis::Loss],
 ];
-/// Of how many nodes clusters are, one run after the other.
+/// The cluster sizes, which alternate between runs.
 const NODES: [u64; 2] = [3, 5];
-/// What a run takes beside the time of its faults: to start, to heal, to ask everything, to judge.
+/// The time that a run needs outside its fault phase: startup, healing, final reads and checking.
 const OVERHEAD: Duration = Duration::from_secs(15);
-/// How long faults happen in a run, at the least: enough for two of each nemesis.
+/// The minimum duration of the fault phase, which is enough for two faults per nemesis.
 const LEAST: Duration = Duration::from_secs(20);
-/// The table, in the folder of the runs.
+/// The name of the results table in the output directory.
 const TABLE: &str = "matrix.md";
 
 #[derive(Debug, Args)]
 pub(crate) struct Flags {
-    /// How long all runs may take together, such as `20m` or `2h`
+    /// The total time budget, such as `20m` or `2h`
     #[arg(long, default_value = "20m", value_parser = humantime::parse_duration)]
     budget: Duration,
-    /// Only runs of these workloads, or in which these nemeses act: see `jepsen list`
+    /// Only run these workloads or nemeses: see `jepsen list`
     #[arg(long, value_delimiter = ',', value_parser = named)]
     only: Vec<String>,
-    /// The seed of the first run; each further one has the next. It decides which runs are made if there is no time for all
+    /// The seed of the first run, incremented for each further run. It also selects the runs if the budget does not
+    /// cover all
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// The folder for the runs; it has to be empty
+    /// The output directory; it must be empty
     #[arg(long)]
     dir: PathBuf,
-    /// The binary `portcullis`; else that of `PORTCULLIS_BIN`, else the one beside this program
+    /// The `portcullis` binary; defaults to `PORTCULLIS_BIN`, then to the one next to this program
     #[arg(long)]
     binary: Option<PathBuf>,
 }
@@ -71,7 +72,7 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
     let fitting = flags.budget.as_secs() / (LEAST + OVERHEAD).as_secs();
     pairs.truncate(usize::try_from(fitting)?.max(1));
     line(format_args!(
-        "{} of {all} pairs of a workload and nemeses, within {}",
+        "{} of {all} combinations of workload and nemeses, within {}",
         pairs.len(),
         humantime::format_duration(flags.budget)
     ));
@@ -100,11 +101,11 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
         worst = worse(worst, judgement.verdict);
         std::fs::write(flags.dir.join(TABLE), &table)?;
     }
-    line(format_args!("{} runs, {:.2} hours of nodes", pairs.len(), spent.as_secs_f64() / 3_600.0));
+    line(format_args!("{} runs, {:.2} node-hours", pairs.len(), spent.as_secs_f64() / 3_600.0));
     Ok(exit_status(worst))
 }
 
-/// Every workload with every nemesis alone, and with those that act together.
+/// Pairs every workload with each single nemesis and each combination.
 fn pairs(only: &[String]) -> Vec<(&'static str, Vec<Nemesis>)> {
     let alone = Nemesis::ALL.into_iter().map(|nemesis| vec![nemesis]);
     let all: Vec<Vec<Nemesis>> = alone.chain(TOGETHER.iter().map(|nemeses| nemeses.to_vec())).collect();
@@ -132,7 +133,7 @@ fn row(child: &Child<'_>, judgement: &Judgement) -> String {
     format!("| {workload} | {nodes} | {nemeses} | {seed} | {seconds} | {verdict} | {counts} | {margin} |")
 }
 
-/// The verdict about two runs.
+/// Returns the worse of two verdicts.
 fn worse(one: Verdict, other: Verdict) -> Verdict {
     let rank = |verdict: &Verdict| match verdict {
         Verdict::Pass => 0,
@@ -148,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_workload_meets_every_nemesis_alone_and_some_together() {
+    fn every_workload_is_paired_with_every_nemesis_and_combination() {
         let only = |names: &[&str]| pairs(&names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>());
         let mut impossible = vec![
             ("expiry", Nemesis::ClockRate),
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_run_counts() {
+    fn the_worst_verdict_wins() {
         assert_eq!(worse(Verdict::Pass, Verdict::Rejected), Verdict::Rejected);
         assert_eq!(worse(Verdict::Fail, Verdict::Unknown), Verdict::Fail);
         assert_eq!(worse(Verdict::Pass, Verdict::Pass), Verdict::Pass);

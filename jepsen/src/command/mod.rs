@@ -15,16 +15,16 @@ use std::process::ExitCode;
 
 use portcullis_jepsen::verdict::{Judgement, Verdict};
 
-/// The exit status of what neither passed nor failed.
+/// The exit status of a run that neither passed nor failed.
 const UNDECIDED: u8 = 2;
 
-/// Prints a judgement, and returns the exit status that goes with it.
+/// Prints a judgement and returns its exit status.
 fn tell(judgement: &Judgement) -> ExitCode {
     output::line(judgement);
     exit_status(judgement.verdict)
 }
 
-/// The exit status that goes with a verdict.
+/// Returns the exit status for a verdict.
 fn exit_status(verdict: Verdict) -> ExitCode {
     match verdict {
         Verdict::Pass => ExitCode::SUCCESS,

@@ -18,57 +18,57 @@ use super::output::line;
 
 #[derive(Debug, Args)]
 pub(crate) struct Flags {
-    /// The rules to break; all if none is named
+    /// The mutants to test; defaults to all
     #[arg(long, value_delimiter = ',', value_parser = known)]
     only: Vec<Mutant>,
-    /// How many runs, or clusters that play a scene, it may take until a broken rule is noticed
+    /// The maximum number of runs or scenario attempts to detect a mutant
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     runs: u64,
-    /// What clients do, in place of what is meant for a rule
+    /// The workload, overriding the mutant's default
     #[arg(long, value_parser = super::run::known)]
     workload: Option<Kind>,
-    /// The seed of the first run; each further one has the next
+    /// The seed of the first run, incremented for each further run
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// How long faults happen in a run, in seconds
+    /// The duration of each run's fault phase, in seconds
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(5..=3_600))]
     time: u64,
-    /// How many nodes
+    /// The number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(3..=9))]
     nodes: u64,
-    /// The folder for the runs; it has to be empty
+    /// The output directory; it must be empty
     #[arg(long)]
     dir: PathBuf,
-    /// The binary `portcullis`, built with the feature `planted-faults`; else that of `PORTCULLIS_BIN`
+    /// The `portcullis` binary, built with the feature `planted-faults`; defaults to `PORTCULLIS_BIN`
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// Break nothing: a sound build must not be noticed by the same runs and scenes
+    /// Enable no mutant: the same runs and scenarios must then detect nothing
     #[arg(long)]
     sound: bool,
-    /// Play a scene in this process
+    /// Run one scenario in this process
     #[arg(long, hide = true, value_parser = scene)]
     scene: Option<Scene>,
 }
 
-/// How a rule was noticed.
+/// How a mutant was detected.
 struct Noticed {
     runs: u64,
     took: Duration,
     what: String,
 }
 
-/// What a scene says of something that is wrong.
+/// The prefix with which a scenario reports a violation.
 const WRONG: &str = "WRONG: ";
-/// What happened in a scene, in its folder.
+/// The file in a scenario's directory that holds its output.
 const SCENE: &str = "scene.txt";
 
 fn known(text: &str) -> Result<Mutant, String> {
     let found = ALL.iter().find(|mutant| mutant.name == text).copied();
-    found.ok_or_else(|| "no such rule: see `jepsen list`".to_owned())
+    found.ok_or_else(|| "no such mutant: see `jepsen list`".to_owned())
 }
 
 fn scene(text: &str) -> Result<Scene, String> {
-    Scene::ALL.into_iter().find(|scene| scene.name() == text).ok_or_else(|| "no such scene".to_owned())
+    Scene::ALL.into_iter().find(|scene| scene.name() == text).ok_or_else(|| "no such scenario".to_owned())
 }
 
 pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
@@ -85,15 +85,15 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
             line(format_args!("{:<10} {runs:>4} {:>7.1}  {what}", mutant.name, took.as_secs_f64()));
         } else {
             missed += 1;
-            line(format_args!("{:<10} {:>4} {:>7}  NOT NOTICED: {}", mutant.name, flags.runs, "", mutant.what));
+            line(format_args!("{:<10} {:>4} {:>7}  NOT DETECTED: {}", mutant.name, flags.runs, "", mutant.what));
         }
     }
-    line(format_args!("{} of {} were noticed", chosen.len() - missed, chosen.len()));
+    line(format_args!("{} of {} were detected", chosen.len() - missed, chosen.len()));
     let expected = if flags.sound { chosen.len() } else { 0 };
     Ok(if missed == expected { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Runs until the rule that is broken is noticed.
+/// Repeats runs or scenarios until the mutant is detected or the attempts are used up.
 fn hunt(flags: &Flags, binary: &Path, mutant: &Mutant) -> anyhow::Result<Option<Noticed>> {
     let began = Instant::now();
     let told = (!flags.sound).then(|| mutant.told());
@@ -130,7 +130,7 @@ fn in_runs(
     Ok(None)
 }
 
-/// Has a scene played by processes of their own, since a process moves between namespaces before it has threads.
+/// Runs a scenario in child processes, because a process must switch namespaces before it starts threads.
 fn in_scene(
     flags: &Flags,
     binary: &Path,
@@ -148,7 +148,7 @@ fn in_scene(
         };
         let output = command.stdin(Stdio::null()).output()?;
         let (said, failed) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        anyhow::ensure!(output.status.success(), "the scene of `{}` did not end: {}", mutant.name, failed.trim());
+        anyhow::ensure!(output.status.success(), "the scenario for `{}` did not finish: {}", mutant.name, failed.trim());
         std::fs::write(folder.join(SCENE), &*said)?;
         if let Some(wrong) = said.lines().find_map(|line| line.strip_prefix(WRONG)) {
             return Ok(Some((run, wrong.to_owned())));
@@ -157,7 +157,7 @@ fn in_scene(
     Ok(None)
 }
 
-/// Plays a scene here. What it sees that is wrong is its last line.
+/// Runs a scenario in this process and prints any violation as the last line.
 fn play(flags: &Flags, binary: &Path, scene: Scene) -> anyhow::Result<ExitCode> {
     let folder = flags.dir.canonicalize()?;
     let (network, _) = Network::make(Wanted::Namespaces, scene.wires(), scene.nodes(), Mark::own()?)?;

@@ -1,9 +1,9 @@
-//! What commands print.
+//! Command output.
 
 use std::fmt::Display;
 use std::io::{self, Write};
 
-/// Prints a line. A reader that wants no more, such as `head`, is no reason to complain, nor to leave anything undone.
+/// Prints a line. A closed pipe, as with `head`, is neither reported nor allowed to interrupt the command.
 pub(super) fn line(text: impl Display) {
     if let Err(error) = writeln!(io::stdout(), "{text}")
         && error.kind() != io::ErrorKind::BrokenPipe

@@ -10,7 +10,7 @@ use super::{output, tell};
 
 #[derive(Debug, Args)]
 pub(crate) struct Flags {
-    /// The folder of a run
+    /// The directory of a run
     dir: PathBuf,
 }
 

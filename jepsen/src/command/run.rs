@@ -18,45 +18,46 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::{foreign, output, tell};
 
-/// What a process ends with that Ctrl-C ended.
+/// The exit status after Ctrl-C.
 const INTERRUPTED: u8 = 130;
 
 #[derive(Debug, Args)]
 pub(crate) struct Flags {
-    /// What clients do: see `jepsen list`
+    /// The workload: see `jepsen list`
     #[arg(long, default_value = revocation::NAME, value_parser = known)]
     pub(super) workload: Kind,
-    /// Who makes faults, as `jepsen list` names them, or `none`
+    /// The nemeses, as named by `jepsen list`, or `none`
     #[arg(long, default_value = "partition,kill", value_delimiter = ',')]
     nemesis: Vec<Asked>,
-    /// How many nodes
+    /// The number of nodes
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=9))]
     nodes: u64,
-    /// How long faults happen, in seconds
+    /// The duration of the fault phase, in seconds
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub(super) time: u64,
-    /// The seed of the schedule of faults
+    /// The seed of the fault schedule
     #[arg(long, default_value_t = 1)]
     pub(super) seed: u64,
-    /// How many clients
+    /// The number of clients
     #[arg(long, default_value_t = 24, value_parser = clap::value_parser!(u32).range(3..=1_000))]
     pub(super) clients: u32,
-    /// How many calls of a hundred write; as the workload has it, unless given
+    /// The percentage of calls that write; the default depends on the workload
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=90))]
     pub(super) writes: Option<u8>,
-    /// How many revocations, or other writes, have to be acknowledged for the run to prove anything
+    /// The minimum number of acknowledged revocations, or other writes, for the run to be conclusive
     #[arg(long, default_value_t = 30)]
     pub(super) revokes_min: u64,
-    /// The folder for the history, the logs and the page; it has to be empty
+    /// The output directory for the history, logs and report; it must be empty
     #[arg(long)]
     pub(super) dir: PathBuf,
-    /// The binary `portcullis`; else that of `PORTCULLIS_BIN`, else the one beside this program
+    /// The `portcullis` binary; defaults to `PORTCULLIS_BIN`, then to the one next to this program
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// An older binary that nodes begin as; each that starts again is upgraded, and the rest in turn at the end
+    /// An older binary to start the nodes with; each node is upgraded when it restarts, and the rest one by one at the
+    /// end
     #[arg(long, value_name = "BINARY", value_parser = older, conflicts_with = "address")]
     upgrade_from: Option<PathBuf>,
-    /// How nodes are joined
+    /// The network between nodes
     #[arg(long, value_enum, default_value = "any")]
     network: Joined,
     #[command(flatten)]
@@ -100,11 +101,11 @@ impl FromStr for Asked {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Joined {
-    /// By namespaces where they work, else by loopback
+    /// Namespaces if they work, else loopback
     Any,
-    /// By namespaces, or not at all
+    /// Namespaces, with no fallback
     Namespaces,
-    /// By loopback: only processes can be tormented
+    /// Loopback, which supports no network faults
     Loopback,
 }
 
@@ -114,12 +115,12 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
     }
     let removed = leftovers::remove()?;
     if removed != leftovers::Removed::default() {
-        eprintln!("removed what a harness that died had left: {removed}");
+        eprintln!("removed the leftovers of a dead harness: {removed}");
     }
     let binary = binary::find(flags.binary.as_deref())?;
     anyhow::ensure!(
         flags.upgrade_from.as_ref() != Some(&binary),
-        "`{}` is what nodes are upgraded to: name an older build with --upgrade-from",
+        "`{}` is the upgrade target: name an older build with --upgrade-from",
         binary.display()
     );
     make_folder(&flags.dir)?;
@@ -132,7 +133,7 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
     let mark = Mark::own()?;
     let wires = if flags.nemesis.iter().copied().any(Asked::needs_switch) { Wires::Switch } else { Wires::Kernel };
     let joined = Network::make(wanted, wires, flags.nodes, mark);
-    // Without a switch everything else still works, and who needs it is skipped.
+    // Everything else works without the switch. Nemeses that need it are skipped.
     let (network, lesser) = joined.or_else(|error| match wires {
         Wires::Switch => Network::make(wanted, Wires::Kernel, flags.nodes, mark),
         Wires::Kernel => Err(error),
@@ -157,13 +158,13 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
         upgrade_from: flags.upgrade_from.clone(),
         folder,
     };
-    // Before there is any other thread, since a thread is where the one was that started it.
+    // This must happen before any other thread starts, because a thread inherits its parent's namespace.
     network.enter()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(until_stopped(&plan, network))
 }
 
-/// Runs until the end, or until somebody ends it. Whichever way, the cluster is dropped, and with it its processes and
+/// Runs to completion or until interrupted. Either way the cluster is dropped, which removes its processes and
 /// namespaces.
 async fn until_stopped(plan: &Plan, network: Network) -> anyhow::Result<ExitCode> {
     let mut terminate = signal(SignalKind::terminate())?;
@@ -182,11 +183,11 @@ async fn until_stopped(plan: &Plan, network: Network) -> anyhow::Result<ExitCode
 }
 
 fn interrupted_run() -> ExitCode {
-    eprintln!("interrupted: the nodes and their namespaces are removed, the history up to here stays");
+    eprintln!("interrupted: removing the nodes and their namespaces, keeping the partial history");
     ExitCode::from(INTERRUPTED)
 }
 
-/// Who can act here, and who cannot, with the reason.
+/// Returns the nemeses that can run, and the skipped ones with their reasons.
 fn choose(workload: Kind, asked: &[Asked], lab: &Lab<'_>) -> (Vec<Nemesis>, Vec<String>) {
     let (mut acting, mut skipped) = (Vec::new(), Vec::new());
     for asked in asked {
@@ -208,19 +209,19 @@ fn obstacle(workload: Kind, nemesis: Nemesis, acting: &[Nemesis]) -> Option<Stri
     workload.obstacle(nemesis).map(str::to_owned).or_else(|| conflict(nemesis, acting))
 }
 
-/// What keeps somebody from acting beside those who act already, if anything does.
+/// Returns the reason why a nemesis conflicts with those already selected, if it does.
 fn conflict(nemesis: Nemesis, acting: &[Nemesis]) -> Option<String> {
     let shapes = |other: Nemesis| [Nemesis::Slow, Nemesis::Bandwidth].contains(&other);
     let clashes =
         |other: &&Nemesis| (nemesis == Nemesis::Wan && shapes(**other)) || (**other == Nemesis::Wan && shapes(nemesis));
     if let Some(first) = acting.iter().find(clashes) {
-        return Some(format!("it would undo the link settings of `{}`, which acts in this run", first.name()));
+        return Some(format!("it would undo the link settings of `{}`, which is part of this run", first.name()));
     }
     let [wall, all] = [Facility::WallClocks, Facility::Clocks];
     let other = if nemesis.needs().contains(&wall) { all } else { wall };
     let moves = |nemesis: &Nemesis| nemesis.needs().iter().any(|need| [wall, all].contains(need));
     let first = acting.iter().find(|acting| moves(&nemesis) && acting.needs().contains(&other))?;
-    Some(format!("a run moves either wall clocks or all clocks, and `{}` acts in this one", first.name()))
+    Some(format!("a run shifts either wall clocks or all clocks, and `{}` is part of this run", first.name()))
 }
 
 #[cfg(test)]
@@ -228,18 +229,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn on_loopback_only_processes_are_tormented() {
+    fn network_faults_are_skipped_on_loopback() {
         let (network, lesser) = Network::make(Wanted::Loopback, Wires::Kernel, 3, Mark::own().unwrap()).unwrap();
         let folder = tempfile::tempdir().unwrap();
         let lab = Lab::new(&network, lesser.as_deref(), Mark::own().unwrap(), folder.path(), None);
         let asked = [Nemesis::Partition, Nemesis::Kill, Nemesis::Pause, Nemesis::Restart, Nemesis::Loss];
         let (acting, skipped) = choose(revocation::KIND, &asked.map(Asked::Somebody), &lab);
         assert_eq!(acting, [Nemesis::Kill, Nemesis::Pause, Nemesis::Restart]);
-        assert_eq!(skipped, ["partition: loopback was asked for", "loss: loopback was asked for"]);
+        assert_eq!(skipped, ["partition: loopback was requested", "loss: loopback was requested"]);
     }
 
     #[test]
-    fn what_a_workload_cannot_tell_is_no_run() {
+    fn a_nemesis_that_the_workload_cannot_check_is_skipped() {
         let obstacle = |workload, nemesis| obstacle(workload, nemesis, &[]).is_some();
         assert!(obstacle(workload::expiry::KIND, Nemesis::ClockRate));
         assert!(!obstacle(workload::expiry::KIND, Nemesis::Clock) && !obstacle(revocation::KIND, Nemesis::ClockRate));

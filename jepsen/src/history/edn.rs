@@ -1,11 +1,12 @@
-//! Histories as Jepsen writes them, so that Knossos and Elle can judge them too.
+//! Export of histories in Jepsen's EDN format, so that Knossos and Elle can check them too.
 //!
-//! Each key is a register of its own, as `jepsen.independent` has it: `:value [key value]`, the value `true` where the
-//! answer is an allow. It begins as `false`. A process of Jepsen does one thing at a time and ends with an operation of
-//! unknown outcome, so operations are given process numbers anew here: the lowest that is free.
+//! Each key is a separate register, as in `jepsen.independent`: `:value [key value]`, where the value is `true` for an
+//! allow and is initially `false`. A Jepsen process runs one operation at a time and ends after an unknown outcome, so
+//! each operation is reassigned to the lowest free process number.
 //!
-//! A call in the words of another workload has these words as its `:f` and `:value`, and the answer as its value once there is
-//! one. A text that begins a list is a keyword, so that what `append` asks is what Elle expects: `[[:append 1 2] [:r 3 nil]]`.
+//! A workload-specific call keeps its own `:f` and `:value`, and its completion carries the response as the value. A
+//! string at the start of a list becomes a keyword, so that `append` transactions have the form that Elle expects:
+//! `[[:append 1 2] [:r 3 nil]]`.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -14,15 +15,15 @@ use serde_json::Value;
 
 use super::{Action, Answer, Came, Event, History, Operation, Outcome};
 
-/// A line, and what decides about its place.
+/// An output line and its sort key.
 struct Line {
     at_us: u64,
-    /// At the same time whatever begins comes before whatever ends, so that nothing looks ordered that may not be.
+    /// At equal times, invocations sort before completions, so that no false order is implied.
     ends: bool,
     text: String,
 }
 
-/// A call of one kind or the other.
+/// An operation or an event.
 enum Either<'a> {
     Operation(&'a Operation),
     Event(&'a Event),
@@ -59,7 +60,8 @@ pub fn write(out: &mut impl Write, history: &History) -> io::Result<()> {
     calls.sort_by_key(Either::invoked_us);
     let (mut free, mut next, mut busy) = (BTreeSet::new(), 0_u64, BTreeSet::new());
     for call in &calls {
-        // INVARIANT: calls come in the order of their invocations, so what has ended before stays ended.
+        // INVARIANT: calls are sorted by invocation time, so a process that is free for one call is free for all later
+        // ones.
         while let Some((until_us, process)) =
             busy.first().copied().filter(|(until_us, _)| *until_us < call.invoked_us())
         {
@@ -86,7 +88,7 @@ pub fn write(out: &mut impl Write, history: &History) -> io::Result<()> {
     Ok(())
 }
 
-/// The line of the call, and that of its end.
+/// Returns the invocation and completion lines of an operation.
 fn both(operation: &Operation, process: u64) -> [Line; 2] {
     let Operation { key, node, way, action, .. } = operation;
     let (f, asked) = match action {
@@ -110,7 +112,7 @@ fn both(operation: &Operation, process: u64) -> [Line; 2] {
     ]
 }
 
-/// The same for a call in the words of its workload.
+/// Returns the invocation and completion lines of a workload-specific call.
 fn both_of(event: &Event, process: u64) -> [Line; 2] {
     let Event { node, f, value, .. } = event;
     let line = |kind: &str, value: &Value, error: &str| {
@@ -128,7 +130,7 @@ fn both_of(event: &Event, process: u64) -> [Line; 2] {
     ]
 }
 
-/// A value in EDN.
+/// Formats a value as EDN.
 fn edn(value: &Value) -> String {
     match value {
         Value::Null => "nil".to_owned(),
@@ -156,7 +158,7 @@ fn nemesis(at_us: u64, f: &str, what: &str) -> Line {
     Line { at_us, ends: false, text }
 }
 
-/// A text of EDN: that of JSON, but for control characters, which none of ours has.
+/// Quotes a string as EDN, replacing any control characters with spaces.
 fn quoted(text: &str) -> String {
     let escaped: String = text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).collect();
     format!("\"{}\"", escaped.replace('\\', "\\\\").replace('"', "\\\""))
@@ -175,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn the_notation_is_that_of_jepsen() {
+    fn the_output_is_in_jepsen_notation() {
         let mut history =
             history([done(Action::Grant, 1, 3, 10), check(Answer::Allow, 4, 5, 10), fail(Action::Revoke, 6, 7)]);
         let strike = Strike {
@@ -218,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_elle_judges_is_written_as_elle_expects() {
+    fn transactions_are_written_as_elle_expects() {
         let mut history = history([]);
         history.events.push(Event {
             client: 1,
@@ -238,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn what_begins_and_ends_at_the_same_time_is_concurrent() {
+    fn an_invocation_and_a_completion_at_the_same_time_are_concurrent() {
         let lines = written(&history([done(Action::Grant, 1, 3, 10), check(Answer::Deny, 3, 4, 9)]));
         assert!(lines[1].contains(":invoke") && lines[2].contains(":ok"));
         assert!(lines[1].contains(":process 1"), "{lines:?}");

@@ -1,7 +1,8 @@
-//! A call in the words of its workload.
+//! Workload-specific calls.
 //!
-//! What is asked and what is answered are types of the workload; in the history they are values with a name, so a new workload
-//! changes neither the format nor what reads it. Whoever judges takes them back into its types, once, by [`History::told`].
+//! Each workload defines its own request and response types. The history stores them as named JSON values, so a new
+//! workload changes neither the format nor its readers. A checker parses them back into those types once, with
+//! [`History::told`].
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -9,79 +10,79 @@ use serde_json::{Value, json};
 
 use super::History;
 
-/// A call of a client, as the history has it.
+/// A client's call, as stored in the history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     /// The client.
     pub client: u32,
     /// The node that was called.
     pub node: u64,
-    /// What was asked, by its name.
+    /// The name of the request.
     pub f: String,
-    /// What it is about.
+    /// The request's arguments.
     #[serde(default, skip_serializing_if = "Value::is_null")]
     pub value: Value,
-    /// Whether it changes anything.
+    /// Whether it is a write.
     pub writes: bool,
-    /// When.
+    /// The invocation time.
     pub invoked_us: u64,
-    /// When the client heard of the outcome, or gave up.
+    /// When the client received the outcome or gave up.
     pub completed_us: u64,
-    /// What came of it.
+    /// The outcome.
     #[serde(flatten)]
     pub came: Came,
 }
 
-/// What came of a call.
+/// The outcome of a call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "outcome", rename_all = "snake_case")]
 pub enum Came {
-    /// It was carried out, or answered.
+    /// It succeeded.
     Ok {
-        /// The answer, if there is more to say than that.
+        /// The response, if it has any content.
         #[serde(default, skip_serializing_if = "Value::is_null")]
         answer: Value,
-        /// Where in the log: of a write, where it took place; of a read, where its answer was true.
+        /// The revision at which a write was applied or a read was served.
         revision: u64,
     },
-    /// It did not take place, and never will.
+    /// It did not take effect and never will.
     Fail {
-        /// The documented reason, or empty.
+        /// The documented error reason, or empty.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         reason: String,
-        /// What the node, or the client library, said.
+        /// The error from the node or the client library.
         error: String,
     },
-    /// It may have taken place, may do so later, or may never.
+    /// It may have taken effect, may do so later, or may never.
     Unknown {
-        /// What the node, or the client library, said.
+        /// The error from the node or the client library.
         error: String,
     },
 }
 
-/// What is asked, as a workload has it: an enum with a tag `f` and a content `value`.
+/// A workload's request type: an enum with the serde tag `f` and content `value`.
 pub trait Deed: Serialize + DeserializeOwned {
-    /// What is answered.
+    /// The response type.
     type Answer: Serialize + DeserializeOwned;
 
-    /// Whether it changes anything.
+    /// Returns whether this is a write.
     fn writes(&self) -> bool;
 }
 
-/// A call of a client, in the types of its workload.
+/// A client's call, parsed into its workload's types.
 #[derive(Clone, Debug)]
 pub struct Told<'a, D: Deed> {
-    /// What was asked.
+    /// The request.
     pub deed: D,
-    /// The answer, if there was one.
+    /// The response, if the call succeeded.
     pub answer: Option<D::Answer>,
-    /// The call as the history has it, with its times.
+    /// The stored call, with its times.
     pub event: &'a Event,
 }
 
-/// Why a call makes no sense to a judge.
+/// A call that cannot be parsed into the workload's types.
 #[derive(Debug, thiserror::Error)]
-#[error("the call of client {client} that was invoked at {invoked_us} us is none of this workload")]
+#[error("the call that client {client} invoked at {invoked_us} us does not belong to this workload")]
 pub struct Foreign {
     client: u32,
     invoked_us: u64,
@@ -90,7 +91,7 @@ pub struct Foreign {
 }
 
 impl History {
-    /// The calls in the types of a workload, in the order of their invocations.
+    /// Parses the calls into a workload's types, in invocation order.
     pub fn told<D: Deed>(&self) -> Result<Vec<Told<'_, D>>, Foreign> {
         self.events.iter().map(Event::told).collect()
     }
@@ -109,7 +110,7 @@ impl Event {
         Ok(Told { deed, answer, event: self })
     }
 
-    /// When it had taken effect at the latest, if it ever does.
+    /// Returns the latest time at which the call can take effect.
     pub fn until_us(&self) -> u64 {
         match self.came {
             Came::Ok { .. } | Came::Fail { .. } => self.completed_us,
@@ -117,7 +118,7 @@ impl Event {
         }
     }
 
-    /// The revision, if there was an answer.
+    /// Returns the revision, if the call succeeded.
     pub fn revision(&self) -> Option<u64> {
         match self.came {
             Came::Ok { revision, .. } => Some(revision),
@@ -125,21 +126,21 @@ impl Event {
         }
     }
 
-    /// Whether it was answered.
+    /// Returns whether the call succeeded.
     pub fn is_ok(&self) -> bool {
         self.revision().is_some()
     }
 
-    /// Whether it took place, or may have.
+    /// Returns whether the call took effect or may have.
     pub fn may_have_happened(&self) -> bool {
         !matches!(self.came, Came::Fail { .. })
     }
 }
 
-/// The name and the content of what is asked.
+/// Splits a request into its name and arguments.
 pub(crate) fn parts(deed: &impl Deed) -> (String, Value) {
-    let asked = serde_json::to_value(deed).expect("INVARIANT: what a workload asks is a value with a name");
-    let Value::Object(mut asked) = asked else { unreachable!("INVARIANT: what a workload asks has a tag") };
+    let asked = serde_json::to_value(deed).expect("INVARIANT: a workload request serializes to JSON");
+    let Value::Object(mut asked) = asked else { unreachable!("INVARIANT: a workload request has a tag") };
     let Some(Value::String(name)) = asked.remove("f") else { unreachable!("INVARIANT: the tag is called f") };
     (name, asked.remove("value").unwrap_or_default())
 }
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_workload_asks_comes_back_in_its_types() {
+    fn workload_calls_are_parsed_back_into_their_types() {
         let mut history = history([]);
         history.events = vec![
             event(&Ask::Put { key: 9 }, Came::Ok { answer: Value::Null, revision: 5 }),

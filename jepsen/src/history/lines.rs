@@ -1,4 +1,4 @@
-//! Histories as JSON lines: one record a line, written as it happens, so that what a broken-off run leaves can be read.
+//! Histories as JSON lines. Each record is written as it occurs, so that the history of an aborted run is readable.
 
 use std::io::{self, BufRead, Write};
 
@@ -10,28 +10,28 @@ pub enum ReadError {
     /// The file cannot be read.
     #[error("the history cannot be read")]
     Io(#[from] io::Error),
-    /// A line is no record.
-    #[error("line {line} is no record of a history")]
+    /// A line is not a valid record.
+    #[error("line {line} is not a valid history record")]
     Line {
-        /// Which, from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// Why not.
+        /// The parse error.
         #[source]
         source: serde_json::Error,
     },
-    /// There is no run.
-    #[error("the first line does not say what was run")]
+    /// The first record is not a run record.
+    #[error("the first line is not a run record")]
     NoRun,
     /// A second run begins.
     #[error("line {line} begins a second run")]
     SecondRun {
-        /// Which, from 1.
+        /// The line number, starting at 1.
         line: usize,
     },
-    /// The format is another.
+    /// The format version is not supported.
     #[error("the history has format {found}, and this program reads {FORMAT_MIN} to {FORMAT}")]
     Format {
-        /// Which.
+        /// The version found.
         found: u32,
     },
 }
@@ -42,7 +42,7 @@ pub fn write_line(out: &mut impl Write, record: &Record) -> io::Result<()> {
     out.write_all(b"\n")
 }
 
-/// Reads a history. A last line without an end is what a harness that died left of it, and is ignored.
+/// Reads a history. An unterminated last line, left by a harness that died, is ignored.
 pub fn read(mut lines: impl BufRead) -> Result<History, ReadError> {
     let mut history: Option<History> = None;
     let mut text = String::new();
@@ -71,7 +71,7 @@ pub fn read(mut lines: impl BufRead) -> Result<History, ReadError> {
 
 fn add(history: &mut History, record: Record) {
     match record {
-        Record::Run(_) => unreachable!("INVARIANT: the caller has taken the run"),
+        Record::Run(_) => unreachable!("INVARIANT: the caller handles run records"),
         Record::Operation(operation) => history.operations.push(operation),
         Record::Event(event) => history.events.push(event),
         Record::Strike(strike) => history.strikes.push(strike),
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read() {
+    fn records_round_trip() {
         let read = read(text(&records()).as_bytes()).unwrap();
         let expected = history(records().into_iter().filter_map(|record| match record {
             Record::Operation(operation) => Some(operation),
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_dead_harness_left_is_read_up_to_its_last_whole_line() {
+    fn a_truncated_history_is_read_up_to_its_last_complete_line() {
         let whole = text(&records());
         let torn = read(&whole.as_bytes()[..whole.len() - 5]).unwrap();
         assert!(!torn.phases.contains_key(&Phase::End));
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_history_is_refused() {
+    fn an_invalid_history_is_rejected() {
         let text = text(&records());
         assert!(matches!(read(&b""[..]), Err(ReadError::NoRun)));
         assert!(matches!(

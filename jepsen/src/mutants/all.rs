@@ -1,51 +1,51 @@
-//! Every rule that is broken, and where that shows.
+//! The list of mutants and how each is detected.
 
 use super::scene::Scene;
 use super::{Hunt, Mutant, Runs};
 use crate::schedule::Nemesis;
 
-/// All of them.
+/// All mutants.
 pub const ALL: &[Mutant] = &[
     Mutant {
         name: "fence",
         fault: "NoFence",
-        what: "a new leader does not wait for the leases of the one before",
+        what: "a new leader does not wait for the previous leader's leases to expire",
         hunt: runs("revocation", PARTITION),
     },
     Mutant {
         name: "proof",
         fault: "GrantWithoutProof",
-        what: "a leader grants leases without a proof that it still leads",
+        what: "a leader grants leases without confirming its leadership",
         hunt: runs("revocation", PARTITION),
     },
     Mutant {
         name: "sessions",
         fault: "NoSessions",
-        what: "a write is acknowledged before every holder of a lease has registered it",
+        what: "a write is acknowledged before every lease holder has registered it",
         hunt: runs("revocation", PARTITION),
     },
     Mutant {
         name: "renewal",
         fault: "SessionNotProlonged",
-        what: "a renewal prolongs the lease of its holder, and not what the leader waits for",
+        what: "a renewal extends the holder's lease but not the leader's session for it",
         hunt: runs("revocation", PARTITION),
     },
     Mutant {
         name: "expiry",
         fault: "NoExpiry",
-        what: "a holder goes on when its lease has run out",
+        what: "a holder keeps serving after its lease has expired",
         hunt: runs("revocation", PARTITION),
     },
     Mutant {
         name: "wait",
         fault: "NoWait",
-        what: "a read does not wait for entries that may change its answer",
+        what: "a read does not wait for entries that may change its result",
         hunt: runs("revocation", PARTITION),
     },
     Mutant {
         name: "registered",
         fault: "WaitForVisible",
-        what: "a read waits for what its node knows to be visible, in place of what is registered",
+        what: "a read waits for the entries that its node knows to be visible, instead of those registered",
         hunt: runs("revocation", PARTITION),
     },
     Mutant {
@@ -63,19 +63,19 @@ pub const ALL: &[Mutant] = &[
     Mutant {
         name: "publish",
         fault: "PublishAtApplied",
-        what: "what is committed is shown before it is visible",
+        what: "a committed entry is published before it is visible",
         hunt: runs("revocation", PARTITION),
     },
     Mutant {
         name: "pending",
         fault: "PendingAboveApplied",
-        what: "what is committed is not pending any more, visible or not",
+        what: "a committed entry stops being pending even if it is not visible",
         hunt: runs("revocation", PARTITION),
     },
     Mutant {
         name: "filter",
         fault: "FilterByTaker",
-        what: "which grants a revocation by filter matches is said by the node that takes it",
+        what: "the node that receives a revocation by filter decides which grants it matches",
         hunt: runs("revocation", PARTITION),
     },
     Mutant {
@@ -87,79 +87,79 @@ pub const ALL: &[Mutant] = &[
     Mutant {
         name: "watch",
         fault: "WatchSkipsFailover",
-        what: "a watcher is not told what comes right behind the first entry of a new leader",
+        what: "a watch skips the change directly after a new leader's first entry",
         hunt: runs("watch", &[Nemesis::Kill]),
     },
     Mutant {
         name: "retry",
         fault: "RetryWithoutKey",
-        what: "a node tries a write again without its idempotency key",
+        what: "a node retries a write without its idempotency key",
         hunt: runs("retry", &[Nemesis::Partition, Nemesis::Kill]),
     },
     Mutant {
         name: "sync",
         fault: "AckBeforeSync",
-        what: "the log says that something is on disk, and writes it 200 ms later",
+        what: "the log reports an entry as durable 200 ms before writing it",
         hunt: runs("revocation", &[Nemesis::Power, Nemesis::Kill]),
     },
     Mutant {
         name: "wall-clock",
         fault: "LeaseByWallClock",
-        what: "a lease runs out by the wall clock of its holder alone",
+        what: "lease expiry depends only on the holder's wall clock",
         hunt: runs("revocation", &[Nemesis::ClockFar, Nemesis::Partition]),
     },
     Mutant {
         name: "emission",
         fault: "EmitTouched",
-        what: "an answer leaves without another look, whatever touches it",
+        what: "a response is sent without revalidation, even if a write affects it",
         hunt: Hunt::Scene(Scene::Frozen),
     },
     Mutant {
         name: "restart",
         fault: "ServeAboveVisible",
-        what: "a node that has started serves what is in its log, visible or not",
+        what: "a restarted node serves entries in its log that are not visible",
         hunt: Hunt::Scene(Scene::Restarted),
     },
     Mutant {
         name: "snapshot",
         fault: "SnapshotAboveVisible",
-        what: "a snapshot holds what is not visible, and makes it so",
+        what: "a snapshot includes entries that are not visible, and makes them visible",
         hunt: Hunt::Scene(Scene::Restarted),
     },
     Mutant {
         name: "outcome",
         fault: "OutcomeBeforeVisible",
-        what: "what came of a call is told to who repeats it before it is visible",
+        what: "a retry gets the outcome of a write before the write is visible",
         hunt: Hunt::Scene(Scene::Retried),
     },
     Mutant {
         name: "memory",
         fault: "SnapshotForgetsOutcomes",
-        what: "a node that is sent a snapshot forgets which calls were made",
+        what: "a node that installs a snapshot loses its idempotency records",
         hunt: Hunt::Scene(Scene::LeftBehind),
     },
     Mutant {
         name: "recovery",
         fault: "RecoveryDropsRecords",
-        what: "a damaged log is opened as far as it is whole",
+        what: "a corrupted log is opened up to the corruption",
         hunt: Hunt::Scene(Scene::Damaged),
     },
     Mutant {
         name: "leaf",
         fault: "LeafOutsideBatch",
-        what: "the leaf of a change is written with the next change, and not in its own batch",
+        what: "a change's leaf is written with the next change instead of in its own batch",
         hunt: runs("audit", &[Nemesis::Kill]),
     },
     Mutant {
         name: "read-index",
         fault: "ReadIndexOfRaft",
-        what: "the leader's word is openraft's read index, and entries are sent as a stream",
+        what: "leadership is confirmed by openraft's read index, and entries are streamed",
         hunt: Hunt::Scene(Scene::Stalled),
     },
     Mutant {
         name: "lease-read",
         fault: "LeaseReadOfRaft",
-        what: "the leader's word is openraft's lease, and a node that has started votes at once",
+        what: "leadership is confirmed by openraft's lease, and a restarted node votes immediately",
         hunt: Hunt::Scene(Scene::Forgetful),
     },
     Mutant {
@@ -171,37 +171,37 @@ pub const ALL: &[Mutant] = &[
     Mutant {
         name: "receipt",
         fault: "LeaseFromReceipt",
-        what: "a holder counts its lease from when the grant came in",
+        what: "a holder measures its lease from the receipt of the grant",
         hunt: Hunt::Scene(Scene::LateGrant),
     },
     Mutant {
         name: "index",
         fault: "BarrierByIndex",
-        what: "a lease is used when the log has an entry at the index of its barrier, of whichever term",
+        what: "a lease is used once the log has an entry of any term at the barrier's index",
         hunt: Hunt::Scene(Scene::Overwritten),
     },
     Mutant {
         name: "of-epoch",
         fault: "RegisteredByIndex",
-        what: "what a holder has registered is compared by its index, of whichever term",
+        what: "a holder's registered position is compared by index, ignoring the term",
         hunt: Hunt::Scene(Scene::Overwritten),
     },
     Mutant {
         name: "lapse",
         fault: "LapsedKeepsBarrier",
-        what: "a lease that is renewed after it had run out keeps its old barrier",
+        what: "a lease that is renewed after it expired keeps its old barrier",
         hunt: Hunt::Runs(Runs { workload: "revocation", nemeses: PARTITION, gates: false }),
     },
     Mutant {
         name: "removed",
         fault: "RemovedSessionEnds",
-        what: "who is taken off the roster is not waited for any more",
+        what: "the leader stops waiting for a node that is removed from the roster",
         hunt: runs("revocation", &[Nemesis::Leases, Nemesis::Partition]),
     },
     Mutant {
         name: "local-clock",
         fault: "GrantEndsByLocalClock",
-        what: "a grant has ended when the node's own wall clock says so, whether that is visible or not",
+        what: "a grant expires by the node's own wall clock, even if the expiry is not visible",
         hunt: runs("expiry", &[Nemesis::ClockFar]),
     },
 ];

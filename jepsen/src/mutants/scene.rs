@@ -1,6 +1,6 @@
-//! Scenes: situations in which a broken rule matters and that runs seldom come upon, played by real nodes.
+//! Scripted scenarios on real nodes, for mutants that matter only in situations that randomized runs rarely reach.
 //!
-//! A scene says what it sees that must not be: on sound nodes it sees nothing, however often it is played.
+//! A scenario reports any violation that it observes. With correct nodes it never reports one.
 
 mod damaged;
 mod forgetful;
@@ -23,33 +23,33 @@ use crate::cluster::rig::Rig;
 
 use super::stage::{Access, Stage};
 
-/// A situation.
+/// A scripted scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scene {
-    /// A holder is frozen while it answers, until what it says no longer holds.
+    /// A lease holder is frozen while responding, until its decisions are stale.
     Frozen,
-    /// A node starts again while a holder that is cut off keeps an entry from being visible.
+    /// A node restarts while a partitioned holder keeps an entry from becoming visible.
     Restarted,
-    /// A revocation that is held up is sent again under the same key.
+    /// A blocked revocation is retried with the same idempotency key.
     Retried,
-    /// A node is away until it has to be sent a snapshot, and a call from before is sent again.
+    /// A node is partitioned until it needs a snapshot, and then an earlier call is retried.
     LeftBehind,
-    /// All lose power, and most have their logs damaged.
+    /// All nodes lose power, and a majority have corrupted logs.
     Damaged,
-    /// The leader is cut off, and all others start again.
+    /// The leader is partitioned, and all other nodes restart.
     Forgetful,
-    /// A write is taken in another region, and a node holds a lease only from after it was proposed on.
+    /// A write is received in another region, and a node acquires a lease only after the write was proposed.
     Listed,
-    /// Grants come in late at a node, which is then cut off.
+    /// Lease grants reach a node late, and it is then partitioned.
     LateGrant,
-    /// A node whose log goes on with entries that never were committed is granted a lease before they are cut off.
+    /// A node whose log ends with uncommitted entries is granted a lease before they are truncated.
     Overwritten,
-    /// Acknowledgements reach a leader only after another has taken its place.
+    /// Acknowledgements reach a leader only after it has been replaced.
     Stalled,
 }
 
 impl Scene {
-    /// All of them.
+    /// All scenarios.
     pub const ALL: [Self; 10] = [
         Self::Frozen,
         Self::Restarted,
@@ -63,7 +63,7 @@ impl Scene {
         Self::Stalled,
     ];
 
-    /// Its name.
+    /// Returns the scenario's name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Frozen => "frozen",
@@ -79,10 +79,10 @@ impl Scene {
         }
     }
 
-    /// How many nodes it takes.
+    /// Returns the number of nodes required.
     pub fn nodes(self) -> u64 {
         match self {
-            // Those who are outvoted are two.
+            // The minority must have two nodes.
             Self::Overwritten => 5,
             Self::Frozen
             | Self::Restarted
@@ -96,21 +96,21 @@ impl Scene {
         }
     }
 
-    /// What its nodes are joined by.
+    /// Returns how the nodes are attached to the bridge.
     pub fn wires(self) -> Wires {
         if self == Self::Stalled { Wires::Switch } else { Wires::Kernel }
     }
 
-    /// Whether leases are refused to who makes no progress, as they are by sound nodes.
+    /// Returns whether nodes that make no progress are refused leases, as in a normal build.
     pub fn has_gates(self) -> bool {
         self != Self::Overwritten
     }
 
-    /// How nodes are set up for it, by their environment.
+    /// Returns the environment variables that configure the nodes.
     pub fn environment(self) -> &'static [(&'static str, &'static str)] {
         match self {
             Self::LeftBehind => &[("PORTCULLIS_SNAPSHOT_EVERY", "20")],
-            // Elections take longer then, and starting a process does not.
+            // This lengthens elections relative to process startup.
             Self::Forgetful => &[("PORTCULLIS_WIDE_AREA", "true")],
             Self::Frozen
             | Self::Restarted
@@ -123,20 +123,20 @@ impl Scene {
         }
     }
 
-    /// How long leases last in it, if not by default: long enough for all of it to happen within one, or too short to matter.
+    /// Returns the lease length, if not the default: either long enough to span the scenario, or too short to matter.
     fn leases(self) -> Option<Duration> {
         match self {
             Self::Restarted | Self::Retried | Self::LateGrant => Some(Duration::from_secs(8)),
             Self::Forgetful => Some(Duration::from_millis(40)),
             Self::Stalled => Some(Duration::from_millis(400)),
-            // Clients take a node for dead that has been silent for longer.
+            // Clients consider a node dead if it is silent for longer.
             Self::Frozen => Some(Duration::from_millis(500)),
             Self::LeftBehind | Self::Damaged | Self::Listed | Self::Overwritten => None,
         }
     }
 
-    /// How often it is played with one cluster. Who holds up writes again and again gets its next lease later each time, and
-    /// what is damaged is not whole again.
+    /// Returns the number of repetitions per cluster. It is limited because a node that repeatedly blocks writes waits
+    /// longer for each new lease, and because corruption is permanent.
     fn times(self) -> u64 {
         match self {
             Self::Frozen | Self::Restarted | Self::Retried | Self::LeftBehind | Self::Forgetful | Self::Overwritten => {
@@ -146,7 +146,7 @@ impl Scene {
         }
     }
 
-    /// Plays it with one cluster, until something is wrong, and says what that is.
+    /// Repeats the scenario on one cluster and returns the first violation.
     pub async fn play(self, network: Network, binary: &Path, folder: &Path) -> anyhow::Result<Option<String>> {
         let regions = (self == Self::Listed).then_some(Facility::Regions);
         let rig = Rig::make(&regions.into_iter().collect(), Mark::own()?, folder)?;
@@ -156,7 +156,7 @@ impl Scene {
         }
         for time in 1..=self.times() {
             let access = Access(time);
-            stage.tell(&format!("scene {}, for the {time}. time", self.name()));
+            stage.tell(&format!("scenario {}, repetition {time}", self.name()));
             let wrong = match self {
                 Self::Frozen => frozen::play(&mut stage, access).await?,
                 Self::Restarted => restarted::play(&mut stage, access).await?,

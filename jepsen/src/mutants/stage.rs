@@ -1,4 +1,4 @@
-//! A cluster, and one access that is given and taken away: what scenes are played with.
+//! The fixture for scenarios: a cluster, and an access to grant and revoke.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -11,41 +11,41 @@ use crate::cluster::network::Network;
 use crate::cluster::rig::Rig;
 use crate::cluster::wait;
 
-/// How long anything may take that should happen by itself.
+/// The timeout for anything that the cluster should do on its own.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How long a write may take: longer than the longest lease here.
+/// The write timeout, which exceeds the longest lease in any scenario.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
-/// How often leases are renewed, at the least.
+/// The maximum lease renewal interval.
 const RENEWAL_MAX: Duration = Duration::from_millis(100);
-/// How long a look at a node may take.
+/// The timeout for one poll of a node.
 const LOOK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What a scene is played with.
+/// The fixture of a scenario.
 pub struct Stage {
     /// The nodes.
     pub cluster: Cluster,
-    /// The folder of the nodes.
+    /// The directory with the nodes' data and logs.
     pub folder: PathBuf,
     began: Instant,
 }
 
-/// One access, by its number.
+/// An access, identified by a number.
 #[derive(Clone, Copy, Debug)]
 pub struct Access(pub u64);
 
-/// Who does what.
+/// The roles of the nodes.
 #[derive(Clone, Copy, Debug)]
 pub struct Cast {
-    /// Leads.
+    /// The leader.
     pub leader: u64,
-    /// Follows, and holds a lease.
+    /// A follower that holds a lease.
     pub holder: u64,
-    /// Follows as well.
+    /// Another follower.
     pub other: u64,
 }
 
 impl Stage {
-    /// Starts so many nodes.
+    /// Starts a cluster with this many nodes.
     pub async fn set(network: Network, rig: Rig, nodes: u64, binary: &Path, folder: &Path) -> anyhow::Result<Self> {
         let cluster = Cluster::start(network, rig, Callers::Believed, nodes, binary, folder).await?;
         let stage = Self { cluster, folder: folder.to_path_buf(), began: Instant::now() };
@@ -55,22 +55,22 @@ impl Stage {
         Ok(stage)
     }
 
-    /// Says what happens, and when.
+    /// Prints a timestamped progress message.
     pub fn tell(&self, what: &str) {
         println!("{:>8.3} s  {what}", self.began.elapsed().as_secs_f64());
     }
 
-    /// A client of one node that is patient.
+    /// Returns a client for one node, with a long timeout.
     pub fn writer(&self, node: u64) -> anyhow::Result<Client> {
         self.cluster.client(node, WRITE_TIMEOUT)
     }
 
-    /// A client of one node that soon gives up.
+    /// Returns a client for one node, with a short timeout.
     pub fn looker(&self, node: u64) -> anyhow::Result<Client> {
         self.cluster.client(node, LOOK_TIMEOUT)
     }
 
-    /// Has leases last for so long, and waits until they do, and until nothing is left of longer ones.
+    /// Sets the lease length and waits until it applies and all longer leases have expired.
     pub async fn set_leases(&self, length: Duration) -> anyhow::Result<()> {
         let client = self.writer(1)?;
         let renewal = (length / 4).min(RENEWAL_MAX);
@@ -85,7 +85,7 @@ impl Stage {
         .await
     }
 
-    /// Waits until somebody leads and all hold leases, and says who is who.
+    /// Waits until there is a leader and all nodes hold leases, and returns the roles.
     pub async fn cast(&self) -> anyhow::Result<Cast> {
         let leader = wait::until("a leader, and a lease at each node", PATIENCE, async || {
             for node in self.cluster.ids() {
@@ -102,7 +102,7 @@ impl Stage {
         Ok(Cast { leader, holder: others[0], other: others[1] })
     }
 
-    /// Waits until a node holds a lease, by what it tells a client.
+    /// Waits until a node reports that it holds a lease.
     pub async fn until_leased(&self, node: u64, client: &Client) -> anyhow::Result<()> {
         wait::until_true("the lease of a node", PATIENCE, async || {
             let Ok(status) = client.status(v1::StatusRequest {}).await else { return Ok(false) };
@@ -112,31 +112,31 @@ impl Stage {
         .await
     }
 
-    /// Kills a node and starts it again, so that things happen to it at points from then on.
+    /// Kills a node and restarts it with this failpoint configuration.
     pub fn restart_with(&mut self, node: u64, plans: &'static str) -> anyhow::Result<()> {
         self.cluster.kill(node)?;
         self.cluster.rig.plan(node, plans);
         self.cluster.restart(node)
     }
 
-    /// Cuts one node off from all others, and heals everything else.
+    /// Isolates one node and heals all other links.
     pub fn cut_off(&mut self, node: u64) -> anyhow::Result<()> {
         self.split(&[node])
     }
 
-    /// Cuts some nodes off from all others, and heals everything else.
+    /// Partitions these nodes from the rest and heals all other links.
     pub fn split(&mut self, nodes: &[u64]) -> anyhow::Result<()> {
         let others: Vec<u64> = self.cluster.ids().filter(|node| !nodes.contains(node)).collect();
         let pairs = nodes.iter().flat_map(|node| others.iter().map(move |other| (*node, *other)));
         self.cluster.cut(&pairs.flat_map(|(node, other)| [(node, other), (other, node)]).collect())
     }
 
-    /// Heals everything.
+    /// Heals all partitions.
     pub fn heal(&mut self) -> anyhow::Result<()> {
         self.cluster.cut(&<_>::default())
     }
 
-    /// Waits until a node denies, and says whether it did.
+    /// Waits for a node to deny, and returns whether it did before the timeout.
     pub async fn denies(&self, node: u64, access: Access, patience: Duration) -> anyhow::Result<bool> {
         let client = self.looker(node)?;
         let denied = wait::until_true("a denial", patience, async || Ok(access.check(&client).await == Some(false)));
@@ -145,7 +145,7 @@ impl Stage {
 }
 
 impl Access {
-    /// Gives it.
+    /// Grants the access.
     pub async fn grant(self, client: &Client, key: &str) -> anyhow::Result<()> {
         let [id, subject, role, scope] = [self.id(), self.user(), "viewer".to_owned(), self.document()];
         let options = Some(named(key));
@@ -153,14 +153,14 @@ impl Access {
         Ok(())
     }
 
-    /// Takes it away, under a key of the caller's; empty for one of its own.
+    /// Revokes the access with this idempotency key. An empty key makes the client generate one.
     pub async fn revoke(self, client: &Client, key: &str) -> anyhow::Result<()> {
         let (ids, options) = (vec![self.id()], Some(named(key)));
         client.revoke_grants(v1::RevokeGrantsRequest { ids, options, ..<_>::default() }).await?;
         Ok(())
     }
 
-    /// Asks whether it is there; nothing if that is not answered.
+    /// Checks the access. Returns `None` if the check fails.
     pub async fn check(self, client: &Client) -> Option<bool> {
         let (subject, resource) = (self.user(), self.document());
         let item = v1::CheckItem { subject, permission: "view".to_owned(), resource, context: String::new() };

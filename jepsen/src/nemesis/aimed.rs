@@ -1,7 +1,8 @@
-//! `aimed`: a node is gone at the very moment at which a step of the lease protocol is half done.
+//! `aimed`: takes a node down in the middle of a lease protocol step.
 //!
-//! Such moments last microseconds, so the node has to help: it freezes itself at a [tripwire](crate::cluster::tripwires). There it
-//! is killed, left frozen until leases have run out, or cut off and let go on with what it was about to say.
+//! These windows last microseconds, so the node cooperates by freezing itself at a
+//! [tripwire](crate::cluster::tripwires). It is then killed, left frozen until leases have expired, or partitioned and
+//! resumed with its message still unsent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,19 +17,20 @@ use super::{Act, Bite, Blow, Facility, Fault, Kind, Progress};
 use crate::schedule::{Chooser, Whom};
 use crate::torment::Field;
 
-/// Between a commit and the declaration that it is visible, and while a grant of a lease leaves.
+/// The leader's failpoints: between a commit and declaring it visible, and while sending a lease grant.
 const OF_LEADER: &[Point] =
     &[Point::LeaseCommitNoted, Point::LeaseVisibleDeclared, Point::LeaseGrantBuilt, Point::LeaseGrantSent];
-/// Between the registration of an entry and its acknowledgement, and while a grant of a lease or a declaration comes in.
+/// A holder's failpoints: between registering an entry and acknowledging it, and while receiving a lease grant or a
+/// visibility declaration.
 const OF_HOLDER: &[Point] = &[
     Point::LogAppendRegistered,
     Point::LeaseRegistrationBeforeSend,
     Point::LeaseGrantReceived,
     Point::LeaseVisibleReceived,
 ];
-/// How long a node may take to come to a point.
+/// The timeout for a node to reach the failpoint.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// How long it is gone: longer than a lease and an election.
+/// The duration of the outage, which is longer than a lease and an election.
 const GONE: Duration = Duration::from_millis(3_500);
 
 pub(super) struct Aimed;
@@ -42,8 +44,8 @@ impl Kind for Aimed {
     }
 
     fn describe(&self) -> &'static str {
-        "a node is killed, frozen or cut off between registration and acknowledgement, between commit and declaration, or while a \
-         grant of a lease is in flight"
+        "kills, freezes or isolates a node between registration and acknowledgement, between commit and \
+         declaration, or while a lease grant is in flight"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -118,11 +120,11 @@ impl Act for Ambush {
     fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
         match self.stage {
             Stage::Struck { .. } => {
-                // One that was let go on at once may have frozen itself only behind that.
+                // A node that was resumed immediately may have frozen itself only afterwards.
                 field.thaw(self.node)?;
                 self.outage.end(victims, field).map(|()| Bite::Bit)
             }
-            Stage::Waiting { .. } | Stage::Missed => Ok(Bite::Nothing("the node did not come there".to_owned())),
+            Stage::Waiting { .. } | Stage::Missed => Ok(Bite::Nothing("the node did not reach the failpoint".to_owned())),
         }
     }
 }

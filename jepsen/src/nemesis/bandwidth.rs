@@ -1,4 +1,4 @@
-//! `bandwidth`: the ways to and from a node hold little.
+//! `bandwidth`: limits the bandwidth to and from a node.
 
 use std::sync::Arc;
 
@@ -9,12 +9,12 @@ use super::{Act, Bite, Blow, Facility, Fault, Kind, nodes};
 use crate::schedule::{Chooser, Whom};
 use crate::torment::Field;
 
-/// How many kilobits a second they hold, at the least and at the most.
+/// The range of the limit, in kilobits per second.
 const KILOBITS: (u32, u32) = (100, 2_000);
 
 pub(super) struct Bandwidth;
 
-/// Let the ways of a node hold so many kilobits a second.
+/// Limits a node's links to this many kilobits per second.
 #[derive(Clone, Copy, Debug)]
 struct Narrow(Whom, u32);
 
@@ -24,7 +24,8 @@ impl Kind for Bandwidth {
     }
 
     fn describe(&self) -> &'static str {
-        "the ways to and from the leader, a lease holder, anybody or all hold 100 to 2,000 kilobits a second"
+        "limits the links of the leader, a lease holder, any node or all nodes to between 100 and 2,000 \
+         kbit/s"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -45,7 +46,7 @@ impl Fault for Narrow {
     fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
         let Self(whom, kilobits) = *self;
         let victims = chooser.choose(whom);
-        let what = format!("let the ways of {} hold {kilobits} kbit/s", nodes(&victims));
+        let what = format!("limit the links of {} to {kilobits} kbit/s", nodes(&victims));
         Blow { victims, what, act: Box::new(Narrowing(kilobits)) }
     }
 }
@@ -59,7 +60,7 @@ impl Act for Narrowing {
 
     fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
         victims.iter().try_for_each(|node| field.cluster.network().limit(*node, None))?;
-        // That it holds no more was seen before the nodes started.
+        // The limit was verified before the nodes started.
         Ok(Bite::Bit)
     }
 }

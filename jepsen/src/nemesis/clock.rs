@@ -1,7 +1,7 @@
-//! `clock` and `clock-far`: wall clocks jump and run at another rate; clocks that measure elapsed time stay as they are.
+//! `clock` and `clock-far`: step wall clocks or change their rate. Monotonic clocks are not affected.
 //!
-//! `clock` keeps each wall clock within the error that nodes are told to reckon with, so everything that is promised has to hold.
-//! `clock-far` goes beyond it. The other voters correct such a clock, so every promise holds there too.
+//! `clock` keeps each wall clock within the configured error bound, so every guarantee must hold. `clock-far` exceeds
+//! the bound. The other voters correct such a clock, so every guarantee holds there too.
 
 use std::sync::Arc;
 
@@ -13,35 +13,35 @@ use super::{Act, Bite, Blow, Facility, Fault, Kind, nodes};
 use crate::schedule::{Chooser, Whom};
 use crate::torment::Field;
 
-/// How far a clock jumps that stays within the error that nodes reckon with by default, which is 250 ms.
+/// The range of steps within the default error bound of 250 ms.
 const NEAR_MS: (i64, i64) = (20, 220);
-/// How much faster or slower one runs that does, in thousandths. The longest fault makes 200 ms of that.
+/// The range of rate changes within the bound, in thousandths. The longest fault accumulates 200 ms.
 const NEAR_PER_MILLE: (i64, i64) = (2, 20);
-/// How far a clock jumps that does not: beyond what the leader notices, a minute, an hour, a day.
+/// The steps beyond the bound, from just enough for the leader to detect up to a day.
 const FAR_MS: [i64; 5] = [1_000, 5_000, 60_000, 3_600_000, 86_400_000];
-/// How much of its speed one has that does not, in thousandths.
+/// The rate changes beyond the bound, in thousandths.
 const FAR_PER_MILLE: [i64; 4] = [-900, -500, 1_000, 9_000];
 
-/// Within the error that nodes reckon with.
+/// Stays within the clock error bound.
 pub(super) struct Near;
-/// Beyond it.
+/// Exceeds the clock error bound.
 pub(super) struct Far;
 
-/// What a wall clock does.
+/// The change to a wall clock.
 #[derive(Clone, Copy, Debug)]
 enum Moves {
-    /// It jumps by so many milliseconds, and back.
+    /// A step by this many milliseconds, which is later reverted.
     Jump(i64),
-    /// It runs faster by so many thousandths.
+    /// A rate increase, in thousandths.
     Run(i64),
 }
 
-/// What it comes to.
+/// The resulting clock error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Error {
-    /// The clock is as right as nodes reckon with.
+    /// The clock is within the error bound.
     Within,
-    /// It is not. A leader that notices has to say so, and hand over.
+    /// The clock is outside the bound. A leader that detects this must log it and transfer leadership.
     Beyond,
 }
 
@@ -54,7 +54,8 @@ impl Kind for Near {
     }
 
     fn describe(&self) -> &'static str {
-        "the wall clock of the leader, a lease holder or anybody jumps or runs at another rate, within the error nodes reckon with"
+        "steps or skews the wall clock of the leader, a lease holder or any node, within the clock error \
+         bound"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -82,7 +83,7 @@ impl Kind for Far {
     }
 
     fn describe(&self) -> &'static str {
-        "the same, by a second to a day, and at a tenth of the rate to ten times of it"
+        "like `clock`, with steps from a second to a day and rates from a tenth to ten times"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -109,10 +110,10 @@ impl Fault for Wall {
         let Self(whom, moves, error) = *self;
         let victims = chooser.choose(whom);
         let what = match moves {
-            Moves::Jump(ms) => format!("let the wall clock of {} jump by {ms} ms", nodes(&victims)),
+            Moves::Jump(ms) => format!("step the wall clock of {} by {ms} ms", nodes(&victims)),
             Moves::Run(per_mille) => {
                 let percent = seconds(per_mille) * 100.0;
-                format!("let the wall clock of {} run faster by {percent:.1} %", nodes(&victims))
+                format!("change the wall clock rate of {} by {percent:.1} %", nodes(&victims))
             }
         };
         Blow { victims, what, act: Box::new(Moving { moves, error }) }
@@ -147,12 +148,12 @@ impl Act for Moving {
                 field.revive(*node)?;
             }
         }
-        // That the clock of each node moves was seen before it had a part in anything.
-        Ok(if victims.is_empty() { Bite::Nothing("nobody had a clock".to_owned()) } else { Bite::Bit })
+        // Each node's clock was probed before the node became a voter.
+        Ok(if victims.is_empty() { Bite::Nothing("no target node was running".to_owned()) } else { Bite::Bit })
     }
 }
 
-/// Thousandths as a fraction.
+/// Converts thousandths to a fraction.
 fn seconds(thousandths: i64) -> f64 {
     f64::from(i32::try_from(thousandths).unwrap_or(i32::MAX)) / 1_000.0
 }

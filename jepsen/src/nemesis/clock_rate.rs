@@ -1,8 +1,7 @@
-//! `clock-rate`: all clocks of a node run at another rate, within the drift that leases reckon with.
+//! `clock-rate`: changes the rate of all of a node's clocks, within the drift bound that leases assume.
 //!
-//! Leases rest on clocks that run alike, and on nothing else about clocks. Any two machines may differ by one hundredth, and a
-//! node here is off by less than half of that, so everything that is promised has to hold. Clocks that run further apart are
-//! for `clock-wild`.
+//! Bounded drift is the only assumption that leases make about clocks. Any two machines may differ by 1 %, and each
+//! node here is off by less than half of that, so every guarantee must hold. `clock-wild` covers larger drift.
 
 use std::sync::Arc;
 
@@ -13,13 +12,13 @@ use super::{Act, Bite, Blow, Facility, Fault, Kind, nodes};
 use crate::schedule::{Chooser, Whom};
 use crate::torment::Field;
 
-/// How much faster or slower clocks run, in millionths. Two of them differ by twice that at the most, which is less than the drift
-/// of 10,000 that leases reckon with by default.
+/// The range of rate changes, in parts per million. Two clocks differ by at most twice this, which is below the default
+/// drift bound of 10,000.
 const OFF_PPM: (i32, i32) = (1_000, 4_500);
 
 pub(super) struct ClockRate;
 
-/// Let clocks run faster by so many millionths; others as much slower.
+/// Speeds up one node's clocks by this many parts per million, and slows another's by as much.
 #[derive(Clone, Copy, Debug)]
 struct Run(Whom, i32);
 
@@ -29,8 +28,8 @@ impl Kind for ClockRate {
     }
 
     fn describe(&self) -> &'static str {
-        "all clocks of the leader, a lease holder or anybody run faster or slower, and those of another node the other way round, \
-         within the drift that leases reckon with"
+        "speeds up or slows down all clocks of the leader, a lease holder or any node, and does the opposite \
+         to another node, within the drift bound of leases"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -53,7 +52,7 @@ impl Fault for Run {
         let one = chooser.one(whom);
         let others: Vec<u64> = chooser.all().into_iter().filter(|node| *node != one).collect();
         let victims: Vec<u64> = [Some(one), chooser.any_of(&others)].into_iter().flatten().collect();
-        let what = format!("let the clocks of {} run faster by {ppm} and by {} millionths", nodes(&victims), -ppm);
+        let what = format!("change the clock rates of {} by {ppm} and {} ppm", nodes(&victims), -ppm);
         Blow { victims, what, act: Box::new(Running { ppm }) }
     }
 }
@@ -71,7 +70,7 @@ impl Act for Running {
     }
 
     fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
-        // They are not put right, since no clock that measures elapsed time may jump.
+        // The accumulated offset is kept, because a monotonic clock must not jump.
         victims.iter().try_for_each(|node| field.cluster.rig.clocks()?.run_at(*node, 1.0))?;
         Ok(Bite::Bit)
     }

@@ -1,7 +1,7 @@
-//! `clock-wild`: all clocks of a node run further from those of the others than leases reckon with.
+//! `clock-wild`: makes all of a node's clocks drift beyond the bound that leases assume.
 //!
-//! That is outside of what is promised, so such a run is in a class of its own: an answer that is too old is counted, and is no failure.
-//! What has to hold is that nodes live on, that nothing acknowledged is lost, and that all answer rightly again in the end.
+//! The revocation guarantee does not cover this, so stale decisions are counted but do not fail the run. Nodes must
+//! still stay up, lose no acknowledged write, and decide correctly again at the end.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use super::{Act, Bite, Blow, Facility, Fault, Kind, Progress};
 use crate::schedule::{Chooser, Whom};
 use crate::torment::Field;
 
-/// How much faster or slower clocks run, in hundredths. Leases reckon with one.
+/// The range of rate changes, in percent. Leases assume at most 1 %.
 const OFF_PERCENT: (i32, i32) = (3, 30);
-/// For how long they do, and then as much the other way round: they must not jump, and are to be about right afterwards.
+/// The duration of the drift. An equal opposite drift follows, so that the clocks end up about right without a jump.
 const STRETCH: Duration = Duration::from_secs(3);
 
 pub(super) struct ClockWild;
@@ -30,7 +30,8 @@ impl Kind for ClockWild {
     }
 
     fn describe(&self) -> &'static str {
-        "all clocks of a node run faster and slower than leases reckon with; answers that are too old are counted then, and no failure"
+        "speeds up and slows down all clocks of a node beyond the drift bound of leases; stale decisions are \
+         counted but do not fail the run"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -51,7 +52,7 @@ impl Fault for Swing {
     fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
         let Self(whom, percent) = *self;
         let node = chooser.one(whom);
-        let what = format!("let the clocks of node {node} run faster by {percent} %, and then by {} %", -percent);
+        let what = format!("change the clock rates of node {node} by {percent} %, and then by {} %", -percent);
         let act = Swinging { node, percents: [percent, -percent, 0].into_iter(), due: None };
         Blow { victims: vec![node], what, act: Box::new(act) }
     }
@@ -59,14 +60,14 @@ impl Fault for Swing {
 
 struct Swinging {
     node: u64,
-    /// How much faster they are still to run.
+    /// The remaining rate changes, in percent.
     percents: std::array::IntoIter<i32, 3>,
     due: Option<Instant>,
 }
 
 impl Act for Swinging {
     fn strike(&mut self, _victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
-        // It may notice, and say why it gives up its lease, also a moment after they run rightly again.
+        // The node may detect the drift and log why it drops its lease, even shortly after the rate is restored.
         field.excuse(self.node)?;
         self.go_on(field).map(drop)
     }

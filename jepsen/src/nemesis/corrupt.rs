@@ -1,11 +1,11 @@
-//! `corrupt`: a file of a node is damaged while the node is down: a bit is flipped, or the file is cut off.
+//! `corrupt`: flips a bit in a stopped node's file, or truncates the file.
 //!
-//! The node has to find out, and either repair what it can without forgetting what it acknowledged, or refuse to start and say why.
-//! Then it is out of the cluster for good, as an operator would have it, and a new node under a new id takes its place. One node
-//! is damaged at a time, and no other one before its place is taken: what is left is a majority of undamaged nodes.
+//! The node must detect the corruption and either recover without losing acknowledged writes, or refuse to start and
+//! log why. In the latter case it is removed permanently, as an operator would do, and replaced by a node with a new
+//! ID. Only one node is corrupted until it has been replaced, so a majority is always intact.
 //!
-//! Clients know only the nodes that were there at the beginning. Most of these have to stay, or nothing would be asked any more, so
-//! later on the newest node is damaged in their place.
+//! Clients know only the initial nodes. A majority of those must remain or the workload would stop, so later faults
+//! target the newest node instead.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -26,25 +26,25 @@ use crate::cluster::newcomer::{let_go, let_vote};
 use crate::schedule::{Chooser, Whom};
 use crate::torment::Field;
 
-/// How long a damaged node may take to answer, or to refuse to start.
+/// The timeout for a corrupted node to serve reads or refuse to start.
 const DECIDE_PATIENCE: Duration = Duration::from_mins(1);
-/// How long one that answers is watched all the same.
+/// How long a node that serves reads is still monitored.
 const WATCHED: Duration = Duration::from_secs(4);
-/// How many bytes are cut off the end of a file, at the least and at the most, where little is.
+/// The range of bytes removed by a short truncation.
 const TAIL_BYTES: (u64, u64) = (1, 200);
-/// Files that hold nothing which a node reads: locks, and what engines write for people.
+/// Files whose contents a node never reads: lock files and RocksDB info logs.
 const UNREAD: [&str; 2] = ["LOCK", "LOG"];
 
 pub(super) struct Corrupt;
 
-/// How a file is damaged.
+/// The kind of corruption.
 #[derive(Clone, Copy, Debug)]
 enum Damage {
-    /// One bit is another.
+    /// One bit is flipped.
     Flip,
-    /// The last bytes are missing.
+    /// The last few bytes are removed.
     CutTail,
-    /// A part of any size is missing at the end.
+    /// The file is truncated at a random length.
     Cut,
 }
 
@@ -57,7 +57,8 @@ impl Kind for Corrupt {
     }
 
     fn describe(&self) -> &'static str {
-        "flips a bit in a file of a node that is down, or cuts the file off; who refuses to start is replaced by a new node"
+        "flips a bit in a stopped node's file, or truncates the file; a node that refuses to start is \
+         replaced by a new one"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -92,7 +93,7 @@ impl Fault for Spoil {
 
 struct Spoiling {
     node: u64,
-    /// The nodes that clients know.
+    /// The initial nodes, which the clients know.
     founders: Vec<u64>,
     damage: Damage,
     dice: u64,
@@ -100,13 +101,13 @@ struct Spoiling {
 }
 
 enum Stage {
-    /// It was started with a file that is damaged.
+    /// The node was restarted with a corrupted file.
     Deciding { since: Instant, ready: JoinSet<()> },
-    /// It answers.
+    /// The node serves reads.
     Watched { since: Instant },
-    /// It refused to start, and another takes its place.
+    /// The node refused to start and is being replaced.
     Replaced { replaced: Arc<AtomicBool> },
-    /// It is over, or there was nothing to do, and why.
+    /// The fault is over. Holds the reason if it had no effect.
     Over(Option<String>),
 }
 
@@ -120,14 +121,14 @@ impl Act for Spoiling {
         let node = self.node;
         if !field.cluster.runs(node) {
             victims.clear();
-            self.stage = Stage::Over(Some("it did not run".to_owned()));
+            self.stage = Stage::Over(Some("the node was not running".to_owned()));
             return Ok(());
         }
         field.cluster.kill(node)?;
         field.observer.forget(node);
         let told = spoil(field.cluster.data_dir(node), self.damage, &mut StdRng::seed_from_u64(self.dice))?;
         eprintln!("            node {node}: {told}");
-        // It may find out at any time, and has to say so then.
+        // The node may detect the corruption at any time, and must log it then.
         field.excuse(node)?;
         field.cluster.restart(node)?;
         let mut ready = JoinSet::new();
@@ -141,7 +142,7 @@ impl Act for Spoiling {
         match &mut self.stage {
             Stage::Deciding { .. } | Stage::Watched { .. } if !runs => {
                 let why = field.cluster.excused(self.node)?.first().cloned();
-                let why = why.unwrap_or_else(|| "it ended and did not say why".to_owned());
+                let why = why.unwrap_or_else(|| "it exited without logging a reason".to_owned());
                 eprintln!("            node {} refuses: {why}", self.node);
                 let replaced = replace(self.node, &why, field)?;
                 self.stage = Stage::Replaced { replaced };
@@ -151,7 +152,7 @@ impl Act for Spoiling {
                     eprintln!("            node {} answers", self.node);
                     self.stage = Stage::Watched { since: Instant::now() };
                 } else if since.elapsed() >= DECIDE_PATIENCE {
-                    field.cluster.alarm(self.node, "it has a damaged file, and neither answers nor ends".to_owned());
+                    field.cluster.alarm(self.node, "it has a corrupted file, and neither serves reads nor exits".to_owned());
                     self.stage = Stage::Over(None);
                 }
             }
@@ -174,8 +175,7 @@ impl Act for Spoiling {
     }
 }
 
-/// Lets a new node take the place of one that is out of the cluster from now on. The value becomes true when it has, or
-/// does not get there.
+/// Retires a node and replaces it with a new one. The returned flag is set when the replacement has finished or failed.
 fn replace(node: u64, why: &str, field: &mut Field<'_>) -> anyhow::Result<Arc<AtomicBool>> {
     field.cluster.retire(node, why);
     let id = field.cluster.add_node()?;
@@ -194,7 +194,7 @@ fn replace(node: u64, why: &str, field: &mut Field<'_>) -> anyhow::Result<Arc<At
     Ok(replaced)
 }
 
-/// Damages a file of a folder, and returns which and how.
+/// Corrupts a file in a directory and returns a description.
 fn spoil(folder: &Path, damage: Damage, dice: &mut StdRng) -> anyhow::Result<String> {
     let (path, bytes) = choose(folder, dice)?;
     let name = path.strip_prefix(folder).unwrap_or(&path).display().to_string();
@@ -205,20 +205,20 @@ fn spoil(folder: &Path, damage: Damage, dice: &mut StdRng) -> anyhow::Result<Str
             let mut byte = [0];
             file.read_exact_at(&mut byte, at)?;
             file.write_all_at(&[byte[0] ^ (1 << bit)], at)?;
-            format!("bit {bit} of byte {at} of the {bytes} bytes of `{name}` is another")
+            format!("flipped bit {bit} of byte {at} of the {bytes} bytes of `{name}`")
         }
         Damage::CutTail | Damage::Cut => {
             let most = if matches!(damage, Damage::Cut) { bytes } else { TAIL_BYTES.1.min(bytes) };
             let cut = dice.random_range(TAIL_BYTES.0..=most);
             file.set_len(bytes - cut)?;
-            format!("{cut} of the {bytes} bytes of `{name}` are missing at its end")
+            format!("removed the last {cut} of the {bytes} bytes of `{name}`")
         }
     };
     file.sync_all()?;
     Ok(told)
 }
 
-/// A file that is not empty, each kind as likely as another, and its size.
+/// Picks a non-empty file, with every kind of file equally likely, and returns it with its size.
 fn choose(folder: &Path, dice: &mut StdRng) -> anyhow::Result<(PathBuf, u64)> {
     let mut files = Vec::new();
     list(folder, &mut files)?;
@@ -226,9 +226,9 @@ fn choose(folder: &Path, dice: &mut StdRng) -> anyhow::Result<(PathBuf, u64)> {
     let mut kinds: Vec<(PathBuf, String)> = files.iter().map(|(path, _)| kind(path)).collect();
     kinds.sort();
     kinds.dedup();
-    let chosen = kinds.choose(dice).with_context(|| format!("`{}` holds no files", folder.display()))?;
+    let chosen = kinds.choose(dice).with_context(|| format!("`{}` contains no files", folder.display()))?;
     let alike: Vec<_> = files.iter().filter(|(path, _)| kind(path) == *chosen).collect();
-    Ok((*alike.choose(dice).context("INVARIANT: a kind is that of a file")?).clone())
+    Ok((*alike.choose(dice).context("INVARIANT: every kind has a file")?).clone())
 }
 
 fn list(folder: &Path, files: &mut Vec<(PathBuf, u64)>) -> anyhow::Result<()> {
@@ -245,7 +245,7 @@ fn list(folder: &Path, files: &mut Vec<(PathBuf, u64)>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What a file is: where it lies, and its name without numbers.
+/// Returns a file's kind: its directory and its name without digits.
 fn kind(path: &Path) -> (PathBuf, String) {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let name = name.chars().filter(|letter| !letter.is_ascii_digit()).collect();
@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_file_is_damaged_and_no_lock() {
+    fn exactly_one_file_is_corrupted_and_never_a_lock_file() {
         for seed in 0..40 {
             let folder = tempfile::tempdir().unwrap();
             let old = [7; 64];

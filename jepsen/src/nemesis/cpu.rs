@@ -1,4 +1,4 @@
-//! `cpu`: a node gets next to nothing of the processor, as on a machine with too much to do.
+//! `cpu`: starves a node of CPU, as on an overloaded machine.
 
 use std::sync::Arc;
 
@@ -9,12 +9,12 @@ use super::{Act, Bite, Blow, Facility, Fault, Kind, nodes};
 use crate::schedule::{Chooser, Whom};
 use crate::torment::Field;
 
-/// How much of one processor is left, in percent, at the least and at the most.
+/// The range of the quota, in percent of one CPU.
 const LEFT_PERCENT: (u8, u8) = (2, 15);
 
 pub(super) struct Cpu;
 
-/// Leave so much of one processor.
+/// Limits the target to this percentage of one CPU.
 #[derive(Clone, Copy, Debug)]
 struct Starve(Whom, u8);
 
@@ -24,7 +24,7 @@ impl Kind for Cpu {
     }
 
     fn describe(&self) -> &'static str {
-        "leaves 2 to 15 % of one processor to the leader, a lease holder, anybody or all"
+        "limits the leader, a lease holder, any node or all nodes to between 2 and 15 % of one CPU"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -46,14 +46,14 @@ impl Fault for Starve {
     fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
         let Self(whom, percent) = *self;
         let victims = chooser.choose(whom);
-        let what = format!("leave {percent} % of a processor to {}", nodes(&victims));
+        let what = format!("limit {} to {percent} % of a CPU", nodes(&victims));
         Blow { victims, what, act: Box::new(Starving { percent, throttled: 0 }) }
     }
 }
 
 struct Starving {
     percent: u8,
-    /// How often the victims had been kept waiting before.
+    /// The victims' throttle count before the fault.
     throttled: u64,
 }
 
@@ -70,7 +70,7 @@ impl Act for Starving {
         if throttled(victims, field)? > self.throttled {
             return Ok(Bite::Bit);
         }
-        Ok(Bite::Nothing(format!("{} wanted no more of the processor", nodes(victims))))
+        Ok(Bite::Nothing(format!("{} stayed within the CPU quota", nodes(victims))))
     }
 }
 

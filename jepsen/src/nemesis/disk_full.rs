@@ -1,4 +1,4 @@
-//! `disk-full`: a disk has no room left, or only what is kept for revocations.
+//! `disk-full`: fills a disk completely, or into the space reserved for revocations.
 
 use std::sync::Arc;
 
@@ -9,22 +9,22 @@ use super::{Act, Bite, Blow, Facility, Fault, Kind, Progress, nodes};
 use crate::schedule::{Chooser, Whom};
 use crate::torment::Field;
 
-/// What is left of a disk that is nearly full: less than the half GiB that nodes keep for revocations.
+/// The free space on a nearly full disk, which is below the half GiB that nodes reserve for revocations.
 const RESERVE_BYTES: u64 = 256 << 20;
 
-/// What a node says whose disk has less than that.
+/// The alarm that a node raises when free space falls below the reserve.
 const ALARM: &str = "DISK_RESERVE";
 
 pub(super) struct DiskFull;
 
-/// How full a disk is.
+/// How much space is left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Left {
-    /// Revocations are taken, and grants are not.
+    /// Revocations are accepted and grants are rejected.
     Reserve,
     /// Nothing can be written.
     Nothing,
-    /// Nothing can be written, and the node crashes and has to start so.
+    /// Nothing can be written, and the node is killed and restarted on the full disk.
     NothingToStartWith,
 }
 
@@ -37,7 +37,8 @@ impl Kind for DiskFull {
     }
 
     fn describe(&self) -> &'static str {
-        "the disk of the leader, a lease holder or anybody is full, or all but what is kept for revocations"
+        "fills the disk of the leader, a lease holder or any node, completely or into the space reserved for \
+         revocations"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -65,9 +66,9 @@ impl Fault for Fill {
         let Self(whom, left) = *self;
         let victims = chooser.choose(whom);
         let what = match left {
-            Left::Reserve => format!("fill the disk of {}, but for what is kept for revocations", nodes(&victims)),
+            Left::Reserve => format!("fill the disk of {} into the space reserved for revocations", nodes(&victims)),
             Left::Nothing => format!("fill the disk of {}", nodes(&victims)),
-            Left::NothingToStartWith => format!("fill the disk of {}, and kill and start it", nodes(&victims)),
+            Left::NothingToStartWith => format!("fill the disk of {}, and kill and restart it", nodes(&victims)),
         };
         Blow { victims, what, act: Box::new(Filling { left, noticed: false }) }
     }
@@ -75,7 +76,7 @@ impl Fault for Fill {
 
 struct Filling {
     left: Left,
-    /// Whether a node has said that it has no room.
+    /// Whether a node has reported that it is out of space.
     noticed: bool,
 }
 
@@ -87,7 +88,7 @@ impl Act for Filling {
                 field.cluster.rig.disks()?.fill(*node, RESERVE_BYTES)?;
                 continue;
             }
-            // Who cannot write may stop, and has to say why.
+            // A node that cannot write may exit, but must log why.
             field.excuse(*node)?;
             if self.left == Left::NothingToStartWith {
                 field.cluster.kill(*node)?;
@@ -115,6 +116,6 @@ impl Act for Filling {
             }
             field.revive(*node)?;
         }
-        if self.noticed { Ok(Bite::Bit) } else { Ok(Bite::Nothing("no node said that it has no room".to_owned())) }
+        if self.noticed { Ok(Bite::Bit) } else { Ok(Bite::Nothing("no node reported being out of space".to_owned())) }
     }
 }

@@ -1,4 +1,4 @@
-//! `disk-hung`: a disk takes no writes, and fails none.
+//! `disk-hung`: writes to a disk block instead of completing or failing.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ impl Kind for DiskHung {
     }
 
     fn describe(&self) -> &'static str {
-        "whoever writes to the disk of the leader, a lease holder or anybody waits until the disk goes on"
+        "blocks writes to the disk of the leader, a lease holder or any node until the fault ends"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -51,8 +51,8 @@ impl Act for Hanging {
     }
 
     fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
-        // A disk goes on before its time when its node is killed, which could not end otherwise.
+        // A disk is unfrozen early if its node is killed, because the process could not exit otherwise.
         victims.iter().try_for_each(|node| field.cluster.rig.disks()?.go_on(*node))?;
-        Ok(if victims.is_empty() { Bite::Nothing("nobody used a disk".to_owned()) } else { Bite::Bit })
+        Ok(if victims.is_empty() { Bite::Nothing("no target node was running".to_owned()) } else { Bite::Bit })
     }
 }

@@ -1,4 +1,4 @@
-//! `disk-slow`: a disk takes few writes a second.
+//! `disk-slow`: limits a disk to a few writes per second.
 
 use std::sync::Arc;
 
@@ -9,12 +9,12 @@ use super::{Act, Bite, Blow, Facility, Fault, Kind, nodes};
 use crate::schedule::{Chooser, Whom};
 use crate::torment::Field;
 
-/// How many writes a second are left, at the least and at the most.
+/// The range of the limit, in writes per second.
 const LEFT_WRITES: (u32, u32) = (10, 60);
 
 pub(super) struct DiskSlow;
 
-/// Let a disk take so many writes a second.
+/// Limits a disk to this many writes per second.
 #[derive(Clone, Copy, Debug)]
 struct Slow(Whom, u32);
 
@@ -24,7 +24,7 @@ impl Kind for DiskSlow {
     }
 
     fn describe(&self) -> &'static str {
-        "the disk of the leader, a lease holder or anybody takes 10 to 60 writes a second"
+        "limits the disk of the leader, a lease holder or any node to between 10 and 60 writes per second"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -44,14 +44,14 @@ impl Fault for Slow {
     fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
         let Self(whom, writes) = *self;
         let victims = chooser.choose(whom);
-        let what = format!("let the disk of {} take {writes} writes a second", nodes(&victims));
+        let what = format!("limit the disk of {} to {writes} writes per second", nodes(&victims));
         Blow { victims, what, act: Box::new(Slowing { writes, devices: Vec::new() }) }
     }
 }
 
 struct Slowing {
     writes: u32,
-    /// The devices that are slow. After a power loss a disk may be another one, which is not.
+    /// The throttled devices. After a power loss, a disk may be on a different, unthrottled device.
     devices: Vec<(u64, String)>,
 }
 
@@ -70,7 +70,7 @@ impl Act for Slowing {
         for (node, device) in &self.devices {
             field.cluster.rig.io()?.limit_writes(*node, device, None)?;
         }
-        // That the limit holds was seen before the nodes started.
-        Ok(if self.devices.is_empty() { Bite::Nothing("nobody used a disk".to_owned()) } else { Bite::Bit })
+        // The limit was verified before the nodes started.
+        Ok(if self.devices.is_empty() { Bite::Nothing("no target node was running".to_owned()) } else { Bite::Bit })
     }
 }

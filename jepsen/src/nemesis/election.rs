@@ -1,6 +1,6 @@
-//! `election`: the leader fails, and whoever is elected in its place fails as soon as it is known to lead.
+//! `election`: takes down the leader, and then its successor as soon as that is seen to lead.
 //!
-//! A new leader waits for the leases of the one before; that is when it is met here.
+//! This hits the new leader while it waits for the previous leader's leases to expire.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,14 +13,14 @@ use super::{Act, Bite, Blow, Facility, Fault, Kind, Progress};
 use crate::schedule::{Chooser, Whom};
 use crate::torment::Field;
 
-/// How long an election is waited for.
+/// The timeout for an election.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(12);
-/// How long the new leader fails.
+/// The duration of the new leader's outage.
 const FAILS: Duration = Duration::from_secs(3);
 
 pub(super) struct Election;
 
-/// The leader fails so, and the next one so.
+/// The outage of the leader and that of its successor.
 #[derive(Clone, Copy, Debug)]
 struct Again(Outage, Outage);
 
@@ -30,7 +30,8 @@ impl Kind for Election {
     }
 
     fn describe(&self) -> &'static str {
-        "the leader is killed, frozen or cut off, and comes back; the next one is as soon as it leads"
+        "kills, freezes or isolates the leader, then restores it and takes down its successor as soon as that \
+         leads"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -38,7 +39,7 @@ impl Kind for Election {
     }
 
     fn lasts_ms(&self) -> (u64, u64) {
-        // It ends when the second leader is back, and this is about what that takes.
+        // An estimate: the fault ends when the second leader is restored.
         (5_000, 8_000)
     }
 
@@ -51,7 +52,7 @@ impl Fault for Again {
     fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
         let Self(first, next) = *self;
         let node = chooser.one(Whom::Leader);
-        let what = format!("{} node {node}, and who leads next", first.verb());
+        let what = format!("{} node {node}, and then the next leader", first.verb());
         let act = Failing { node, first, next, stage: Stage::Over(None) };
         Blow { victims: vec![node], what, act: Box::new(act) }
     }
@@ -65,11 +66,11 @@ struct Failing {
 }
 
 enum Stage {
-    /// The first leader has failed.
+    /// The first leader is down.
     Electing { term: u64, since: Instant },
-    /// The next one has.
+    /// The second leader is down.
     Again { node: u64, since: Instant },
-    /// It is over, or why there was no second.
+    /// The fault is over. Holds the reason if there was no second leader.
     Over(Option<String>),
 }
 
@@ -77,7 +78,7 @@ impl Act for Failing {
     fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
         if !field.cluster.runs(self.node) {
             victims.clear();
-            self.stage = Stage::Over(Some("it did not run".to_owned()));
+            self.stage = Stage::Over(Some("the node was not running".to_owned()));
             return Ok(());
         }
         self.stage = Stage::Electing { term: field.observer.term(), since: Instant::now() };
@@ -89,7 +90,7 @@ impl Act for Failing {
             Stage::Electing { term, since } => {
                 let leader = field.observer.situation().leader.filter(|leader| *leader != self.node);
                 if let Some(node) = leader.filter(|node| field.observer.term() > term && field.cluster.runs(*node)) {
-                    // One at a time, or there would be no majority.
+                    // Only one node is down at a time, to keep a majority.
                     self.first.end(&[self.node], field)?;
                     self.next.begin(&[node], field)?;
                     self.stage = Stage::Again { node, since: Instant::now() };
@@ -100,7 +101,7 @@ impl Act for Failing {
                 }
                 if since.elapsed() >= ELECTION_PATIENCE {
                     self.first.end(&[self.node], field)?;
-                    self.stage = Stage::Over(Some(format!("nobody else was seen to lead for {ELECTION_PATIENCE:?}")));
+                    self.stage = Stage::Over(Some(format!("no new leader was seen within {ELECTION_PATIENCE:?}")));
                 }
             }
             Stage::Again { node, since } => {

@@ -1,8 +1,8 @@
-//! `fsync`: what a node wants to have on its disk fails to get there, is not there although it is said to be, or takes long.
+//! `fsync`: makes a node's `fsync` fail, report success without syncing ("lie"), or run slowly.
 //!
-//! A node whose `fsync` fails may stop, and has to say why. One whose `fsync` lies acknowledges what it may lose when its power is
-//! cut, and no protocol can help that: so a node that is lied to keeps its power, and before it is told the truth again everything
-//! of it is synced for real. The promise has to hold then, since what a process has written outlives it.
+//! A node whose `fsync` fails may exit, but must log why. If `fsync` lies, the node acknowledges data that a power loss
+//! could destroy, and no protocol can prevent that. Such a node is therefore exempt from power loss, and its data is
+//! really synced before the fault ends. The guarantee must still hold, since written data survives a process crash.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::cluster::shim::Fsync as Does;
 use crate::schedule::{Chooser, Whom};
 use crate::torment::Field;
 
-/// How long a slow one takes, in milliseconds, at the least and at the most.
+/// The range of the added delay, in milliseconds.
 const SLOW_MS: (u32, u32) = (50, 800);
 
 pub(super) struct Fsync;
@@ -29,7 +29,8 @@ impl Kind for Fsync {
     }
 
     fn describe(&self) -> &'static str {
-        "fsync fails, lies or is slow at the leader, a lease holder or anybody; who is lied to is killed, too, and keeps its power"
+        "makes fsync fail, lie or run slowly on the leader, a lease holder or any node; if it lies, the node \
+         is also killed but never loses power"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -57,10 +58,10 @@ impl Fault for Unsynced {
         let Self(whom, does) = *self;
         let victims = chooser.choose(whom);
         let what = match does {
-            Does::Honest => format!("let fsync do what it should at {}", nodes(&victims)),
-            Does::Fails => format!("let fsync fail at {}", nodes(&victims)),
-            Does::Lies => format!("let fsync lie at {}, and kill it in the end", nodes(&victims)),
-            Does::Slow(ms) => format!("let fsync take {ms} ms more at {}", nodes(&victims)),
+            Does::Honest => format!("restore fsync on {}", nodes(&victims)),
+            Does::Fails => format!("make fsync fail on {}", nodes(&victims)),
+            Does::Lies => format!("make fsync lie on {}, and then kill it", nodes(&victims)),
+            Does::Slow(ms) => format!("delay fsync by {ms} ms on {}", nodes(&victims)),
         };
         Blow { victims, what, act: Box::new(Unsyncing { does, before: BTreeMap::new() }) }
     }
@@ -68,7 +69,7 @@ impl Fault for Unsynced {
 
 struct Unsyncing {
     does: Does,
-    /// How often it had been done to each before.
+    /// Each node's count of injected faults before this one.
     before: BTreeMap<u64, u64>,
 }
 
@@ -89,7 +90,7 @@ impl Act for Unsyncing {
         let mut bit = false;
         for node in victims {
             if self.does == Does::Lies {
-                // What was written survives this, synced or not.
+                // Written data survives the kill, even if it was not synced.
                 field.cluster.kill(*node)?;
                 field.observer.forget(*node);
                 field.cluster.sync(*node)?;
@@ -98,7 +99,7 @@ impl Act for Unsyncing {
             field.cluster.rig.shim()?.tell(*node, Does::Honest)?;
             if self.does == Does::Fails {
                 if was_done {
-                    // It is about to end, and may take longer for that than it is excused.
+                    // The node is about to exit, and might otherwise do so after errors have stopped being expected.
                     field.cluster.kill(*node)?;
                     field.observer.forget(*node);
                 }
@@ -107,6 +108,6 @@ impl Act for Unsyncing {
             bit |= was_done;
             field.revive(*node)?;
         }
-        if bit { Ok(Bite::Bit) } else { Ok(Bite::Nothing("nothing was synced meanwhile".to_owned())) }
+        if bit { Ok(Bite::Bit) } else { Ok(Bite::Nothing("no fsync was called during the fault".to_owned())) }
     }
 }

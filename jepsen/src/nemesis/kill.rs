@@ -1,4 +1,4 @@
-//! `kill`: processes end as in a crash, and start again.
+//! `kill`: kills processes, simulating a crash, and restarts them.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ impl Kind for Killer {
     }
 
     fn describe(&self) -> &'static str {
-        "kill -9 of the leader, a lease holder, anybody, a minority or all at once, and a start again"
+        "kill -9 and restart of the leader, a lease holder, any node, a minority or all nodes at once"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -40,7 +40,7 @@ impl Kind for Killer {
     }
 }
 
-/// One node, and now and then a minority, or all.
+/// Draws a single node, or occasionally a minority or all nodes.
 pub(super) fn draw_whom(dice: &mut StdRng) -> Whom {
     match dice.random_range(0..8) {
         0 => Whom::Minority,
@@ -60,7 +60,7 @@ struct Killing;
 
 impl Act for Killing {
     fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
-        // Who is dead already cannot be killed.
+        // Skip nodes that are already down.
         victims.retain(|node| field.cluster.runs(*node));
         victims.iter().try_for_each(|node| field.kill(*node))
     }
@@ -77,7 +77,7 @@ mod tests {
     use crate::schedule::samples::five;
 
     #[test]
-    fn roles_become_nodes() {
+    fn roles_are_resolved_to_nodes() {
         let victims = |whom| Kill(whom).blow(&mut Chooser::new(&five(), 11)).victims;
         assert_eq!((victims(Whom::Leader), victims(Whom::Holder)), (vec![3], vec![2]));
         assert_eq!((victims(Whom::Everybody).len(), victims(Whom::Minority).len()), (5, 2));

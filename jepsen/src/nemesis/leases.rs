@@ -1,4 +1,4 @@
-//! `leases`: how read leases are granted, and to whom, is changed while they are in use.
+//! `leases`: changes the read lease configuration and roster while leases are in use.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,14 +15,14 @@ use crate::cluster::wait;
 use crate::schedule::{Chooser, Whom};
 use crate::torment::Field;
 
-/// What a cluster begins with, in milliseconds: how long leases last, and how often a node asks for another.
+/// The initial lease length and renewal interval, in milliseconds.
 const BEGINS_MS: (u64, u64) = (2_000, 100);
-/// What it is changed to, in milliseconds.
+/// The alternative lease lengths and renewal intervals, in milliseconds.
 const CHANGES_MS: [(u64, u64); 6] = [(200, 50), (500, 100), (1_000, 200), (1_500, 20), (4_000, 500), (8_000, 100)];
 
 pub(super) struct Leases;
 
-/// Lets leases last so long and be renewed so often, and takes this one off the roster, or nobody.
+/// Sets the lease length and renewal interval, and optionally removes a node from the roster.
 #[derive(Clone, Copy, Debug)]
 struct Change((u64, u64), Option<Whom>);
 
@@ -32,7 +32,8 @@ impl Kind for Leases {
     }
 
     fn describe(&self) -> &'static str {
-        "leases become shorter or longer, and the leader, a holder or anybody is taken off the roster, while they are in use"
+        "shortens or lengthens leases while they are in use, and removes the leader, a holder or any node \
+         from the roster"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -55,8 +56,8 @@ impl Fault for Change {
         let Self((length_ms, renewal_ms), off) = *self;
         let off = off.map(|whom| chooser.one(whom));
         let roster = chooser.all().into_iter().filter(|node| Some(*node) != off).collect();
-        let off_told = off.map_or_else(String::new, |node| format!(", and none for node {node}"));
-        let what = format!("let leases last {length_ms} ms, renewed every {renewal_ms} ms{off_told}");
+        let off_told = off.map_or_else(String::new, |node| format!(", and remove node {node} from the roster"));
+        let what = format!("set leases to {length_ms} ms, renewed every {renewal_ms} ms{off_told}");
         let victims = off.map_or_else(|| chooser.all(), |node| vec![node]);
         let changed = request((length_ms, renewal_ms), off.map(|_| roster));
         Blow { victims, what, act: Box::new(Changing { changed, accepted: Arc::default() }) }
@@ -83,16 +84,16 @@ impl Act for Changing {
         let (client, accepted) = (field.cluster.changes()?, Arc::clone(&self.accepted));
         let bit = accepted.load(Ordering::SeqCst);
         field.later(one(victims), async move {
-            // In this order, or the change would come last.
+            // Wait for the change first, or it could be applied after the reset.
             wait::until_true("a change of leases", CHANGE_PATIENCE, async || Ok(accepted.load(Ordering::SeqCst)))
                 .await?;
             set(&client, request(BEGINS_MS, None)).await
         });
-        if bit { Ok(Bite::Bit) } else { Ok(Bite::Nothing("nobody took the change in time".to_owned())) }
+        if bit { Ok(Bite::Bit) } else { Ok(Bite::Nothing("the change was not accepted in time".to_owned())) }
     }
 }
 
-/// Whom to put it down to if nobody takes the change.
+/// Returns the node to blame if the change is never accepted.
 fn one(victims: &[u64]) -> u64 {
     victims.first().copied().unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! `loss`: packets between nodes are lost at random.
+//! `loss`: drops packets between nodes at random.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,25 +10,25 @@ use super::{Act, Bite, Blow, Facility, Fault, Kind, Ways, between, from_each, to
 use crate::schedule::{Chooser, Whom};
 use crate::torment::Field;
 
-/// How many packets of a hundred are lost, at the least and at the most.
+/// The range of the loss percentage.
 const LOST_PERCENT: (u8, u8) = (5, 30);
 
 pub(super) struct Loss;
 
-/// Which ways between nodes something is done to.
+/// The links that a fault affects.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Links {
-    /// All of them.
+    /// All links.
     All,
-    /// Those to one node and from it.
+    /// The links to and from one node.
     Of(Whom),
-    /// Those to one node.
+    /// The links to one node.
     To(Whom),
-    /// Those from one node.
+    /// The links from one node.
     From(Whom),
 }
 
-/// Lose so many packets of a hundred.
+/// Drops this percentage of packets.
 #[derive(Clone, Copy, Debug)]
 struct Lose(Links, u8);
 
@@ -38,7 +38,7 @@ impl Kind for Loss {
     }
 
     fn describe(&self) -> &'static str {
-        "loses 5 to 30 packets of a hundred: on all ways, to and from a node, or in one direction"
+        "drops 5 to 30 % of packets on all links, to and from a node, or in one direction"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -46,7 +46,7 @@ impl Kind for Loss {
     }
 
     fn lasts_ms(&self) -> (u64, u64) {
-        // Beyond an election and the length of a lease, so that writes are acknowledged meanwhile.
+        // Longer than an election and a lease, so that writes are acknowledged during the fault.
         (3_000, 10_000)
     }
 
@@ -57,7 +57,7 @@ impl Kind for Loss {
 }
 
 impl Links {
-    /// Some ways; around one node if it is to be simple.
+    /// Draws a set of links. A simple fault affects both directions of one node.
     pub(super) fn draw(whom: Whom, simple: bool, dice: &mut StdRng) -> Self {
         match dice.random_range(0..6) {
             _ if simple => Self::Of(whom),
@@ -68,11 +68,11 @@ impl Links {
         }
     }
 
-    /// Whom it meets, the ways, and the same in words.
+    /// Returns the affected nodes, the links and a description.
     pub(super) fn aim(self, chooser: &mut Chooser<'_>) -> (Vec<u64>, Ways, String) {
         let all = chooser.all();
         match self {
-            Self::All => (all.clone(), ways(between(&all, &all)), "on all ways".to_owned()),
+            Self::All => (all.clone(), ways(between(&all, &all)), "on all links".to_owned()),
             Self::Of(whom) => {
                 let node = chooser.one(whom);
                 (vec![node], ways(between(&[node], &all)), format!("to and from node {node}"))
@@ -94,11 +94,11 @@ impl Fault for Lose {
         let Self(links, percent) = *self;
         let (victims, ways, told) = links.aim(chooser);
         let losses = ways.into_iter().map(|way| (way, percent)).collect();
-        Blow { victims, what: format!("lose {percent} % of packets {told}"), act: Box::new(Losing(losses)) }
+        Blow { victims, what: format!("drop {percent} % of packets {told}"), act: Box::new(Losing(losses)) }
     }
 }
 
-/// So many packets of a hundred are lost on these ways while it lasts.
+/// The loss percentage of each link during the fault.
 struct Losing(BTreeMap<(u64, u64), u8>);
 
 impl Act for Losing {
@@ -107,7 +107,7 @@ impl Act for Losing {
     }
 
     fn end(&mut self, _victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
-        // Losses were seen to lose before the nodes started.
+        // Packet loss was verified before the nodes started.
         field.cluster.lose(&BTreeMap::new()).map(|()| Bite::Bit)
     }
 }
@@ -118,7 +118,7 @@ mod tests {
     use crate::schedule::samples::five;
 
     #[test]
-    fn packets_are_lost_everywhere_around_a_node_or_one_way() {
+    fn loss_affects_all_links_one_node_or_one_direction() {
         let lossy = |links: Links| links.aim(&mut Chooser::new(&five(), 11));
         let ((everybody, all, _), (one, around, _)) = (lossy(Links::All), lossy(Links::Of(Whom::Leader)));
         assert_eq!((all.len(), everybody.len()), (20, 5));

@@ -1,4 +1,4 @@
-//! `membership`: leadership is handed over; a new node is let in, votes, leads, and is removed for good.
+//! `membership`: transfers leadership, or adds a node that becomes a voter, may lead, and is removed permanently.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,13 +17,13 @@ pub(super) struct Membership;
 
 #[derive(Clone, Copy, Debug)]
 enum Change {
-    /// The leader hands over to somebody else.
+    /// The leader transfers leadership to another node.
     Transfer,
-    /// A new node is let in and votes, and goes again.
+    /// A new node joins, becomes a voter and is removed.
     Vote,
-    /// The same, and it leads meanwhile.
+    /// Like `Vote`, and the node also becomes the leader.
     Lead,
-    /// The leader is handed from one to the other as often as that goes.
+    /// Leadership is transferred repeatedly, as fast as possible.
     Dance,
 }
 
@@ -33,7 +33,7 @@ impl Kind for Membership {
     }
 
     fn describe(&self) -> &'static str {
-        "the leader hands over, once or again and again; a new node is let in, votes, leads, and is removed while it does"
+        "transfers leadership once or repeatedly; adds a node that votes, leads and is removed while leading"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -60,10 +60,10 @@ impl Fault for Change {
     fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
         let leader = chooser.one(Whom::Leader);
         let (what, victims) = match self {
-            Self::Transfer => (format!("let node {leader} hand over"), vec![leader]),
-            Self::Dance => ("hand leadership over again and again".to_owned(), chooser.all()),
-            Self::Vote => ("let a new node vote, and remove it".to_owned(), chooser.all()),
-            Self::Lead => ("let a new node lead, and remove it".to_owned(), chooser.all()),
+            Self::Transfer => (format!("transfer leadership away from node {leader}"), vec![leader]),
+            Self::Dance => ("transfer leadership repeatedly".to_owned(), chooser.all()),
+            Self::Vote => ("add a voter, and remove it".to_owned(), chooser.all()),
+            Self::Lead => ("add a node, make it the leader, and remove it".to_owned(), chooser.all()),
         };
         Blow {
             victims,
@@ -76,9 +76,9 @@ impl Fault for Change {
 struct Changing {
     change: Change,
     newcomer: Option<u64>,
-    /// Whether something has changed.
+    /// Whether a change has taken effect.
     done: Arc<AtomicBool>,
-    /// Whether nothing more is to be changed.
+    /// Whether the fault has ended.
     ended: Arc<AtomicBool>,
 }
 
@@ -105,7 +105,7 @@ impl Act for Changing {
     fn end(&mut self, _victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
         self.ended.store(true, Ordering::SeqCst);
         if let Some(id) = self.newcomer {
-            // It goes by the task that let it in. That it may say so, and end, is asked of nobody else.
+            // The task that added the node also removes it. Only this node may log its removal and exit.
             field.excuse(id)?;
             field.cluster.retire(id, "it was removed");
         }
@@ -119,7 +119,7 @@ impl Act for Changing {
 
 async fn hand_over(client: &Client, change: Change, done: &AtomicBool, ended: &AtomicBool) -> anyhow::Result<()> {
     while !ended.load(Ordering::SeqCst) {
-        // A cluster without a leader has nothing to hand over.
+        // This fails while the cluster has no leader.
         if client.transfer_leader(v1::TransferLeaderRequest { to: 0 }).await.is_ok() {
             done.store(true, Ordering::SeqCst);
             match change {
@@ -139,7 +139,7 @@ async fn grow(client: &Client, id: u64, change: Change, done: &AtomicBool, ended
         match change {
             Change::Transfer | Change::Dance | Change::Vote => {}
             Change::Lead => {
-                // Another fault may have made somebody else lead.
+                // Another fault may have changed the leader.
                 let _ = client.transfer_leader(v1::TransferLeaderRequest { to: id }).await;
             }
         }

@@ -31,7 +31,8 @@ impl Kind for Operator {
     }
 
     fn describe(&self) -> &'static str {
-        "a blocked peer port, the removal of a needed voter, a second process on a data folder or its copy, a moved log"
+        "a blocked peer port, the removal of a needed voter, a second process on a data directory or its \
+         copy, a moved log"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -163,7 +164,7 @@ impl Act for SecondStart {
         Ok(match process.exit_code()? {
             Some(2) => Bite::Bit,
             Some(code) => {
-                field.cluster.alarm(node, format!("its duplicate ended with status {code}, not 2"));
+                field.cluster.alarm(node, format!("its duplicate exited with status {code}, not 2"));
                 Bite::Bit
             }
             // Another fault may have stopped the original, or the run ended early.

@@ -1,4 +1,4 @@
-//! The ways in which nodes are gone for a while, for nemeses that are about whom that meets, and when.
+//! Kinds of temporary outage, shared by the nemeses that vary the target or the timing.
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -6,12 +6,12 @@ use rand::rngs::StdRng;
 use super::{between, ways};
 use crate::torment::Field;
 
-/// How nodes are gone.
+/// How nodes are taken down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outage {
     Killed,
     Frozen,
-    /// From all others, and not from each other.
+    /// Partitioned from all other nodes, but not from each other.
     CutOff,
 }
 

@@ -1,4 +1,4 @@
-//! `partition`: nodes are cut off from each other.
+//! `partition`: partitions the network.
 
 use std::sync::Arc;
 
@@ -12,22 +12,22 @@ use crate::torment::Field;
 
 pub(super) struct Partition;
 
-/// How the network is cut.
+/// The shape of a partition.
 #[derive(Clone, Copy, Debug)]
 enum Shape {
-    /// One node neither hears nor is heard.
+    /// One node can neither send nor receive.
     Isolate(Whom),
-    /// One node hears nobody, and is heard.
+    /// One node can send but not receive.
     Deafen(Whom),
-    /// One node is heard by nobody, and hears.
+    /// One node can receive but not send.
     Mute(Whom),
-    /// One node and enough others to make a minority are cut off from the majority.
+    /// A minority that includes the target is partitioned from the majority.
     Halve(Whom),
-    /// One node and another cannot hear each other; everybody else hears both.
+    /// Two nodes cannot reach each other, but all other nodes reach both.
     Pair(Whom),
-    /// Each node hears its neighbours, which are a majority with it, and each has another majority.
+    /// Each node reaches only its neighbors, so that every node sees a different majority.
     Ring,
-    /// Two halves hear each other only through one node in the middle.
+    /// Two halves are connected only through one node.
     Bridge,
 }
 
@@ -40,7 +40,8 @@ impl Kind for Partition {
     }
 
     fn describe(&self) -> &'static str {
-        "cuts the network: one node isolated, deaf or mute; halves; a pair; a ring of majorities; two halves and a bridge"
+        "partitions the network: one node in one or both directions; a minority; a pair; a ring of \
+         majorities; two halves and a bridge"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -48,7 +49,7 @@ impl Kind for Partition {
     }
 
     fn lasts_ms(&self) -> (u64, u64) {
-        // Beyond an election and the length of a lease, so that writes are acknowledged meanwhile.
+        // Longer than an election and a lease, so that writes are acknowledged during the fault.
         (3_000, 10_000)
     }
 
@@ -75,7 +76,7 @@ impl Fault for Cut {
     }
 }
 
-/// These ways are cut while it lasts.
+/// The links that are blocked during the fault.
 struct Cutting(Ways);
 
 impl Act for Cutting {
@@ -84,7 +85,7 @@ impl Act for Cutting {
     }
 
     fn end(&mut self, _victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
-        // Cuts were seen to cut before the nodes started.
+        // Partitions were verified before the nodes started.
         field.join_again().map(|()| Bite::Bit)
     }
 }
@@ -99,18 +100,18 @@ fn aim(shape: Shape, chooser: &mut Chooser<'_>) -> (String, Vec<u64>, Ways) {
         }
         Shape::Deafen(whom) => {
             let node = chooser.one(whom);
-            (format!("deafen node {node}"), vec![node], ways(from_each(&all, node)))
+            (format!("block traffic to node {node}"), vec![node], ways(from_each(&all, node)))
         }
         Shape::Mute(whom) => {
             let node = chooser.one(whom);
-            (format!("mute node {node}"), vec![node], ways(to_each(node, &all)))
+            (format!("block traffic from node {node}"), vec![node], ways(to_each(node, &all)))
         }
         Shape::Halve(whom) => {
             let first = chooser.one(whom);
             let few = chooser.minority_with(first);
             let many: Vec<u64> = all.iter().copied().filter(|node| !few.contains(node)).collect();
             let cuts = ways(between(&few, &many));
-            (format!("cut {} off from the others", nodes(&few)), few, cuts)
+            (format!("partition {} from the others", nodes(&few)), few, cuts)
         }
         Shape::Pair(whom) => pair(whom, chooser),
         Shape::Ring | Shape::Bridge if all.len() < 4 => pair(Whom::Anybody, chooser),
@@ -123,13 +124,13 @@ fn pair(whom: Whom, chooser: &mut Chooser<'_>) -> (String, Vec<u64>, Ways) {
     let one = chooser.one(whom);
     let others: Vec<u64> = chooser.all().into_iter().filter(|node| *node != one).collect();
     let other = chooser.any_of(&others).unwrap_or(one);
-    (format!("cut nodes {one} and {other} off from each other"), vec![one, other], ways(between(&[one], &[other])))
+    (format!("partition nodes {one} and {other} from each other"), vec![one, other], ways(between(&[one], &[other])))
 }
 
 fn ring(chooser: &mut Chooser<'_>) -> (String, Vec<u64>, Ways) {
     let mut ring = chooser.all();
     ring.shuffle(&mut chooser.dice);
-    // As many neighbours on either side as make a majority together with the node.
+    // Enough neighbors on each side to form a majority with the node.
     let reach = (ring.len() / 2).div_ceil(2);
     let distance = |one: usize, other: usize| one.abs_diff(other).min(ring.len() - one.abs_diff(other));
     let mut cuts = Vec::new();
@@ -138,7 +139,7 @@ fn ring(chooser: &mut Chooser<'_>) -> (String, Vec<u64>, Ways) {
         cuts.extend(far.map(|(_, to)| (*from, *to)));
     }
     let told: Vec<String> = ring.iter().map(u64::to_string).collect();
-    (format!("join nodes in the ring {}", told.join("-")), ring.clone(), ways(cuts))
+    (format!("connect the nodes in the ring {}", told.join("-")), ring.clone(), ways(cuts))
 }
 
 fn bridge(chooser: &mut Chooser<'_>) -> (String, Vec<u64>, Ways) {
@@ -147,7 +148,7 @@ fn bridge(chooser: &mut Chooser<'_>) -> (String, Vec<u64>, Ways) {
     let half = (line.len() - 1) / 2;
     let (left, right) = (&line[..half], &line[line.len() - half..]);
     let told =
-        format!("join {} and {} only through {}", nodes(left), nodes(right), nodes(&line[half..line.len() - half]));
+        format!("connect {} and {} only through {}", nodes(left), nodes(right), nodes(&line[half..line.len() - half]));
     (told, [left, right].concat(), ways(between(left, right)))
 }
 
@@ -161,13 +162,13 @@ mod tests {
         (victims, cuts)
     }
 
-    /// Whom a node hears, itself included.
+    /// Returns the number of nodes from which a node receives, including itself.
     fn heard(cuts: &Ways, node: u64) -> usize {
         (1..=5).filter(|other| !cuts.contains(&(*other, node))).count()
     }
 
     #[test]
-    fn a_node_is_cut_off_both_ways_or_one_way() {
+    fn a_node_is_partitioned_in_one_or_both_directions() {
         let (_, isolated) = cut(Shape::Isolate(Whom::Leader));
         assert_eq!((isolated.len(), heard(&isolated, 3), heard(&isolated, 1)), (8, 1, 4));
         let (_, deaf) = cut(Shape::Deafen(Whom::Leader));
@@ -186,13 +187,13 @@ mod tests {
     }
 
     #[test]
-    fn in_a_ring_everybody_hears_a_majority() {
+    fn in_a_ring_every_node_reaches_a_majority() {
         let (_, ring) = cut(Shape::Ring);
         assert!((1..=5).all(|node| heard(&ring, node) == 3), "{ring:?}");
     }
 
     #[test]
-    fn a_bridge_hears_everybody_and_the_halves_do_not() {
+    fn only_the_bridge_node_reaches_all_nodes() {
         let (_, bridge) = cut(Shape::Bridge);
         let mut heard: Vec<usize> = (1..=5).map(|node| heard(&bridge, node)).collect();
         heard.sort_unstable();

@@ -1,4 +1,5 @@
-//! `pause` and `stall`: processes stand still, and go on as if no time had passed. A stall may be much shorter, and much longer.
+//! `pause` and `stall`: freeze processes and later resume them. A stall can be much shorter or much longer than a
+//! pause.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use crate::torment::Field;
 
 pub(super) struct Pause;
 
-/// From less than anybody notices to beyond every lease and timeout.
+/// Freezes for anything from an undetectable moment to longer than every lease and timeout.
 pub(super) struct Stall;
 
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +23,7 @@ impl Kind for Pause {
     }
 
     fn describe(&self) -> &'static str {
-        "SIGSTOP of the leader, a lease holder, anybody, a minority or all at once, and SIGCONT"
+        "SIGSTOP and SIGCONT of the leader, a lease holder, any node, a minority or all nodes at once"
     }
 
     fn needs(&self) -> &'static [Facility] {

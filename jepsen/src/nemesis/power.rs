@@ -1,4 +1,4 @@
-//! `power`: nodes lose their power, and with it whatever they had not synced.
+//! `power`: nodes lose power, and with it all unsynced data.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ impl Kind for Power {
     }
 
     fn describe(&self) -> &'static str {
-        "power loss of the leader, a lease holder, anybody, a minority or all: what was not synced is gone at the next start"
+        "power loss of the leader, a lease holder, any node, a minority or all nodes: unsynced data is lost"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -50,11 +50,11 @@ struct PowerLoss;
 
 impl Act for PowerLoss {
     fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
-        // Who is lied to about what is synced keeps its power: see `fsync`.
+        // A node whose `fsync` lies is exempt from power loss: see `fsync`.
         victims.retain(|node| field.cluster.runs(*node) && !field.cluster.rig.lies(*node));
         for node in &*victims {
-            // Process and disk are to end at the same moment. A process that is stopped first says nothing more to anybody; one
-            // that was about to write may see that it cannot.
+            // The process and the disk should stop at the same moment. Freezing the process first keeps it from sending
+            // anything, but a write in progress may still see an error.
             field.excuse(*node)?;
             field.cluster.freeze(*node)?;
             field.cluster.rig.disks()?.power_off(*node)?;
@@ -70,7 +70,7 @@ impl Act for PowerLoss {
             field.cluster.rig.disks()?.power_on(*node)?;
             field.revive(*node)?;
         }
-        // That power loss loses what was not synced was seen before the nodes started.
-        Ok(if victims.is_empty() { Bite::Nothing("nobody had power".to_owned()) } else { Bite::Bit })
+        // The loss of unsynced data was verified before the nodes started.
+        Ok(if victims.is_empty() { Bite::Nothing("no target node could lose power".to_owned()) } else { Bite::Bit })
     }
 }

@@ -1,7 +1,8 @@
-//! `region`: all nodes of one region are gone at once.
+//! `region`: takes down all nodes of one region at once.
 //!
-//! Nodes of such a run are in three regions, so one that takes a write far from the leader answers it itself, by what voters and holders
-//! tell it. Other runs never go that way. Beside `slow`, regions are far from each other, too.
+//! These runs spread nodes over three regions, so a node that receives a write outside the leader's region responds
+//! directly, based on messages from voters and holders. No other run exercises that path. Combine with `slow` to add
+//! latency between regions.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::torment::Field;
 
 pub(super) struct Region;
 
-/// The region of somebody is gone in this way.
+/// Takes down the target's region with this kind of outage.
 #[derive(Clone, Copy, Debug)]
 struct Lost(Whom, Outage);
 
@@ -25,7 +26,8 @@ impl Kind for Region {
     }
 
     fn describe(&self) -> &'static str {
-        "nodes are in three regions; that of the leader, a lease holder or anybody is killed, frozen or cut off as a whole"
+        "spreads nodes over three regions, and kills, freezes or isolates the whole region of the leader, a \
+         lease holder or any node"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -59,6 +61,6 @@ impl Act for Lost {
 
     fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
         self.1.end(victims, field)?;
-        Ok(if victims.is_empty() { Bite::Nothing("none of them ran".to_owned()) } else { Bite::Bit })
+        Ok(if victims.is_empty() { Bite::Nothing("no target node was running".to_owned()) } else { Bite::Bit })
     }
 }

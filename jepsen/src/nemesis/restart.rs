@@ -1,4 +1,4 @@
-//! `restart`: nodes stop in order, and start again.
+//! `restart`: shuts nodes down gracefully and restarts them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,19 +11,19 @@ use super::{Act, Bite, Blow, Facility, Fault, Kind, Progress, nodes};
 use crate::schedule::{Chooser, Whom};
 use crate::torment::{Field, Then, Turn, Turns};
 
-/// How often a storm stops its node, at the least and at the most.
+/// The range of the number of restarts in a restart storm.
 const STORM_STOPS: (usize, usize) = (3, 5);
-/// How long a storm lets its node be after a start, in milliseconds.
+/// The range of the pause between a start and the next shutdown in a storm, in milliseconds.
 const STORM_MOMENT_MS: (u64, u64) = (50, 1_500);
 
 pub(super) struct Restarter;
 
-/// Which nodes are stopped in order and started again.
+/// The pattern of graceful restarts.
 #[derive(Clone, Copy, Debug)]
 enum Orderly {
     /// One node.
     Once(Whom),
-    /// Each node in turn, once the one before is ready again.
+    /// Each node in turn, once the previous one is ready.
     Rolling,
     /// One node several times in a row, ready or not.
     Storm(Whom),
@@ -38,7 +38,8 @@ impl Kind for Restarter {
     }
 
     fn describe(&self) -> &'static str {
-        "SIGTERM and a start again: the leader, a lease holder, anybody; each node in turn; one several times in a row"
+        "SIGTERM and restart of the leader, a lease holder or any node; of each node in turn; or of one node \
+         repeatedly"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -46,7 +47,7 @@ impl Kind for Restarter {
     }
 
     fn lasts_ms(&self) -> (u64, u64) {
-        // A restart ends when all is started again, and this is the time that is left to it.
+        // The time allotted in the schedule. The fault ends when all nodes have restarted.
         (1_000, 5_000)
     }
 
@@ -82,7 +83,7 @@ impl Act for Restarting {
     }
 
     fn strikes_at_once(&self) -> bool {
-        // Each stop is a strike of its own, since roles change between them.
+        // Each shutdown is recorded as a separate fault, since roles change between them.
         false
     }
 
@@ -139,13 +140,13 @@ mod tests {
     use crate::schedule::samples::five;
 
     #[test]
-    fn each_node_is_restarted_once_and_a_storm_is_for_one() {
+    fn a_rolling_restart_hits_each_node_once_and_a_storm_hits_one() {
         let turns = |orderly| aim(orderly, &mut Chooser::new(&five(), 11)).1;
         assert_eq!(turns(Orderly::Once(Whom::Leader)), [Turn { node: 3, then: Then::Ready }]);
         let rolling = turns(Orderly::Rolling);
         assert!(rolling.iter().all(|turn| turn.then == Then::Ready));
         assert_eq!(rolling.iter().map(|turn| turn.node).collect::<BTreeSet<_>>(), BTreeSet::from([1, 2, 3, 4, 5]));
-        assert_eq!(rolling, turns(Orderly::Rolling), "the same dice, the same row");
+        assert_eq!(rolling, turns(Orderly::Rolling), "the same seed gives the same order");
         let storm = turns(Orderly::Storm(Whom::Holder));
         assert!(storm.len() >= STORM_STOPS.0 && storm.iter().all(|turn| turn.node == 2), "{storm:?}");
         assert_eq!(storm.iter().filter(|turn| turn.then == Then::Ready).count(), 1);

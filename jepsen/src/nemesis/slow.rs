@@ -1,4 +1,4 @@
-//! `slow`: what nodes send each other is late, by more or less, overtaken by what was sent after it, or comes twice.
+//! `slow`: delays, reorders and duplicates packets between nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use crate::cluster::switch::Slowness;
 use crate::schedule::{Chooser, Whom};
 use crate::torment::Field;
 
-/// How late packets are, in milliseconds, at the least and at the most.
+/// The range of the base delay, in milliseconds.
 const DELAY_MS: (u32, u32) = (10, 400);
-/// How many of a hundred overtake others or come twice, at the most.
+/// The maximum percentage of reordered packets, and of duplicated ones.
 const ODD_PERCENT_MAX: u8 = 30;
 
 pub(super) struct Slow;
@@ -28,8 +28,8 @@ impl Kind for Slow {
     }
 
     fn describe(&self) -> &'static str {
-        "packets are 10 to 400 ms late, and up to as much later, overtake each other, or come twice: on all ways, to and from a \
-         node, or in one direction"
+        "delays packets by 10 to 400 ms plus up to as much jitter, and reorders or duplicates them: on all \
+         links, to and from a node, or in one direction"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -56,8 +56,8 @@ impl Fault for Delay {
         let (victims, ways, told) = links.aim(chooser);
         let Slowness { delay_ms, jitter_ms, overtake_percent, twice_percent } = slowness;
         let most_ms = delay_ms + jitter_ms;
-        let odd = format!("{overtake_percent} % overtake, {twice_percent} % come twice");
-        let what = format!("let packets be {delay_ms} to {most_ms} ms late {told}; {odd}");
+        let odd = format!("{overtake_percent} % reordered, {twice_percent} % duplicated");
+        let what = format!("delay packets by {delay_ms} to {most_ms} ms {told}; {odd}");
         let ways = ways.into_iter().map(|way| (way, slowness)).collect();
         Blow { victims, what, act: Box::new(Delaying { ways, seed: chooser.dice.random() }) }
     }
@@ -74,7 +74,7 @@ impl Act for Delaying {
     }
 
     fn end(&mut self, _victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
-        // That packets are late was seen before the nodes started.
+        // Packet delay was verified before the nodes started.
         field.cluster.network().slow(BTreeMap::new(), self.seed).map(|()| Bite::Bit)
     }
 }

@@ -1,7 +1,8 @@
-//! `snapshot`: a node misses so much that it has to be sent a snapshot, while writes go on.
+//! `snapshot`: makes a node fall so far behind that it needs a snapshot, while writes continue.
 //!
-//! Nodes cut their logs off after few entries in such a run. Who is down, frozen or cut off is left so until more has been written
-//! than the others keep, for which the nemesis writes, too: tenants that nobody asks about. A node that has taken a snapshot begins a new generation of its state, and that is waited for.
+//! In these runs nodes purge their logs after few entries. The target stays down, frozen or partitioned until more
+//! entries were written than the others retain; the nemesis speeds this up by creating and deleting unused tenants. It
+//! then waits for the new state generation that installing a snapshot creates.
 
 use std::fs;
 use std::path::Path;
@@ -19,22 +20,22 @@ use crate::cluster::rig::SNAPSHOT_EVERY;
 use crate::schedule::{Chooser, Whom};
 use crate::torment::Field;
 
-/// How many entries a node has to miss: as many as others may keep, and some more.
+/// The number of entries that the node must miss, which is more than the others can retain.
 const MISSED: u64 = 3 * SNAPSHOT_EVERY as u64;
-/// How long it may take until so many were written.
+/// The timeout for writing that many entries.
 const MISS_PATIENCE: Duration = Duration::from_secs(30);
-/// How long it may take until the snapshot is taken.
+/// The timeout for installing the snapshot.
 const TAKE_PATIENCE: Duration = Duration::from_secs(20);
-/// How many writers of the nemesis ask each other node.
+/// The number of filler writers per other node.
 const WRITERS: u64 = 3;
-/// How long one of their writes may take.
+/// The timeout for one filler write.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
-/// What the names of generations begin with, in the folder of the state.
+/// The name prefix of generations in the state directory.
 const GENERATION: &str = "gen-";
 
 pub(super) struct Snapshot;
 
-/// How a node is kept from hearing anything.
+/// How the node is kept from receiving entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kept {
     Down,
@@ -51,7 +52,8 @@ impl Kind for Snapshot {
     }
 
     fn describe(&self) -> &'static str {
-        "the leader, a lease holder or anybody is down, frozen or cut off until it has to be sent a snapshot; logs are short"
+        "keeps the leader, a lease holder or any node down, frozen or partitioned until it needs a snapshot; \
+         logs are short"
     }
 
     fn needs(&self) -> &'static [Facility] {
@@ -59,7 +61,7 @@ impl Kind for Snapshot {
     }
 
     fn lasts_ms(&self) -> (u64, u64) {
-        // It ends when the snapshot is taken, and this is about what that takes.
+        // An estimate: the fault ends when the snapshot is installed.
         (8_000, 15_000)
     }
 
@@ -98,11 +100,11 @@ struct Missing {
 }
 
 enum Stage {
-    /// It hears nothing.
+    /// The node receives nothing.
     Away { generation: u64, visible: u64, since: Instant, enough: Arc<AtomicBool> },
-    /// It hears again.
+    /// The node is reachable again.
     Back { generation: u64, since: Instant },
-    /// It has taken a snapshot, or why not.
+    /// The fault is over. Holds the reason if no snapshot was installed.
     Over(Option<String>),
 }
 
@@ -110,7 +112,7 @@ impl Act for Missing {
     fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
         if !field.cluster.runs(self.node) {
             victims.clear();
-            self.stage = Stage::Over(Some("it did not run".to_owned()));
+            self.stage = Stage::Over(Some("the node was not running".to_owned()));
             return Ok(());
         }
         let generation = generation(field.cluster.data_dir(self.node))?;
@@ -141,7 +143,7 @@ impl Act for Missing {
                 if generation(field.cluster.data_dir(self.node))? > *old {
                     self.stage = Stage::Over(None);
                 } else if since.elapsed() >= TAKE_PATIENCE {
-                    self.stage = Stage::Over(Some("it took no snapshot".to_owned()));
+                    self.stage = Stage::Over(Some("the node installed no snapshot".to_owned()));
                 }
             }
             Stage::Over(_) => return Ok(Progress::Over),
@@ -153,18 +155,18 @@ impl Act for Missing {
         match &self.stage {
             Stage::Over(None) => Ok(Bite::Bit),
             Stage::Over(Some(why)) => Ok(Bite::Nothing(why.clone())),
-            Stage::Back { .. } => Ok(Bite::Nothing("faults were over before".to_owned())),
+            Stage::Back { .. } => Ok(Bite::Nothing("the fault phase ended first".to_owned())),
             Stage::Away { enough, .. } => {
                 enough.store(true, Ordering::SeqCst);
                 self.back(field)?;
-                Ok(Bite::Nothing("faults were over before".to_owned()))
+                Ok(Bite::Nothing("the fault phase ended first".to_owned()))
             }
         }
     }
 }
 
 impl Missing {
-    /// Writes at the other nodes until the value becomes true.
+    /// Writes through the other nodes until the returned flag is set.
     fn write(&self, field: &mut Field<'_>) -> anyhow::Result<Arc<AtomicBool>> {
         let enough = Arc::new(AtomicBool::new(false));
         let others: Vec<u64> = field.cluster.ids().filter(|id| *id != self.node && field.cluster.runs(*id)).collect();
@@ -175,7 +177,7 @@ impl Missing {
                 while !enough.load(Ordering::SeqCst) {
                     let tenant = format!("filler-{id}-{writer}-{written}");
                     written += 1;
-                    // Whether it is there or not: what counts is that something is written.
+                    // Errors are ignored, because the only goal is to append entries.
                     let _ = client.create_tenant(v1::CreateTenantRequest { id: tenant.clone(), options: None }).await;
                     let _ = client.delete_tenant(v1::DeleteTenantRequest { id: tenant, options: None }).await;
                 }
@@ -194,7 +196,7 @@ impl Missing {
     }
 }
 
-/// The generation of the state in a data folder.
+/// Returns the newest state generation in a data directory.
 fn generation(data: &Path) -> anyhow::Result<u64> {
     let mut newest = 0;
     for entry in fs::read_dir(data.join("state"))? {

@@ -1,5 +1,5 @@
-//! `wan`: all links are long and narrow, within the limits that the default timing profile supports. Unlike `slow` and `bandwidth`,
-//! it does not excuse the cluster from the liveness check, and it outlasts that check's bound.
+//! `wan`: gives all links high latency and low bandwidth, within the limits of the default timing profile. Unlike
+//! `slow` and `bandwidth`, it does not exempt the cluster from the liveness check, and it outlasts that check's bound.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ impl Kind for Wan {
     }
 
     fn describe(&self) -> &'static str {
-        "all nodes get a round trip of 20 to 120 ms and 8 to 20 Mbit/s; revocations must go on"
+        "gives all nodes a round trip of 20 to 120 ms and 8 to 20 Mbit/s; revocations must keep succeeding"
     }
 
     fn needs(&self) -> &'static [Facility] {

@@ -1,8 +1,9 @@
-//! From what was seen now and then to what was so from when until when.
+//! Converts periodic samples to time intervals.
 
 use crate::history::{Sample, Seen};
 
-/// The times, in microseconds, during which something held of a node, as far as was seen: from each look on to the next.
+/// Returns the intervals, in microseconds, during which a condition held for a node. Each sample is assumed to hold
+/// until the next.
 pub(super) fn bands(
     samples: &[Sample],
     node: u64,
@@ -29,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn looks_that_show_the_same_are_one_band() {
+    fn consecutive_matching_samples_form_one_band() {
         let look =
             |at_us, holds| Sample { node: 1, at_us, seen: Some(Seen { leader: None, term: 1, holds, visible: 0 }) };
         let samples =

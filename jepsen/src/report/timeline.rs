@@ -1,4 +1,4 @@
-//! The picture: faults above, and below them a strip for each node with what it led, held and answered.
+//! The timeline chart: faults at the top, then one strip per node with its leadership, lease and responses.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,16 +9,16 @@ use crate::verdict::Judgement;
 use super::bands::bands;
 use super::{escape, seconds};
 
-/// Widths and heights, in the units of the picture, of which ten are about a pixel.
+/// Dimensions in SVG units, of which about ten make a pixel.
 const WIDTH: u64 = 12_000;
 const LEFT: u64 = 700;
 const LANE: u64 = 140;
 const STRIP: u64 = 780;
 const COUNTS: u64 = 360;
-/// Into how many parts the time is divided for counts.
+/// The number of time buckets for read counts.
 const PARTS: u64 = 220;
 
-/// Into about how many parts the axis is divided.
+/// The approximate number of axis ticks.
 const MARKS: u64 = 12;
 
 const LEADS: &str = "#6a3fb5";
@@ -29,12 +29,12 @@ const UNANSWERED: &str = "#e08a1e";
 const REVOKED: &str = "#0b3d91";
 const WRONG: &str = "#c62828";
 
-/// The picture with its key.
+/// Renders the chart and its legend.
 pub(super) fn section(history: &History, judgement: &Judgement) -> String {
     let colours = [
         (LEADS, "leads"),
         (HOLDS, "holds a read lease"),
-        (SILENT, "did not say"),
+        (SILENT, "status unavailable"),
         (ANSWERED, "reads answered"),
         (UNANSWERED, "reads not answered"),
         (REVOKED, "a revocation, or another write, returned"),
@@ -67,7 +67,7 @@ pub(super) fn section(history: &History, judgement: &Judgement) -> String {
     )
 }
 
-/// When the last thing happened.
+/// Returns the time of the last recorded activity.
 fn end_us(history: &History) -> u64 {
     let ends = history.calls().map(|call| call.completed_us);
     let looks = history.samples.iter().map(|sample| sample.at_us);
@@ -95,7 +95,7 @@ impl Picture {
         writeln!(self.svg, "<text x=\"{x}\" y=\"{y}\">{}</text>", escape(text)).expect("a String grows");
     }
 
-    /// Draws faults, each in the highest lane that is free, and returns where the last lane ends.
+    /// Draws each fault in the topmost free lane and returns the bottom of the last lane.
     fn faults(&mut self, history: &History) -> u64 {
         let mut lanes: Vec<u64> = Vec::new();
         for strike in &history.strikes {
@@ -119,7 +119,7 @@ impl Picture {
         self.bands(history, node, (top, LEADS, "leads"), leads);
         let holds = |seen: Option<&Seen>| seen.is_some_and(|seen| seen.holds);
         self.bands(history, node, (top + 70, HOLDS, "holds a lease"), holds);
-        self.bands(history, node, (top + 140, SILENT, "does not say"), |seen| seen.is_none());
+        self.bands(history, node, (top + 140, SILENT, "is not responding"), |seen| seen.is_none());
         for strike in history.strikes.iter().filter(|strike| strike.victims.contains(&node)) {
             let until_us = history.relief_us(strike.step).unwrap_or(self.end_us);
             self.rectangle((strike.at_us, until_us), (top + 210, 30), colour(strike), &strike.what);
@@ -145,7 +145,7 @@ impl Picture {
         }
     }
 
-    /// Draws how many reads were answered, and how many were not, in each part of the time.
+    /// Draws the numbers of successful and failed reads in each time bucket.
     fn counts(&mut self, history: &History, node: u64, top: u64) {
         let mut parts: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
         for call in history.calls().filter(|call| call.node == node && !call.writes) {
@@ -162,7 +162,7 @@ impl Picture {
             let tall = COUNTS * answered / most;
             self.rectangle(time, (top + COUNTS - tall, tall), ANSWERED, "");
             if not > 0 {
-                // One that was not answered is seen, however many were.
+                // A minimum height keeps even a single failed read visible.
                 let more = (COUNTS * not / most).max(20);
                 self.rectangle(time, (top + COUNTS - tall - more.min(COUNTS - tall), more), UNANSWERED, "");
             }
@@ -171,7 +171,7 @@ impl Picture {
 
     fn axis(&mut self, history: &History, y: u64) {
         let step_s = (self.end_us / 1_000_000 / MARKS).max(1);
-        for mark in (0..).step_by(usize::try_from(step_s).expect("INVARIANT: a part of the time")) {
+        for mark in (0..).step_by(usize::try_from(step_s).expect("INVARIANT: the tick interval fits in a usize")) {
             let us = mark * 1_000_000;
             if us > self.end_us {
                 break;
@@ -186,7 +186,7 @@ impl Picture {
                 Phase::End => "end",
             };
             self.rectangle((at_us, at_us), (0, y), "#88888880", name);
-            // The last parts are short: only what ends the traffic has room for its name.
+            // The later phases are too short to have room for a label.
             if phase <= Phase::Healed {
                 self.text(self.x(at_us).min(WIDTH - 600), y + 260, name);
             }

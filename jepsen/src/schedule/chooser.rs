@@ -1,4 +1,4 @@
-//! Roles of the schedule become nodes.
+//! Resolves the schedule's roles to nodes.
 
 use std::collections::BTreeSet;
 
@@ -8,41 +8,41 @@ use rand::seq::{IndexedRandom, SliceRandom};
 
 use super::Whom;
 
-/// Who is what, as far as is known.
+/// The last known roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Situation {
-    /// How many nodes there are; they are numbered from 1.
+    /// The number of nodes. Their IDs start at 1.
     pub nodes: u64,
-    /// Who leads.
+    /// The leader.
     pub leader: Option<u64>,
-    /// Who holds a read lease.
+    /// The read lease holders.
     pub holders: BTreeSet<u64>,
 }
 
-/// Chooses whom a fault meets: the same for the same situation and dice, always.
+/// Chooses a fault's targets. The result depends only on the situation and the seed.
 pub struct Chooser<'a> {
     situation: &'a Situation,
-    /// What decides where the fault leaves a choice.
+    /// The random number generator for the fault's choices.
     pub dice: StdRng,
 }
 
 impl<'a> Chooser<'a> {
-    /// Chooses among the nodes of a situation.
+    /// Creates a chooser for a situation.
     pub fn new(situation: &'a Situation, dice: u64) -> Self {
         Self { situation, dice: StdRng::seed_from_u64(dice) }
     }
 
-    /// All nodes.
+    /// Returns all nodes.
     pub fn all(&self) -> Vec<u64> {
         (1..=self.situation.nodes).collect()
     }
 
-    /// Any of these.
+    /// Picks one of these nodes at random.
     pub fn any_of(&mut self, nodes: &[u64]) -> Option<u64> {
         nodes.choose(&mut self.dice).copied()
     }
 
-    /// One node; anybody where nobody has the role.
+    /// Picks a node with this role, or any node if none has it.
     pub fn one(&mut self, whom: Whom) -> u64 {
         let leader = self.situation.leader;
         let chosen = match whom {
@@ -58,7 +58,7 @@ impl<'a> Chooser<'a> {
         chosen.or_else(|| self.any_of(&all)).expect("INVARIANT: a cluster has nodes")
     }
 
-    /// Those that are meant.
+    /// Returns the nodes for a target.
     pub fn choose(&mut self, whom: Whom) -> Vec<u64> {
         match whom {
             Whom::Leader | Whom::Holder | Whom::Anybody => vec![self.one(whom)],
@@ -70,7 +70,7 @@ impl<'a> Chooser<'a> {
         }
     }
 
-    /// A node and as many others as still leave a majority.
+    /// Returns the largest minority that includes `first`.
     pub fn minority_with(&mut self, first: u64) -> Vec<u64> {
         let mut others = self.all();
         others.retain(|node| *node != first);
@@ -85,18 +85,18 @@ impl<'a> Chooser<'a> {
 
 #[cfg(test)]
 pub(crate) mod samples {
-    //! Situations, for tests.
+    //! Situations for tests.
 
     use std::collections::BTreeSet;
 
     use super::Situation;
 
-    /// Five nodes: 3 leads, and 2 holds a lease beside it.
+    /// Five nodes, of which 3 is the leader and 2 also holds a lease.
     pub(crate) fn five() -> Situation {
         Situation { nodes: 5, leader: Some(3), holders: BTreeSet::from([2, 3]) }
     }
 
-    /// Three nodes of which nothing is known.
+    /// Three nodes with unknown roles.
     pub(crate) fn three() -> Situation {
         Situation { nodes: 3, ..Situation::default() }
     }
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn somebody_has_to_do_where_nobody_has_the_role() {
+    fn any_node_is_picked_if_none_has_the_role() {
         let situation = three();
         let mut chooser = Chooser::new(&situation, 11);
         assert!((1..=3).contains(&chooser.one(Whom::Leader)) && (1..=3).contains(&chooser.one(Whom::Holder)));

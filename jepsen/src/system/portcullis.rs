@@ -1,4 +1,4 @@
-//! Our own nodes, by the client library.
+//! Portcullis as the system under test, accessed through the client library.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -11,13 +11,13 @@ use crate::outcome;
 use crate::traffic::Connections;
 use crate::workload::revocation::{Access, INNERMOST, MINUTES, READER, SHELF, Way};
 
-/// A role whose grants come and go.
+/// The role that is granted and revoked.
 const VIEWER: &str = "viewer";
 const MAY_VIEW: &str = "document#view";
-/// What a role names that no longer lets see anything.
+/// The permission that replaces `view` in a role in order to revoke access.
 const MAY_LIST: &str = "document#list";
 
-/// A cluster of ours.
+/// A Portcullis cluster.
 pub struct Portcullis(pub Vec<Connections>);
 
 impl System for Portcullis {
@@ -35,7 +35,7 @@ impl System for Portcullis {
     }
 }
 
-/// A connection to one of our nodes.
+/// A connection to one Portcullis node.
 struct Own(Client);
 
 impl Line for Own {
@@ -66,7 +66,7 @@ impl Line for Own {
     }
 }
 
-/// Makes what all accesses share.
+/// Creates the data that all accesses share.
 pub async fn set_up(client: &Client) -> Result<(), Error> {
     create_role(client, VIEWER, MAY_VIEW).await?;
     let shared = [
@@ -80,16 +80,16 @@ pub async fn set_up(client: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-/// Makes what has to be there before an access can be given.
+/// Creates the prerequisites of an access.
 pub async fn prepare(client: &Client, access: Access) {
     match access.way() {
-        // Without it nothing can be given, and nothing may be allowed.
+        // Errors are ignored: without the role, the access can be neither granted nor allowed.
         Way::Role => drop(create_role(client, &access.role(), MAY_VIEW).await),
         Way::Direct | Way::Group | Way::Scope | Way::Filter => {}
     }
 }
 
-/// Gives an access, and returns where.
+/// Grants an access and returns the write's position.
 pub async fn give(client: &Client, access: Access) -> Result<Option<v1::Position>, Error> {
     let create = |role: String| client.create_grant(grant(&access.id(), &access.user(), &role, &access.document()));
     Ok(match access.way() {
@@ -99,7 +99,7 @@ pub async fn give(client: &Client, access: Access) -> Result<Option<v1::Position
     })
 }
 
-/// Takes an access away, and returns where.
+/// Revokes an access and returns the write's position.
 pub async fn take(client: &Client, access: Access) -> Result<Option<v1::Position>, Error> {
     Ok(match access.way() {
         Way::Direct => {

@@ -1,7 +1,8 @@
-//! Another system: whatever answers `authzed.api.v1`, as SpiceDB does, and as our own nodes do.
+//! An external system under test: any server that implements `authzed.api.v1`, such as SpiceDB or Portcullis itself.
 //!
-//! A grant of a role is written as users of SpiceDB write it: an object that has a subject and a role, and counts where the role
-//! may. Revisions are tokens there, which say nothing of their order, so answers carry none, and are judged by time alone.
+//! A role grant is modeled as is usual in SpiceDB: a `grant` object with a subject and a role, which applies if the
+//! role has the permission. Revisions are opaque, unordered tokens there, so responses carry none and are checked by
+//! time alone.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -47,23 +48,23 @@ definition document {
 }";
 const VIEWER: &str = "viewer";
 
-/// How fresh checks have to be.
+/// The consistency requested for checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consistency {
-    /// As is fastest, which is what SpiceDB does unless told otherwise.
+    /// The lowest latency, which is SpiceDB's default.
     MinimizeLatency,
-    /// As fresh as can be.
+    /// Fully consistent.
     Full,
 }
 
-/// Where it is, and how it is asked.
+/// The system's connection settings.
 #[derive(Clone, Debug)]
 pub struct SpiceDb {
     /// The addresses of its nodes, `host:port`.
     pub addresses: Vec<String>,
     /// The preshared key.
     pub token: String,
-    /// How fresh checks have to be.
+    /// The consistency requested for checks.
     pub consistency: Consistency,
 }
 
@@ -75,7 +76,7 @@ impl System for SpiceDb {
     fn connect(&self, node: u64) -> anyhow::Result<Lines> {
         let place = usize::try_from(node)?.checked_sub(1).context("nodes are numbered from 1")?;
         let address = self.addresses.get(place).context("there is no such node")?;
-        let bearer = MetadataValue::from_str(&format!("Bearer {}", self.token)).context("the token cannot be sent")?;
+        let bearer = MetadataValue::from_str(&format!("Bearer {}", self.token)).context("the token is not a valid header value")?;
         let channel = Endpoint::from_shared(format!("http://{address}"))?.connect_lazy();
         let line = |timeout: Duration| {
             let (channel, bearer, consistency) = (channel.clone(), bearer.clone(), self.consistency);
@@ -117,7 +118,7 @@ impl Line for Connection {
     fn prepare(&self, access: Access) -> BoxFuture<'_, ()> {
         async move {
             match access.way() {
-                // Without it nothing can be given, and nothing may be allowed.
+                // Errors are ignored: without the role, the access can be neither granted nor allowed.
                 Way::Role => drop(self.write(vec![(Touch, can_view(&access.role()))]).await),
                 Way::Direct | Way::Group | Way::Scope | Way::Filter => {}
             }
@@ -216,12 +217,12 @@ impl Connection {
     }
 }
 
-/// What makes the difference for an access by a grant of its own.
+/// Returns the updates that create or delete an access's own grant.
 fn rows(access: Access, role: &str, operation: Operation) -> Vec<(Operation, String)> {
     granted(&access.id(), &access.user(), role, &access.document()).map(|row| (operation, row)).to_vec()
 }
 
-/// The relationships that grant a role to somebody on something.
+/// Returns the relationships that grant a role to a subject on a scope.
 fn granted(id: &str, subject: &str, role: &str, scope: &str) -> [String; 3] {
     [
         format!("grant:{id}#subject@{subject}"),
@@ -230,7 +231,7 @@ fn granted(id: &str, subject: &str, role: &str, scope: &str) -> [String; 3] {
     ]
 }
 
-/// The relationship by which a role lets see.
+/// Returns the relationship that gives a role the `view` permission.
 fn can_view(role: &str) -> String {
     format!("role:{role}#can_view@user:*")
 }
@@ -256,7 +257,7 @@ fn object(text: &str) -> v1::ObjectReference {
     v1::ObjectReference { object_type: kind.to_owned(), object_id: id.to_owned() }
 }
 
-/// A write that was refused did not take place; one that was not answered may have.
+/// Classifies a write. A rejected write did not take effect; one without a definite response may have.
 fn written(written: Result<(), Status>) -> Outcome {
     let Err(status) = written else { return Outcome::Ok { answer: Answer::Done, revision: 0 } };
     let error = told(&status);
@@ -290,7 +291,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn relationships_are_taken_apart() {
+    fn relationships_are_parsed() {
         let taken = relationship("group:outermost#member@group:middle#member");
         let (resource, subject) = (taken.resource.unwrap(), taken.subject.unwrap());
         assert_eq!((resource.object_type.as_str(), resource.object_id.as_str()), ("group", "outermost"));
@@ -299,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_refused_write_did_not_take_place() {
+    fn only_a_rejected_write_is_a_definite_failure() {
         assert!(matches!(written(Ok(())), Outcome::Ok { .. }));
         assert!(matches!(written(Err(Status::invalid_argument("no"))), Outcome::Fail { .. }));
         assert!(matches!(written(Err(Status::unavailable("no"))), Outcome::Unknown { .. }));

@@ -1,7 +1,7 @@
-//! What faults act on: the cluster, and what other faults have done to it and not undone yet.
+//! The context in which faults act: the cluster, and the effects of all active faults.
 //!
-//! INVARIANT: a node that several faults keep down starts again when the last of them ends, and so it is with one that is frozen,
-//! with errors that are expected, and with ways that are cut.
+//! INVARIANT: if several faults keep a node down, it restarts when the last of them ends. The same applies to frozen
+//! nodes, expected errors and blocked links.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,22 +13,22 @@ use futures::stream::FuturesUnordered;
 use crate::cluster::Cluster;
 use crate::observer::Observer;
 
-/// What faults have left to be done in its own time.
+/// Background tasks started by faults.
 pub(super) type Later = FuturesUnordered<LocalBoxFuture<'static, (u64, anyhow::Result<()>)>>;
 
-/// What faults act on.
+/// The context in which a fault acts.
 pub struct Field<'a> {
     /// The nodes.
     pub cluster: &'a mut Cluster,
-    /// Who looks at them.
+    /// The observer of the nodes' status.
     pub observer: &'a Arc<Observer>,
     pub(super) holds: &'a mut Holds,
     pub(super) later: &'a mut Later,
-    /// The step of the schedule that acts.
+    /// The number of the current schedule step.
     pub(super) step: u32,
 }
 
-/// What faults that last have done, by the numbers of their steps.
+/// The effects of active faults, by step number.
 #[derive(Debug, Default)]
 pub(super) struct Holds {
     down: BTreeMap<u32, BTreeSet<u64>>,
@@ -38,14 +38,14 @@ pub(super) struct Holds {
 }
 
 impl Field<'_> {
-    /// Kills a node, as a crash would, and keeps it down.
+    /// Kills a node, simulating a crash, and keeps it down.
     pub fn kill(&mut self, node: u64) -> anyhow::Result<()> {
         self.holds.down.entry(self.step).or_default().insert(node);
         self.observer.forget(node);
         self.cluster.kill(node)
     }
 
-    /// Keeps a node down no longer. It starts, unless another fault keeps it down.
+    /// Releases a killed node. It restarts unless another fault keeps it down.
     pub fn revive(&mut self, node: u64) -> anyhow::Result<()> {
         release(&mut self.holds.down, self.step, node);
         if self.is_down(node) || self.cluster.runs(node) || self.cluster.is_retired(node) {
@@ -60,7 +60,7 @@ impl Field<'_> {
         self.cluster.freeze(node)
     }
 
-    /// Lets a node go on, unless another fault has it frozen, or it no longer runs.
+    /// Resumes a node, unless another fault keeps it frozen or it is not running.
     pub fn thaw(&mut self, node: u64) -> anyhow::Result<()> {
         release(&mut self.holds.frozen, self.step, node);
         if self.is_frozen(node) || !self.cluster.runs(node) {
@@ -69,13 +69,13 @@ impl Field<'_> {
         self.cluster.thaw(node)
     }
 
-    /// Expects errors of a node: see [`Cluster::excuse`].
+    /// Starts expecting errors from a node: see [`Cluster::excuse`].
     pub fn excuse(&mut self, node: u64) -> anyhow::Result<()> {
         self.holds.excused.entry(self.step).or_default().insert(node);
         self.cluster.excuse(node)
     }
 
-    /// Expects no more errors of a node, unless another fault does.
+    /// Stops expecting errors from a node, unless another fault still expects them.
     pub fn excuse_no_more(&mut self, node: u64) -> anyhow::Result<()> {
         release(&mut self.holds.excused, self.step, node);
         if self.holds.excused.values().any(|nodes| nodes.contains(&node)) {
@@ -84,30 +84,30 @@ impl Field<'_> {
         self.cluster.excuse_no_more(node)
     }
 
-    /// Cuts these ways, as (speaker, listener), beside those that other faults cut.
+    /// Blocks these links, given as (sender, receiver), in addition to those that other faults block.
     pub fn cut(&mut self, cuts: &BTreeSet<(u64, u64)>) -> anyhow::Result<()> {
         self.holds.cuts.insert(self.step, cuts.clone());
         self.cut_all()
     }
 
-    /// Joins the ways again that this fault has cut and no other one does.
+    /// Heals the links that only this fault blocks.
     pub fn join_again(&mut self) -> anyhow::Result<()> {
         self.holds.cuts.remove(&self.step);
         self.cut_all()
     }
 
-    /// Does something of which nobody waits for the end until faults are over; then it has to end well, or what keeps it from that
-    /// is put down to a node.
+    /// Starts a background task that is awaited at the end of the fault phase. If it fails, an alarm is recorded for
+    /// `node`.
     pub fn later(&mut self, node: u64, task: impl Future<Output = anyhow::Result<()>> + 'static) {
         self.later.push(task.map(move |ended| (node, ended)).boxed_local());
     }
 
-    /// Whether a fault keeps a node down.
+    /// Returns whether a fault keeps a node down.
     pub fn is_down(&self, node: u64) -> bool {
         self.holds.down.values().any(|nodes| nodes.contains(&node))
     }
 
-    /// Whether a fault has a node frozen.
+    /// Returns whether a fault keeps a node frozen.
     pub fn is_frozen(&self, node: u64) -> bool {
         self.holds.frozen.values().any(|nodes| nodes.contains(&node))
     }

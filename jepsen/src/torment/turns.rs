@@ -1,7 +1,7 @@
-//! Orderly restarts under way: one node after another, each with a signal that it may answer in its own time.
+//! A sequence of graceful restarts, one node at a time.
 //!
-//! Nothing here waits: it is asked again and again how it goes, since other faults begin and end meanwhile. Those may kill or
-//! freeze a node that is being stopped; it is left to them until they end.
+//! It is polled and never blocks, because other faults start and end meanwhile. If one of them kills or freezes a node
+//! that is shutting down, the sequence waits until that fault ends.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,24 +11,24 @@ use tokio::time::Instant;
 
 use super::Field;
 
-/// How long a node may take to stop, once it is told to. It gives itself seconds for what is under way.
+/// The timeout for a graceful shutdown. A node allows itself several seconds to drain.
 const STOP_PATIENCE: Duration = Duration::from_secs(15);
 
-/// One orderly restart.
+/// One graceful restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Turn {
-    /// Of which node.
+    /// The node.
     pub node: u64,
-    /// What it takes for the next one.
+    /// The condition for starting the next restart.
     pub then: Then,
 }
 
-/// What it takes, after a start, for a restart to be over.
+/// The condition for a restart to be complete, once the node has started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Then {
-    /// The node answers reads.
+    /// The node serves reads.
     Ready,
-    /// Some time, whether the node is ready or not.
+    /// A fixed time has passed, whether or not the node is ready.
     Pause(Duration),
 }
 
@@ -38,28 +38,28 @@ pub struct Turns {
     stage: Stage,
 }
 
-/// How far the present one is.
+/// The progress of the current restart.
 enum Stage {
-    /// There is none.
+    /// No restart is in progress.
     Between,
-    /// Its node was told to stop.
+    /// The node was asked to shut down.
     Stopping { turn: Turn, since: Instant },
-    /// Its node was started.
+    /// The node was started.
     Started { then: Then, at: Instant, ready: JoinSet<()> },
 }
 
 impl Turns {
-    /// None of them has begun.
+    /// Creates a sequence that has not started.
     pub fn new(turns: &[Turn]) -> Self {
         Self { left: turns.iter().copied().collect(), stage: Stage::Between }
     }
 
-    /// Whether every node of it is started again, and ready where that was asked for.
+    /// Returns whether every node has restarted and, where required, is ready.
     pub fn are_over(&self) -> bool {
         matches!(self.stage, Stage::Between) && self.left.is_empty()
     }
 
-    /// Stops nobody any more, and waits for nobody to be ready.
+    /// Cancels the remaining restarts and stops waiting for readiness.
     pub fn finish(&mut self) {
         self.left.clear();
         match &mut self.stage {
@@ -69,7 +69,7 @@ impl Turns {
         }
     }
 
-    /// Goes as far as it can now, and returns who was told to stop.
+    /// Advances without blocking, and returns the node that was just asked to shut down, if any.
     pub fn go_on(&mut self, field: &mut Field<'_>) -> anyhow::Result<Option<u64>> {
         match &mut self.stage {
             Stage::Between => {}
@@ -109,7 +109,7 @@ impl Turns {
         if matches!(self.stage, Stage::Between) { self.begin(field) } else { Ok(None) }
     }
 
-    /// Tells the next node to stop. One that does not run has no turn.
+    /// Asks the next node to shut down, skipping nodes that are not running.
     fn begin(&mut self, field: &mut Field<'_>) -> anyhow::Result<Option<u64>> {
         while let Some(turn) = self.left.pop_front() {
             if field.cluster.runs(turn.node) {

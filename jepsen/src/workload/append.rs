@@ -1,9 +1,9 @@
-//! The workload `append`: lists that grow several at a time, and are read several at a time.
+//! The `append` workload: transactions that append to, or read, several lists at once.
 //!
-//! A list is a group, and its elements are members: one write adds an element to two or three groups at once, and a read tells
-//! who is in all groups of a block, as of one revision: by a batch of checks, by a list of relationships, or, of one group, by
-//! a lookup. Nothing is ever taken out, so what was read of a group is what had been added until then. Calls are written as
-//! transactions in the words of Elle's list-append.
+//! A list is a group and its elements are members. A write adds an element to two or three groups atomically. A read
+//! returns the members of all groups in a block at one revision, using a batch check or a relationship listing, or
+//! those of one group using a lookup. Nothing is removed, so a read returns everything added so far. Calls are recorded
+//! as Elle list-append transactions.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,25 +25,25 @@ use crate::{checker, outcome};
 /// The workload.
 pub const KIND: Kind = Kind {
     name: "append",
-    what: "members are added to several groups at once, which are read several at once",
+    what: "atomically adds members to several groups, and reads several groups at once",
     judges: &[checker::append::JUDGE],
     for_elle: checker::append::in_order,
     make: |desk| Arc::new(Append { desk, blocks: AtomicU64::new(0), open: Mutex::default() }),
 };
 
-/// A transaction, in the words of Elle.
+/// A transaction in Elle's notation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "snake_case")]
 pub enum Deed {
-    /// All of it at once.
+    /// The steps, executed atomically.
     Txn(Vec<Step>),
 }
 
-/// One step of a transaction: what to do with which list, and the element or what was read.
+/// One step of a transaction: the operation, the list, and the element or read result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step(pub Verb, pub u64, pub Content);
 
-/// What to do with a list.
+/// An operation on a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verb {
@@ -53,20 +53,20 @@ pub enum Verb {
     R,
 }
 
-/// What a step is about.
+/// The value of a step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Content {
-    /// What is not read yet.
+    /// A read without a result yet.
     Unread,
     /// The element to add.
     Element(u64),
-    /// What was read.
+    /// The result of a read.
     List(Vec<u64>),
 }
 
 impl history::Deed for Deed {
-    /// The transaction with what was read.
+    /// The transaction with its read results filled in.
     type Answer = Vec<Step>;
 
     fn writes(&self) -> bool {
@@ -75,26 +75,26 @@ impl history::Deed for Deed {
     }
 }
 
-/// How many groups a block has, and how many elements are added to them.
+/// The number of groups per block, and the number of elements added to a block.
 const GROUPS: u64 = 3;
 const ELEMENTS: u64 = 12;
-/// How many blocks are added to at a time.
+/// The number of blocks that receive appends at a time.
 const OPEN_MAX: usize = 2;
-/// One client in so many writes.
+/// One in this many clients is a writer.
 const WRITERS_SHARE: u32 = 3;
 /// The longest pause after a turn, in milliseconds.
 const PAUSE_MS: u64 = 20;
-/// How many blocks nodes are asked about at the end; the newest.
+/// The number of newest blocks covered by the final reads.
 const FINAL_BLOCKS_MAX: u64 = 400;
 const VIEWER: &str = "viewer";
-/// A page that holds a block.
+/// A page size that fits a whole block.
 const PAGE_SIZE: u32 = 1_000;
 
 struct Append {
     desk: Arc<Desk>,
-    /// How many blocks there are.
+    /// The number of blocks.
     blocks: AtomicU64,
-    /// Blocks that are added to, with the next element of each.
+    /// The blocks that receive appends, each with its next element.
     open: Mutex<BTreeMap<u64, u64>>,
 }
 
@@ -103,12 +103,12 @@ struct Append {
 enum Way {
     Batch,
     List,
-    /// Of one group alone.
+    /// A lookup of a single group.
     Lookup(u64),
 }
 
 impl Append {
-    /// An element to add to a block.
+    /// Returns the block and element for the next append.
     async fn next(&self, worker: &mut Worker) -> Option<(u64, u64)> {
         if self.lock().len() < OPEN_MAX {
             let block = self.blocks.fetch_add(1, Ordering::SeqCst);
@@ -213,12 +213,12 @@ impl Workload for Append {
     }
 }
 
-/// The lists of a block.
+/// Returns the lists of a block.
 fn lists(block: u64) -> impl Iterator<Item = u64> {
     block * GROUPS..(block + 1) * GROUPS
 }
 
-/// Lets every member of a group of the block see the document of the group.
+/// Grants the members of each group in the block access to that group's document.
 async fn prepare(client: &Client, block: u64) -> Result<(), Error> {
     for list in lists(block) {
         let members = format!("{}#member", group(list));
@@ -227,7 +227,7 @@ async fn prepare(client: &Client, block: u64) -> Result<(), Error> {
     Ok(())
 }
 
-/// Which elements are in which list, and at which revision.
+/// The elements of each list, and the revision of the read.
 type Members = (BTreeMap<u64, Vec<u64>>, u64);
 
 async fn batch(client: &Client, block: u64) -> Result<Members, Error> {
@@ -240,7 +240,7 @@ async fn batch(client: &Client, block: u64) -> Result<Members, Error> {
         match result.decision() {
             v1::Decision::Allow => members.entry(list).or_default().push(element),
             v1::Decision::Deny => {}
-            // One answer that is missing leaves open what was read.
+            // One missing decision makes the whole read indeterminate.
             v1::Decision::Unspecified | v1::Decision::Conditional => {
                 let (reason, message) = (result.error_reason.clone(), result.error_message.clone());
                 return Err(Error::Answered {
@@ -306,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn transactions_are_in_the_words_of_elle() {
+    fn transactions_use_elle_notation() {
         let text = |steps: &[Step]| serde_json::to_string(steps).unwrap();
         let steps = [
             Step(Verb::Append, 3, Content::Element(7)),

@@ -1,6 +1,7 @@
-//! The workload `audit`: grants are made and revoked, and each change is looked for in the change log of another node at once.
+//! The `audit` workload: creates and revokes grants, and immediately looks for each change in the audit log of a random
+//! node.
 //!
-//! In the end every node tells its whole log, and all grants that it has.
+//! The final reads fetch every node's entire audit log and all of its grants.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,31 +21,31 @@ use crate::{checker, outcome};
 /// The workload.
 pub const KIND: Kind = Kind {
     name: "audit",
-    what: "grants are made and revoked, and each change is looked for in the change log of another node",
+    what: "creates and revokes grants, and looks for each change in the audit log of a random node",
     judges: &[checker::audit::JUDGE],
     for_elle: super::as_recorded,
     make: |desk| Arc::new(Audit { desk, next_key: AtomicU64::new(1), newest: AtomicU64::new(0) }),
 };
 
-/// What is done to the grant of a key.
+/// A change to a key's grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// It is made.
+    /// The grant is created.
     Grant(u64),
-    /// It is revoked.
+    /// The grant is revoked.
     Revoke(u64),
 }
 
-/// What is asked.
+/// A request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "snake_case")]
 pub enum Deed {
-    /// Change this.
+    /// Makes this change.
     Write(Change),
-    /// What does the change log tell, from this revision on?
+    /// Reads the audit log from this revision on.
     Leaves(u64),
-    /// What has happened, by the grants that there are?
+    /// Lists the grants and derives the changes from them.
     Grants,
 }
 
@@ -66,7 +67,7 @@ const VIEWER: &str = "viewer";
 struct Audit {
     desk: Arc<Desk>,
     next_key: AtomicU64,
-    /// The newest revision that was acknowledged.
+    /// The highest acknowledged revision.
     newest: AtomicU64,
 }
 
@@ -93,7 +94,7 @@ impl Workload for Audit {
                 return self.read_anywhere(worker, self.newest.load(Ordering::SeqCst)).await;
             }
             let (key, at) = (self.next_key.fetch_add(1, Ordering::SeqCst), worker.own());
-            // Those that are not revoked show that no leaf says so.
+            // Half of the grants stay active, to verify that no leaf reports them as revoked.
             for change in [Change::Grant(key)].into_iter().chain(key.is_multiple_of(2).then_some(Change::Revoke(key))) {
                 let call = write(&at.write, change).map(outcome::written);
                 let came = self.desk.ask(worker.id, at.node, &Deed::Write(change), call).await;
@@ -107,7 +108,7 @@ impl Workload for Audit {
 
     fn last_reads<'a>(&'a self, at: &'a Connections) -> BoxFuture<'a, ()> {
         async move {
-            // A write of unknown outcome may still take effect, so the log is read between two looks at the state.
+            // A write with an unknown outcome may still take effect, so the log is read between two reads of the state.
             let look = || self.desk.ask(0, at.node, &Deed::Grants, grants(&at.last).map(answered));
             look().await;
             self.read(0, at.node, &at.last, 0).await;
@@ -150,7 +151,7 @@ async fn leaves(client: &Client, from: u64) -> Result<Changes, Error> {
     Ok(changes)
 }
 
-/// The change that a leaf tells of, if it is one of ours. One that cannot be read is missed by the judge.
+/// Parses a leaf written by this workload. The checker sees an unparsable leaf as missing.
 fn told_by(leaf: &str) -> Option<(u64, Change)> {
     let leaf: Value = serde_json::from_str(leaf).ok()?;
     let (key, _) = leaf["changes"][0].as_str()?.strip_prefix("grant g")?.split_once(' ')?;

@@ -1,4 +1,4 @@
-//! The workload `bulk`: the workload `revocation`, beside one client that writes large entries and one that imports.
+//! The `bulk` workload: the `revocation` workload, plus one client that writes large entries and one that imports.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +18,7 @@ use crate::traffic::{Connections, Desk, Worker};
 /// The workload.
 pub const KIND: Kind = Kind {
     name: "bulk",
-    what: "as `revocation`, while one client writes entries of 500 kB and another imports",
+    what: "like `revocation`, while one client writes entries of 500 kB and another imports",
     judges: &[checker::revocation::JUDGE, checker::linearizable::JUDGE, checker::by_revision::JUDGE, COVERAGE],
     for_elle: |_| Vec::new(),
     make: |desk| {
@@ -32,7 +32,7 @@ const TENANT: &str = "bulk";
 /// The clients that do bulk work. In `revocation` they would only read.
 const LARGE_WRITER: u32 = 2;
 const IMPORTER: u32 = 3;
-/// A relationship is two ids of this length, and about 30 bytes more.
+/// A relationship consists of two IDs of this length, plus about 30 bytes.
 const ID_BYTES: usize = 235;
 const LARGE_WRITE_RELATIONSHIPS: usize = 1_000;
 /// An import is 1 MB, in batches of 32 kB as the command line sends them.

@@ -1,9 +1,9 @@
-//! The workload `elevation`: roles that are asked for, agreed to or refused, had for a while, and given up.
+//! The `elevation` workload: roles are requested, approved or denied, held for a while, and relinquished.
 //!
-//! A key is a request by a user of its own, so whatever is given to that user has one reason. One request in three is agreed to by
-//! a condition, one takes one reviewer, one two; every other one is for later. Those who agree, who refuses and who takes the request
-//! back act at the same time at different nodes, and so do those who end the grant and who has it last longer. Some grants are left
-//! to end by themselves. All nodes are asked all the time, most about what is being decided just now.
+//! Each key is one request by a dedicated user, so that user's access has only one source. A third of the requests are
+//! approved by a condition, a third need one reviewer, and a third need two. Every second request has a future start.
+//! Approvals, denials and withdrawals race on different nodes, as do renewals and the calls that end a grant. Some
+//! grants are left to expire. Readers continuously query all nodes about the most recent requests.
 
 mod calls;
 
@@ -29,122 +29,122 @@ use crate::traffic::{Connections, Desk, FINAL_READS_AT_ONCE, Worker};
 /// The workload.
 pub const KIND: Kind = Kind {
     name: "elevation",
-    what: "roles are asked for, agreed to, refused and given up, each by several at once, and everybody is asked meanwhile",
+    what: "concurrently requests, approves, denies and relinquishes roles, with checks on every node",
     judges: &[checker::elevation::JUDGE],
     for_elle: super::as_recorded,
     make: |desk| Arc::new(Elevation { desk, next_key: AtomicU64::new(1), recent: Mutex::default() }),
 };
 
-/// What is asked.
+/// A request to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "snake_case")]
 pub enum Deed {
-    /// Ask for the role.
+    /// Requests the role.
     Ask {
         /// The key.
         key: u64,
-        /// How many have to agree; with 0 a condition does.
+        /// The number of approvals required; 0 means approval by a condition.
         approvals: u8,
-        /// From when on, in microseconds since the run began; 0 is at once.
+        /// The start time, in microseconds since the run began; 0 means immediately.
         start_us: u64,
     },
-    /// Agree to the request, or refuse it.
+    /// Approves or denies the request.
     Review {
         /// The key.
         key: u64,
-        /// Who does, by a number.
+        /// The reviewer's number.
         reviewer: u8,
-        /// Whether it agrees.
+        /// Whether the reviewer approves.
         agrees: bool,
     },
-    /// Take the request back.
+    /// Withdraws the request.
     Withdraw {
         /// The key.
         key: u64,
     },
-    /// Have the grant last longer.
+    /// Renews the grant.
     Renew {
         /// The key.
         key: u64,
     },
-    /// End the grant.
+    /// Ends the grant.
     End {
         /// The key.
         key: u64,
-        /// How.
+        /// How the grant is ended.
         how: Ending,
     },
-    /// How does the request stand?
+    /// Reads the request's state.
     Stand {
         /// The key.
         key: u64,
     },
-    /// Which grants were ever made to its user?
+    /// Lists all grants of the key's user, including ended ones.
     List {
         /// The key.
         key: u64,
     },
-    /// May its user see what the role is for?
+    /// Checks whether the key's user has the role's permission.
     Look {
         /// The key.
         key: u64,
     },
 }
 
-/// How a grant ends before its time.
+/// How a grant is ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ending {
-    /// Its holder gives it back.
+    /// Its holder relinquishes it.
     Relinquish,
     /// An administrator revokes it.
     Revoke,
-    /// Its holder uses it, which may be done once.
+    /// Its holder consumes its single use.
     Consume,
 }
 
-/// What is answered.
+/// A response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
-    /// The request stands so.
+    /// The request's state.
     Stands(Standing),
-    /// These are the grants, or this is the one that was changed.
+    /// The listed grants, or the one that was changed.
     Grants(Vec<Held>),
-    /// Whether it is allowed.
+    /// Whether the check was allowed.
     Allowed(bool),
-    /// It is done.
+    /// The write was acknowledged.
     Done,
 }
 
-/// How a request stands.
+/// The state of an access request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Standing {
-    /// Somebody has to agree.
+    /// It awaits approval.
     Pending,
-    /// Its grant was made.
+    /// It was approved and its grant was created.
     Approved,
-    /// Somebody refused.
+    /// A reviewer denied it.
     Denied,
-    /// Nobody decided in time.
+    /// It was not decided in time.
     Expired,
-    /// Whoever asked took it back.
+    /// The requester withdrew it.
     Withdrawn,
-    /// Somebody else ended it, which nobody does here.
+    /// Another caller cancelled it, which this workload never does.
     Cancelled,
-    /// The answer does not say it, which no answer does.
+    /// The response has no state, which should never happen.
     Unsaid,
 }
 
 /// A grant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Held {
-    /// Its id.
+    /// Its ID.
     pub id: String,
-    /// Whether it has ended, in whichever way.
+    /// Whether it has ended, for any reason.
     pub is_over: bool,
-    /// When it ends by itself, in microseconds since the run began.
+    /// Its expiry time, in microseconds since the run began.
     pub end_us: u64,
 }
 
@@ -162,7 +162,7 @@ impl history::Deed for Deed {
 }
 
 impl Deed {
-    /// The key that it is about.
+    /// Returns the key of the call.
     pub fn key(self) -> u64 {
         match self {
             Self::Ask { key, .. }
@@ -177,36 +177,37 @@ impl Deed {
     }
 }
 
-/// The id of the request of a key, and of its grant.
+/// Returns the ID of a key's request, which is also the ID of its grant.
 pub fn id(key: u64) -> String {
     format!("request-{key}")
 }
 
-/// One client in so many writes.
+/// One in this many clients is a writer.
 const WRITERS_SHARE: u32 = 3;
-/// How many have to agree at the most. There is a reviewer more, who refuses.
+/// The maximum number of required approvals. One additional reviewer only denies.
 const APPROVALS_MAX: u8 = 2;
-/// How often it is tried to end a grant while it is not known whether it has.
+/// The maximum number of attempts to end a grant while the outcome is unknown.
 const ATTEMPTS_MAX: u32 = 6;
-/// How much later what is for later is to begin, in microseconds. It begins later still, by the error that clocks may have.
+/// The offset of a future start, in microseconds. The clock error bound delays activation further.
 const LATER_US: u64 = 300_000;
-/// For how long nobody ends a grant, at the most, so that some have begun by then that were to begin later; the longest pause of a
-/// writer between two keys, and of a reader between two questions: in milliseconds.
+/// In milliseconds: the longest wait before ending a grant, which lets some future grants start; the longest pause of a
+/// writer between keys; and the longest pause of a reader between reads.
 const HELD_MS: u64 = 900;
 const WRITER_PAUSE_MS: u64 = 50;
 const READER_PAUSE_MS: u64 = 8;
-/// How long a grant lasts, at the least and unless it is renewed, and with all its renewals. It has to last longer than twice the error
-/// of the clocks, or no node is ever sure that it holds.
+/// A grant's default duration, its minimum duration, and its maximum with renewals. It must last longer than twice the
+/// clock error bound, or no node can ever be certain that it is active.
 const LASTS: Duration = Duration::from_millis(2_500);
 const LASTS_MIN: Duration = Duration::from_secs(1);
 const LASTS_TOTAL: Duration = Duration::from_secs(6);
-/// How long a request waits for its reviewers: so long that most are decided, and so short that some are not where a node is gone.
+/// A request's time to live: long enough for most to be decided, and short enough for some to expire when a node is
+/// down.
 const WAITS: Duration = Duration::from_secs(3);
-/// How many keys are asked about, and how many at the end; the newest.
+/// The number of newest keys that readers query, and the number that the final reads cover.
 const RECENT_MAX: usize = 100;
 const FINAL_KEYS_MAX: u64 = 300;
 const VIEWER: &str = "viewer";
-/// What everybody asks for.
+/// The scope of every request.
 const VAULT: &str = "document:vault";
 
 struct Elevation {
@@ -216,10 +217,10 @@ struct Elevation {
 }
 
 impl Elevation {
-    /// The life of a request, and of its grant if there comes one of it.
+    /// Runs the life cycle of one request and of its grant, if it is approved.
     async fn live(&self, worker: &mut Worker) {
         let key = self.next_key.fetch_add(1, Ordering::SeqCst);
-        let approvals = u8::try_from(key % (u64::from(APPROVALS_MAX) + 1)).expect("INVARIANT: there are few");
+        let approvals = u8::try_from(key % (u64::from(APPROVALS_MAX) + 1)).expect("INVARIANT: the number of approvals fits in a u8");
         let start_us = if key.is_multiple_of(2) { self.desk.recorder.now_us() + LATER_US } else { 0 };
         self.note(key);
         let asked = self.at_once(worker, vec![Deed::Ask { key, approvals, start_us }]).await;
@@ -235,7 +236,7 @@ impl Elevation {
         self.end(worker, key).await;
     }
 
-    /// Ends a grant, or leaves it to end by itself, and asks all nodes once that is known.
+    /// Ends a grant or leaves it to expire, and then checks it on all nodes.
     async fn end(&self, worker: &mut Worker, key: u64) {
         let mut deeds = endings(&mut worker.dice, key);
         for _ in 0..ATTEMPTS_MAX {
@@ -248,10 +249,10 @@ impl Elevation {
         self.ask_everywhere(worker.id, &[Deed::Look { key }]).await;
     }
 
-    /// Does all of this at once, each at any node.
+    /// Makes these calls concurrently, each on a random node.
     async fn at_once(&self, worker: &mut Worker, deeds: Vec<Deed>) -> Vec<Came> {
         let deeds: Vec<(Deed, Connections)> = deeds.into_iter().map(|deed| (deed, worker.any())).collect();
-        // Half of the writers soon give up, so that the next thing is done while the outcome of this one is open.
+        // Half of the writers use a short timeout, so that their next call overlaps an unknown outcome.
         let is_hasty = (worker.id / WRITERS_SHARE).is_multiple_of(2);
         let id = worker.id;
         let calls = deeds.iter().map(|(deed, at)| {
@@ -279,7 +280,7 @@ impl Elevation {
         }
     }
 
-    /// Something to ask about one of the newest requests.
+    /// Picks a read of one of the newest requests.
     fn question(&self, dice: &mut StdRng) -> Option<Deed> {
         let recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         let key = recent.iter().copied().choose(dice)?;
@@ -291,7 +292,7 @@ impl Elevation {
     }
 }
 
-/// What is said to a request: it is agreed to by as many as it takes, and often somebody else refuses it, or takes it back.
+/// Draws the reviews of a request: the required approvals, often with a competing denial or withdrawal.
 fn verdicts(dice: &mut StdRng, key: u64, approvals: u8) -> Vec<Deed> {
     let agree = (1..=approvals).map(|reviewer| Deed::Review { key, reviewer, agrees: true });
     let refuse = Deed::Review { key, reviewer: APPROVALS_MAX + 1, agrees: false };
@@ -304,7 +305,7 @@ fn verdicts(dice: &mut StdRng, key: u64, approvals: u8) -> Vec<Deed> {
     agree.chain(against).collect()
 }
 
-/// What becomes of a grant: it is ended in one way or two, or is renewed, or both.
+/// Draws the calls on a grant: up to two ways of ending it, and possibly a renewal.
 fn endings(dice: &mut StdRng, key: u64) -> Vec<Deed> {
     const WAYS: [Ending; 3] = [Ending::Relinquish, Ending::Revoke, Ending::Consume];
     let (first, count) = (dice.random_range(0..WAYS.len()), [0, 1, 1, 1, 2][dice.random_range(0..5)]);
@@ -313,7 +314,7 @@ fn endings(dice: &mut StdRng, key: u64) -> Vec<Deed> {
     ends.chain(renewal).collect()
 }
 
-/// What may be asked for with so many who have to agree.
+/// Returns the entitlement that requires this many approvals.
 fn entitlement(approvals: u8) -> v1::Entitlement {
     let lasting = |duration: Duration| duration.try_into().ok();
     let reviewers = (1..=APPROVALS_MAX + 1).map(reviewer).collect();

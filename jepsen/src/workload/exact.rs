@@ -1,7 +1,8 @@
-//! The workload `exact`: accesses come and go, and everybody is asked again and again how it was at one revision.
+//! The `exact` workload: grants and revokes accesses, and repeats reads at exact revisions on all nodes.
 //!
-//! Accesses are those of `revocation`, in its five ways. Every write leaves the token of its revision; questions are about any
-//! newer access as of any token, by a check, a batch or a lookup, at every node, soon after and at the end once more.
+//! The accesses are those of `revocation`, with its five mechanisms. Every write saves its consistency token. Readers
+//! query a recent access at one of those tokens, by a check, a batch check or a lookup, on every node, both soon after
+//! the write and again in the final reads.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,51 +26,51 @@ use crate::{checker, outcome};
 /// The workload.
 pub const KIND: Kind = Kind {
     name: "exact",
-    what: "accesses come and go, and all nodes are asked again and again how it was at one revision",
+    what: "grants and revokes accesses, and repeats reads at exact revisions on all nodes",
     judges: &[checker::exact::JUDGE],
     for_elle: super::as_recorded,
     make: |desk| Arc::new(Exact { desk, next_key: AtomicU64::new(1), past: Mutex::default(), asked: Mutex::default() }),
 };
 
-/// What is asked.
+/// A request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "snake_case")]
 pub enum Deed {
-    /// Give an access.
+    /// Grants an access.
     Give {
         /// The key.
         key: u64,
     },
-    /// Take an access away.
+    /// Revokes an access.
     Take {
         /// The key.
         key: u64,
     },
-    /// Was it given at this revision?
+    /// Reads an access at an exact revision.
     Ask {
         /// The key.
         key: u64,
         /// The revision.
         revision: u64,
-        /// By which call.
+        /// The API to use.
         way: Way,
     },
 }
 
-/// By which call it is asked.
+/// The API used for a historical read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Way {
-    /// By a check.
+    /// A check.
     Check,
-    /// By a batch of checks.
+    /// A batch check.
     Batch,
-    /// By a lookup of subjects.
+    /// A subject lookup.
     Lookup,
 }
 
 impl history::Deed for Deed {
-    /// Whether it was given; of writes, nothing.
+    /// Whether the access was granted; `None` for writes.
     type Answer = Option<bool>;
 
     fn writes(&self) -> bool {
@@ -80,26 +81,26 @@ impl history::Deed for Deed {
     }
 }
 
-/// One client in so many writes.
+/// One in this many clients is a writer.
 const WRITERS_SHARE: u32 = 3;
 /// The longest pause after a turn, in milliseconds.
 const PAUSE_MS: u64 = 15;
-/// About how many revisions, and how many of the newest keys before each, are asked.
+/// The number of recent revisions that are queried, and the number of keys before each.
 const PAST_MAX: usize = 40;
 const KEYS_MAX: u64 = 6;
-/// How many questions are asked once more at the end.
+/// The maximum number of reads repeated in the final reads.
 const FINAL_QUESTIONS_MAX: usize = 1_500;
 
 struct Exact {
     desk: Arc<Desk>,
     next_key: AtomicU64,
-    /// Revisions to ask about, with the key that was written then.
+    /// The revisions to query, each with the key written at it.
     past: Mutex<VecDeque<Moment>>,
-    /// What was asked.
+    /// The reads made so far.
     asked: Mutex<BTreeSet<(Moment, u64)>>,
 }
 
-/// A revision, its token, and the key that was written then.
+/// A revision, its consistency token, and the key written at it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Moment {
     revision: u64,
@@ -124,7 +125,7 @@ impl Exact {
             let (key, changed) = match deed {
                 Deed::Give { key } => (key, portcullis::give(&at.write, Access { key: Key(key) }).await),
                 Deed::Take { key } => (key, portcullis::take(&at.write, Access { key: Key(key) }).await),
-                Deed::Ask { .. } => unreachable!("INVARIANT: a question changes nothing"),
+                Deed::Ask { .. } => unreachable!("INVARIANT: a read is not a change"),
             };
             if let Ok(Some(v1::Position { revision, token, .. })) = &changed {
                 self.note(Moment { revision: *revision, token: token.clone(), key });
@@ -182,7 +183,7 @@ impl Workload for Exact {
     fn last_reads<'a>(&'a self, at: &'a Connections) -> BoxFuture<'a, ()> {
         async move {
             let asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            // Evenly from the whole of the run, so that the oldest are among them.
+            // Sample evenly across the run, so that the oldest revisions are included.
             let step = asked.len() / FINAL_QUESTIONS_MAX + 1;
             let reads = stream::iter(asked.into_iter().step_by(step)).map(|(moment, key)| async move {
                 self.ask(0, (at.node, &at.last), &moment, (key, Way::Check)).await;
@@ -193,7 +194,7 @@ impl Workload for Exact {
     }
 }
 
-/// Whether an access was given, and at which revision the answer is true.
+/// Returns whether an access was granted, and the revision at which the read was served.
 async fn answer(client: &Client, moment: &Moment, access: Access, way: Way) -> Result<(Option<bool>, u64), Error> {
     let (subject, resource) = access.question();
     let item = may_view(&subject, &resource);
@@ -227,14 +228,14 @@ async fn answer(client: &Client, moment: &Moment, access: Access, way: Way) -> R
             let answers: Vec<v1::LookupSubjectsResponse> = client.lookup_subjects(request).await?.try_collect().await?;
             let mut found = answers.iter().flat_map(|answer| &answer.subjects);
             let is_found = found.any(|found| found.subject == subject);
-            // An answer that finds nobody need not say at which revision that is so.
+            // An empty lookup result may omit its revision.
             let evaluation = answers.into_iter().next().and_then(|answer| answer.evaluation);
             (Some(is_found), evaluation.map_or(moment.revision, |evaluation| at(Some(evaluation))))
         }
     })
 }
 
-/// The decision, if there is one.
+/// Converts a definite decision to a boolean.
 fn decided(decision: v1::Decision) -> Option<bool> {
     match decision {
         v1::Decision::Allow => Some(true),

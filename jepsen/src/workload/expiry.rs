@@ -1,8 +1,8 @@
-//! The workload `expiry`: what is given from one time to another, and what is kept closed until a time.
+//! The `expiry` workload: time-limited access and time-limited restrictions.
 //!
-//! A key is a grant with a start and an end, or a relationship with an expiration, or a ban with an expiration, which keeps
-//! somebody out who may see the document otherwise. Times are those of the harness, whose clock is that of this machine; what
-//! makes the clocks of nodes wrong is a nemesis. All nodes are asked all the time, most about what begins or ends just now.
+//! Each key is a grant with a start and an end, an expiring relationship, or an expiring ban on a user who may
+//! otherwise view the document. Times come from the harness, which uses this machine's clock; only a nemesis makes the
+//! nodes' clocks wrong. Readers continuously check on all nodes, favoring keys that are close to their start or end.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,44 +26,44 @@ use crate::{checker, outcome};
 /// The workload.
 pub const KIND: Kind = Kind {
     name: "expiry",
-    what: "grants, relationships and bans begin and end by themselves, and everybody is asked meanwhile",
+    what: "grants, relationships and bans start and expire on schedule, with checks on every node",
     judges: &[checker::expiry::JUDGE],
     for_elle: super::as_recorded,
     make: |desk| Arc::new(Expiry { desk, next_key: AtomicU64::new(1), current: Mutex::default() }),
 };
 
-/// What is asked.
+/// A request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "snake_case")]
 pub enum Deed {
-    /// Make what has this window.
+    /// Creates the grant, relationship or ban with this window.
     Schedule {
         /// The key.
         key: u64,
         /// The window.
         window: Window,
     },
-    /// May they see it?
+    /// Checks the key's access.
     Look {
         /// The key.
         key: u64,
     },
 }
 
-/// Since when and until when, in microseconds since the run began.
+/// A time window, in microseconds since the run began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Window {
-    /// It is given from the start to the end, before which it ends.
+    /// Access is granted from the start (inclusive) to the end (exclusive).
     Given {
-        /// The start; 0 is at once.
+        /// The start; 0 means immediately.
         start_us: u64,
         /// The end.
         end_us: u64,
-        /// Whether by a grant; else by a relationship.
+        /// Whether it uses a grant instead of a relationship.
         is_grant: bool,
     },
-    /// It is kept closed to the end.
+    /// Access is banned until the end.
     Kept {
         /// The end.
         end_us: u64,
@@ -71,7 +71,7 @@ pub enum Window {
 }
 
 impl history::Deed for Deed {
-    /// Whether it is allowed; of writes, nothing.
+    /// Whether the check was allowed; `None` for writes.
     type Answer = Option<bool>;
 
     fn writes(&self) -> bool {
@@ -82,22 +82,22 @@ impl history::Deed for Deed {
     }
 }
 
-/// One client in so many writes.
+/// One in this many clients is a writer.
 const WRITERS_SHARE: u32 = 4;
 /// The longest pause of a writer, and of a reader, in milliseconds.
 const WRITER_PAUSE_MS: u64 = 150;
 const READER_PAUSE_MS: u64 = 8;
-/// How long before its start a grant is made, and how long it lasts, at the most and at the least. It has to last longer than
-/// twice the error of the clocks, or no node is ever sure that it holds.
+/// The maximum lead time of a grant, and its minimum and maximum duration. It must last longer than twice the clock
+/// error bound, or no node can ever be certain that it is active.
 const AHEAD_MS_MAX: u64 = 1_500;
 const LASTS_MS_MIN: u64 = 900;
 const LASTS_MS_MAX: u64 = 4_000;
-/// How close to a beginning or an end readers ask most.
+/// The distance from a start or end within which readers favor a key.
 const CLOSE_US: u64 = 400_000;
-/// For how long a key is asked about after its end, and how many there are at the most.
+/// How long a key is checked after its end, and the maximum number of tracked keys.
 const AFTER_US: u64 = 3_000_000;
 const CURRENT_MAX: usize = 200;
-/// How many keys nodes are asked about at the end; the newest.
+/// The number of newest keys that the final reads cover.
 const FINAL_KEYS_MAX: u64 = 500;
 const VIEWER: &str = "viewer";
 const SCHEMA: &str = "use expiration
@@ -121,7 +121,7 @@ impl Window {
         }
     }
 
-    /// Whether it begins or ends about now.
+    /// Returns whether the window's start or end is close to `now_us`.
     fn is_close(self, now_us: u64) -> bool {
         let is_close = |at_us: u64| at_us.abs_diff(now_us) < CLOSE_US;
         match self {
@@ -167,7 +167,7 @@ impl Expiry {
         }
     }
 
-    /// A key to ask about: what begins or ends just now, if anything does.
+    /// Picks a key to check, favoring one that is close to its start or end.
     fn choose(&self, worker: &mut Worker) -> Option<u64> {
         let now_us = self.desk.recorder.now_us();
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
@@ -216,7 +216,7 @@ impl Workload for Expiry {
     }
 }
 
-/// Makes what has this window, and returns the revision.
+/// Creates the grant, relationship or ban with this window, and returns the revision.
 async fn schedule(client: &Client, recorder: &Recorder, key: u64, window: Window) -> Result<u64, Error> {
     let (user, document) = (user(key), document(key));
     let until = |us| humantime::format_rfc3339_micros(recorder.wall(us));

@@ -1,11 +1,12 @@
-//! The workload `keys`: callers that prove who they are, whose keys and rights are given and taken away.
+//! The `keys` workload: authenticated callers whose API keys and permissions are granted and revoked.
 //!
-//! A key belongs to a service of its own, which has one right to call, by a grant in the tenant `system`. Both are made, used at every
-//! node, and taken away again, the right also while the key stays, and given back. A key is rotated, so that two secrets of it count,
-//! until one of them is revoked. The moment something was taken away, all nodes are called with it; the others go on calling with
-//! whatever is new. Calls ask who the caller is, which takes a key only, ask for a decision, or write.
+//! Each key belongs to a dedicated service account, which gets its permission from one grant in the `system` tenant.
+//! Both are created, used on every node and revoked; the permission is also revoked and granted again while the key
+//! stays valid. Rotation gives a key two valid secrets until one is revoked. Immediately after a revocation the writer
+//! calls all nodes with the affected credential, while other clients keep calling with recent ones. A call is a
+//! `WhoAmI`, which needs only a key, a check or a write.
 //!
-//! Secrets are shown once. One that was made by a call that was not answered is lost, and nobody ever calls with it.
+//! A secret is returned only once, so one whose creation got no response is never used.
 
 mod calls;
 
@@ -30,81 +31,82 @@ use crate::{checker, outcome};
 /// The workload.
 pub const KIND: Kind = Kind {
     name: "keys",
-    what: "callers prove who they are, at every node, by API keys that are made, rotated and revoked, and so are their rights",
+    what: "callers authenticate on every node with API keys that are created, rotated and revoked, while their \
+     permissions are granted and revoked",
     judges: &[checker::keys::JUDGE],
     for_elle: super::as_recorded,
     make: |desk| Arc::new(Keys { desk, next_key: AtomicU64::new(1), recent: Mutex::default() }),
 };
 
-/// What is asked.
+/// A request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "snake_case")]
 pub enum Deed {
-    /// Make the key, with its first secret.
+    /// Creates the key with its first secret.
     Create {
         /// The key.
         key: u64,
     },
-    /// Give it another secret.
+    /// Adds a secret to the key.
     Rotate {
         /// The key.
         key: u64,
     },
-    /// Revoke a secret of it, or all.
+    /// Revokes one or all of the key's secrets.
     Revoke {
         /// The key.
         key: u64,
-        /// Which, from 1; 0 is all.
+        /// The secret's number, starting at 1; 0 means all.
         secret: u32,
     },
-    /// Give its service the right to call.
+    /// Grants the permission to the key's service account.
     Give {
         /// The key.
         key: u64,
-        /// For which time, from 1.
+        /// The round number, starting at 1.
         round: u32,
     },
-    /// Take away what was given then.
+    /// Revokes the grant of a round.
     Take {
         /// The key.
         key: u64,
-        /// Which time.
+        /// The round number.
         round: u32,
     },
-    /// Call with it.
+    /// Makes a call with the key.
     Call {
         /// The key.
         key: u64,
-        /// With which secret.
+        /// The secret's number.
         secret: u32,
-        /// For what.
+        /// The kind of call.
         errand: Errand,
     },
 }
 
-/// What somebody calls for.
+/// The kind of an authenticated call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Errand {
-    /// To be told who it is, for which it needs no right.
+    /// A `WhoAmI` call, which needs no permission.
     Name,
-    /// For a decision.
+    /// A check.
     Check,
-    /// To write a relationship.
+    /// A relationship write.
     Write,
 }
 
-/// What is answered.
+/// A response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
-    /// This secret of the key was made.
+    /// The number of the secret that was created.
     Made(u32),
-    /// It is done.
+    /// The write was acknowledged.
     Done,
-    /// The caller was let in.
+    /// The call was authenticated and authorized.
     LetIn,
-    /// It was not, for this reason.
+    /// The call was rejected for this reason.
     KeptOut(String),
 }
 
@@ -125,10 +127,10 @@ impl history::Deed for Deed {
 }
 
 impl Errand {
-    /// All of them.
+    /// All kinds of call.
     pub const ALL: [Self; 3] = [Self::Name, Self::Check, Self::Write];
 
-    /// Whether the right is needed for it, beside a key.
+    /// Returns whether the call needs the permission as well as a key.
     pub fn needs_right(self) -> bool {
         match self {
             Self::Name => false,
@@ -137,27 +139,27 @@ impl Errand {
     }
 }
 
-/// The reasons by which a caller is kept out, and not for want of a node that can tell. The last stands for the first where that was
-/// given too often.
+/// The error reasons that mean the caller was rejected, as opposed to the node being unavailable. `TOO_MANY_FAILURES`
+/// replaces `UNAUTHENTICATED` after repeated failures.
 pub const KEPT_OUT: [&str; 3] = ["PERMISSION_DENIED", "UNAUTHENTICATED", "TOO_MANY_FAILURES"];
 
-/// One client in so many writes.
+/// One in this many clients is a writer.
 const WRITERS_SHARE: u32 = 3;
-/// One key in so many is not revoked.
+/// One in this many keys is never revoked.
 const KEPT_SHARE: u32 = 8;
-/// How often something is tried while the outcome is not known.
+/// The maximum number of attempts while the outcome is unknown.
 const ATTEMPTS_MAX: u32 = 6;
-/// How often something is changed about a key before it is revoked, at the most.
+/// The maximum number of changes to a key before it is revoked.
 const CHANGES_MAX: u32 = 3;
-/// The longest pause of a writer between two changes, and of others between two calls, in milliseconds.
+/// The longest pause of a writer between changes, and of other clients between calls, in milliseconds.
 const WRITER_PAUSE_MS: u64 = 60;
 const CALLER_PAUSE_MS: u64 = 10;
-/// With how many secrets callers call, and with how many at the end; the newest.
+/// The number of newest secrets that callers use, and the number that the final reads cover.
 const RECENT_MAX: usize = 24;
 const FINAL_MAX: usize = 200;
-/// Where rights are.
+/// The tenant that holds callers' permissions.
 const SYSTEM: &str = "system";
-/// What a service may do over the tenant that it calls.
+/// The role of a service account on the tenant that it calls.
 const SERVICE: &str = "service";
 const RIGHTS: [&str; 2] = ["tenant#check", "tenant#write"];
 const VIEWER: &str = "viewer";
@@ -170,14 +172,14 @@ struct Pass {
     credential: Credential,
 }
 
-/// What a writer knows of its key.
+/// A writer's state for its current key.
 struct Held {
-    /// The public part of the key.
+    /// The key's public ID.
     id: String,
     key: u64,
-    /// Its secrets that count, as far as is known; there is always one.
+    /// The secrets believed to be valid. There is always at least one.
     passes: Vec<Pass>,
-    /// How often its service was given the right.
+    /// The number of times that the permission has been granted.
     round: u32,
 }
 
@@ -188,7 +190,7 @@ struct Keys {
 }
 
 impl Keys {
-    /// The life of a key.
+    /// Runs the life cycle of one key.
     async fn live(&self, worker: &mut Worker) {
         let key = self.next_key.fetch_add(1, Ordering::SeqCst);
         let Some((id, first)) = self.make(worker, key, None).await else { return };
@@ -210,7 +212,7 @@ impl Keys {
         self.call_everywhere(worker, &held.passes).await;
     }
 
-    /// Gives a key another secret, and revokes the one before, or the new one.
+    /// Rotates a key and revokes either the old or the new secret.
     async fn replace(&self, worker: &mut Worker, held: &mut Held) {
         let key = held.key;
         let Some((_, next)) = self.make(worker, key, Some(&held.id)).await else { return };
@@ -221,7 +223,7 @@ impl Keys {
         self.call_everywhere(worker, &[revoked]).await;
     }
 
-    /// Takes the right away from a service whose key stays, and gives it back.
+    /// Revokes a service account's permission and grants it again, leaving its key valid.
     async fn take_and_give(&self, worker: &mut Worker, held: &mut Held) {
         let key = held.key;
         self.insist(worker, &held.id, Deed::Take { key, round: held.round }).await;
@@ -230,8 +232,8 @@ impl Keys {
         self.insist(worker, &held.id, Deed::Give { key, round: held.round }).await;
     }
 
-    /// Makes a key, or another secret of one, and returns the public part of it and what to call with. It is not tried again: that
-    /// would make another.
+    /// Creates a key or adds a secret, and returns the key's public ID and the credential. Does not retry, which would
+    /// create another.
     async fn make(&self, worker: &mut Worker, key: u64, id: Option<&str>) -> Option<(String, Pass)> {
         let deed = if id.is_none() { Deed::Create { key } } else { Deed::Rotate { key } };
         let (at, mut told) = (worker.any(), None);
@@ -250,11 +252,11 @@ impl Keys {
         Some((id, pass))
     }
 
-    /// Makes a change at one node after the other until it is known what came of it.
+    /// Retries a change on random nodes until its outcome is known.
     async fn insist(&self, worker: &mut Worker, id: &str, deed: Deed) {
         for _ in 0..ATTEMPTS_MAX {
             let at = worker.any();
-            // Half of the writers soon give up, and ask another node while the outcome is open.
+            // Half of the writers use a short timeout, and retry on another node while the outcome is unknown.
             let client = if (worker.id / WRITERS_SHARE).is_multiple_of(2) { &at.hasty } else { &at.write };
             let call = async {
                 let changed = calls::change(client, id, deed).await;
@@ -277,7 +279,7 @@ impl Keys {
         let deed = Deed::Call { key: pass.key, secret: pass.secret, errand };
         let call = async {
             let own = connection.with_credential(pass.credential.clone());
-            let own = own.expect("INVARIANT: nodes speak TLS, and made the key themselves");
+            let own = own.expect("INVARIANT: nodes use TLS and issued the key themselves");
             calls::run(&own, pass.key, errand).await
         };
         self.desk.ask(client, node, &deed, call).await;
@@ -320,7 +322,7 @@ impl Workload for Keys {
                 return;
             }
             if let Some(pass) = self.choose(&mut worker.dice) {
-                // Their writes alone would be more than most shares, and leave none for keys.
+                // With a target share of writes, these writes would use it up and leave none for key changes.
                 let errands =
                     Errand::ALL.into_iter().filter(|errand| self.desk.writes.is_none() || *errand != Errand::Write);
                 let (own, errand) = (worker.own(), errands.choose(&mut worker.dice).unwrap_or(Errand::Check));

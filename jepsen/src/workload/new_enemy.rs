@@ -1,8 +1,8 @@
-//! The workload `new-enemy`: somebody is taken out of a policy, and then content is put under it.
+//! The `new-enemy` workload: removes a user from a policy and then adds content under that policy.
 //!
-//! Each key is a folder with two members, an enemy and a friend, and a document that is put there once the enemy is out.
-//! Everybody is asked about it meanwhile, at every node, also as of whatever state a node has. Members are such in one of
-//! four ways, and leave it in the same.
+//! Each key is a folder with two members, an enemy and a friend, and a document that is added once the enemy has been
+//! removed. Meanwhile both users are checked on every node, including against a node's possibly stale local state. The
+//! enemy's access is granted and revoked by one of four mechanisms.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,39 +25,39 @@ use crate::{checker, outcome};
 /// The workload.
 pub const KIND: Kind = Kind {
     name: "new-enemy",
-    what: "somebody is taken out of a policy, then content is put under it, and everybody is asked about it",
+    what: "removes a user from a policy, then adds content under it, with checks on every node",
     judges: &[checker::new_enemy::JUDGE],
     for_elle: super::as_recorded,
     make: |desk| Arc::new(NewEnemy { desk, next_key: AtomicU64::new(1), newest: Mutex::default() }),
 };
 
-/// What is asked.
+/// A request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "snake_case")]
 pub enum Deed {
-    /// Take the enemy out of the policy of this key.
+    /// Removes the enemy from this key's policy.
     Remove {
         /// The key.
         key: u64,
     },
-    /// Put the content of this key under its policy.
+    /// Adds this key's content under its policy.
     Put {
         /// The key.
         key: u64,
     },
-    /// May they see the content?
+    /// Checks whether a user may view the content.
     Look {
         /// The key.
         key: u64,
-        /// Who.
+        /// The user.
         who: Who,
-        /// How fresh the answer has to be.
+        /// The requested consistency.
         freshness: Freshness,
     },
 }
 
 impl history::Deed for Deed {
-    /// Whether it is allowed; of writes, nothing.
+    /// Whether the check was allowed; `None` for writes.
     type Answer = Option<bool>;
 
     fn writes(&self) -> bool {
@@ -68,35 +68,35 @@ impl history::Deed for Deed {
     }
 }
 
-/// Who asks.
+/// The subject of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Who {
-    /// Who was taken out.
+    /// The removed user.
     Enemy,
-    /// Who stays.
+    /// The remaining user.
     Friend,
 }
 
-/// How fresh an answer has to be.
+/// The consistency of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Freshness {
-    /// As fresh as anything that was acknowledged.
+    /// Linearizable.
     Fresh,
-    /// As fresh as the content.
+    /// At least as fresh as the content.
     AsContent,
-    /// Whatever the node has.
+    /// The node's local state.
     Any,
 }
 
-/// One client in so many writes.
+/// One in this many clients is a writer.
 const WRITERS_SHARE: u32 = 3;
-/// How often a write is tried, while the outcome is not known.
+/// The maximum number of attempts at a write while the outcome is unknown.
 const ATTEMPTS_MAX: u32 = 6;
 /// The longest pause after a turn, in milliseconds.
 const PAUSE_MS: u64 = 10;
-/// How many keys are asked about, and how many at the end.
+/// The number of newest keys that readers check, and the number that the final reads cover.
 const NEWEST_MAX: usize = 16;
 const FINAL_KEYS_MAX: u64 = 500;
 const VIEWER: &str = "viewer";
@@ -107,7 +107,7 @@ struct NewEnemy {
     newest: Mutex<VecDeque<Policy>>,
 }
 
-/// A key, and the token of its content once that was put.
+/// A key, and the consistency token of its content once that has been added.
 #[derive(Clone, Debug)]
 struct Policy {
     key: u64,
@@ -115,10 +115,10 @@ struct Policy {
 }
 
 impl NewEnemy {
-    /// The life of a key.
+    /// Runs the life cycle of one key.
     async fn write(&self, worker: &mut Worker) {
         let key = self.next_key.fetch_add(1, Ordering::SeqCst);
-        // What could not be prepared is no policy.
+        // Skip the key if its policy could not be created.
         if prepare(&worker.any().write, key).await.is_err() {
             return;
         }
@@ -135,7 +135,7 @@ impl NewEnemy {
         join_all(looks.map(|(at, who)| self.look(id, (at.node, &at.check), &policy, (who, freshness)))).await;
     }
 
-    /// Makes a change at one node after the other until it is known to have taken place, and returns its token.
+    /// Retries a change on random nodes until it is acknowledged, and returns its consistency token.
     async fn change(&self, worker: &mut Worker, deed: Deed) -> Option<String> {
         for _ in 0..ATTEMPTS_MAX {
             let (at, mut position) = (worker.any(), None);
@@ -231,16 +231,16 @@ impl Workload for NewEnemy {
     }
 }
 
-/// How the enemy is a member, and leaves.
+/// How the enemy's access is granted and revoked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
-    /// By a grant of their own, which is revoked.
+    /// A direct grant, revoked by ID.
     Direct,
-    /// By a group in a group.
+    /// Membership in a nested group.
     Group,
-    /// By a role, which then loses the permission.
+    /// A role that later loses the permission.
     Role,
-    /// By a grant, which is revoked by a filter.
+    /// A grant, revoked by a filter.
     Filter,
 }
 
@@ -253,7 +253,7 @@ fn way(key: u64) -> Way {
     }
 }
 
-/// Makes the policy, with both members.
+/// Creates the policy with both members.
 async fn prepare(client: &Client, key: u64) -> Result<(), Error> {
     client.create_grant(grant(&format!("friend-{key}"), &friend(key), VIEWER, &folder(key))).await?;
     let (id, mut subject, mut role) = (format!("enemy-{key}"), enemy(key), VIEWER.to_owned());
@@ -273,7 +273,7 @@ async fn prepare(client: &Client, key: u64) -> Result<(), Error> {
     Ok(())
 }
 
-/// Makes a change, and returns where.
+/// Makes a change and returns its position.
 async fn apply(client: &Client, deed: &Deed) -> Result<Option<v1::Position>, Error> {
     let key = match deed {
         Deed::Put { key } => {
@@ -281,7 +281,7 @@ async fn apply(client: &Client, deed: &Deed) -> Result<Option<v1::Position>, Err
             return Ok(client.write_relationships(put).await?.position);
         }
         Deed::Remove { key } => *key,
-        Deed::Look { .. } => unreachable!("INVARIANT: a look changes nothing"),
+        Deed::Look { .. } => unreachable!("INVARIANT: a check is not a change"),
     };
     Ok(match way(key) {
         Way::Direct => {
@@ -317,7 +317,7 @@ fn document(key: u64) -> String {
     format!("document:content{key}")
 }
 
-/// What makes the enemy a member of the group.
+/// Returns the relationship that makes the enemy a member of the group.
 fn link(key: u64) -> String {
     format!("group:inner{key}#member@{}", enemy(key))
 }

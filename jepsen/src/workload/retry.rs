@@ -1,9 +1,9 @@
-//! The workload `retry`: one request under one key, sent to several nodes, again and again.
+//! The `retry` workload: repeatedly sends one request, with one idempotency key, to several nodes.
 //!
-//! Each key asks for a grant whose id the cluster makes, so that carrying it out twice leaves two. It is sent to all nodes at
-//! once, or to one after the other, and again much later, when it was forgotten who had answered; also after the grant was
-//! revoked, which must not bring it back. Every fourth key names a role that is not there: it is refused, and stays so once the
-//! role is there. Now and then another request is sent under a key that was used.
+//! Each key requests a grant with a cluster-assigned ID, so applying it twice would leave two grants. The request goes
+//! to all nodes at once or to several in turn, and is repeated much later on any node, including after the grant was
+//! revoked, which must not restore it. Every fourth key names a missing role: it is rejected, and must stay rejected
+//! after the role is created. Occasionally a different request is sent under a used key.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,54 +25,54 @@ use crate::{checker, outcome};
 /// The workload.
 pub const KIND: Kind = Kind {
     name: "retry",
-    what: "one request under one key is sent to several nodes, at once and again much later",
+    what: "sends one request with one idempotency key to several nodes, concurrently and again much later",
     judges: &[checker::retry::JUDGE],
     for_elle: super::as_recorded,
     make: |desk| Arc::new(Retry { desk, next_key: AtomicU64::new(1), used: Mutex::default() }),
 };
 
-/// What is asked.
+/// A request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "snake_case")]
 pub enum Deed {
-    /// Make the grant of this key, under this key.
+    /// Creates this key's grant, using the key as the idempotency key.
     Make {
         /// The key.
         key: u64,
-        /// Whether it names a role that may not be there yet.
+        /// Whether it names a role that may not exist yet.
         is_early: bool,
     },
-    /// Make the role that a key names.
+    /// Creates the role that a key names.
     Provide {
         /// The key.
         key: u64,
     },
-    /// Revoke the grant of this key.
+    /// Revokes this key's grant.
     Revoke {
         /// The key.
         key: u64,
     },
-    /// Ask for something else under this key.
+    /// Sends a different request under this key.
     Misuse {
         /// The key.
         key: u64,
     },
-    /// Which grants were ever made of this key?
+    /// Lists all grants of this key, including revoked ones.
     List {
         /// The key.
         key: u64,
     },
 }
 
-/// What is answered.
+/// A response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
-    /// The grant of this id was made.
+    /// The ID of the created grant.
     Made(String),
-    /// These grants were ever made.
+    /// The IDs of all grants of the key.
     Had(Vec<String>),
-    /// It is done.
+    /// The write was acknowledged.
     Done,
 }
 
@@ -87,13 +87,13 @@ impl history::Deed for Deed {
     }
 }
 
-/// One key in so many names a role that is not there.
+/// One in this many keys names a missing role.
 const EARLY_SHARE: u64 = 4;
-/// How many keys are sent again later.
+/// The number of used keys kept for later retries.
 const USED_MAX: usize = 100;
 /// The longest pause after a turn, in milliseconds.
 const PAUSE_MS: u64 = 30;
-/// How many keys nodes are asked about at the end; the newest.
+/// The number of newest keys that the final reads cover.
 const FINAL_KEYS_MAX: u64 = 3_000;
 const VIEWER: &str = "viewer";
 
@@ -104,7 +104,7 @@ struct Retry {
 }
 
 impl Retry {
-    /// A new key, sent to all nodes at once or to some in turn.
+    /// Sends the request of a new key to all nodes at once, or to several in turn.
     async fn send(&self, worker: &mut Worker) {
         let key = self.next_key.fetch_add(1, Ordering::SeqCst);
         let nodes = self.desk.nodes.clone();
@@ -123,7 +123,7 @@ impl Retry {
         }
     }
 
-    /// Something with a key that was used.
+    /// Makes a random call with a used key.
     async fn again(&self, worker: &mut Worker) {
         let Some(key) = self.used(worker) else { return };
         let at = worker.any();
@@ -160,7 +160,7 @@ impl Retry {
         self.desk.ask(client, node, &Deed::List { key }, call).await;
     }
 
-    /// A key that was used.
+    /// Picks a used key.
     fn used(&self, worker: &mut Worker) -> Option<u64> {
         self.lock().iter().copied().choose(&mut worker.dice)
     }
@@ -205,12 +205,12 @@ impl Workload for Retry {
     }
 }
 
-/// Half of the clients soon give up, so that requests are sent again whose outcome is open.
+/// Half of the clients use a short timeout, so that requests with an unknown outcome are retried.
 fn hasty(client: u32, at: &Connections) -> &Client {
     if client.is_multiple_of(2) { &at.hasty } else { &at.write }
 }
 
-/// Makes the grant of a key on a scope, under the key.
+/// Creates a key's grant on a scope, using the key as the idempotency key.
 async fn create(client: &Client, key: u64, scope: &str) -> Result<(Answer, u64), portcullis_client::Error> {
     let role = if is_early(key) { role(key) } else { VIEWER.to_owned() };
     let options = v1::WriteOptions { idempotency_key: format!("key-{key}"), ..v1::WriteOptions::default() };
@@ -232,7 +232,7 @@ async fn change(client: &Client, deed: Deed) -> Came {
             let revoked = client.revoke_grants_by_filter(request).await;
             outcome::written(revoked.map(|revoked| (Answer::Done, revision(revoked.position))))
         }
-        Deed::Make { .. } | Deed::List { .. } => unreachable!("INVARIANT: these are asked elsewhere"),
+        Deed::Make { .. } | Deed::List { .. } => unreachable!("INVARIANT: these calls are handled elsewhere"),
     }
 }
 

@@ -1,16 +1,16 @@
-//! The workload `revocation`: answers that are given and taken away, each in one of five ways.
+//! The `revocation` workload: grants and revokes accesses by five different mechanisms.
 //!
-//! Every key is a question of its own, to which a denial is the answer until it is granted, and again once that is revoked. An
-//! allow has one reason only, so it cannot outlive the revocation of its key by another.
+//! Each key is an independent check that is denied until it is granted, and again after it is revoked. An allow has
+//! only one source, so nothing else can keep it valid after the revocation.
 //!
-//! One client in three writes: it makes a key, gives it at one node and takes it away at another, at once or later, and the
-//! moment that is acknowledged asks all nodes at once. Half of the writers are hasty: they soon give a write up and ask another
-//! node, so that a new leader is written to as soon as it is there, while those that wait are still held up by the old one. The
-//! others ask about the newest keys. Half of them ask most about what is being taken away, whose answer may take until a new
-//! leader is there; the other half never do, so nodes are asked all the time. A reader asks its own node, so that a node which
-//! does not answer slows down nobody but its own readers; writers choose nodes at random.
+//! One client in three is a writer. It creates a key, grants it on one node and revokes it on another, immediately or
+//! later, and checks on all nodes as soon as the revocation is acknowledged. Half of the writers use a short timeout
+//! and retry on another node, so that a new leader receives writes at once while the other writers are still blocked on
+//! the old one. The readers check the newest keys. Half of them favor keys that are being revoked, whose checks may
+//! block until there is a new leader; the other half avoid those keys, so that nodes are checked continuously. Each
+//! reader uses one node, so an unresponsive node slows only its own readers. Writers pick nodes at random.
 //!
-//! Where a share of writes is asked for, every client does whatever the share is short of.
+//! If a target share of writes is set, every client reads or writes as needed to meet it.
 
 mod access;
 mod board;
@@ -37,31 +37,31 @@ use crate::traffic::{Connections, Desk, FINAL_READS_AT_ONCE, Worker};
 /// The workload.
 pub const KIND: Kind = Kind {
     name: NAME,
-    what: "grants are made, asked about at every node, and taken away again: directly, by nested group, by scope, by a change of \
-           the role, by filter",
+    what: "creates grants, checks them on every node and revokes them: directly, by nested group, by scope, by a \
+     role change, by filter",
     judges: &[checker::revocation::JUDGE, checker::linearizable::JUDGE, checker::by_revision::JUDGE],
     for_elle: super::as_recorded,
     make: |desk| {
         let system = Portcullis(desk.nodes.clone());
-        Arc::new(Revocation::on(&system, desk).expect("INVARIANT: our own nodes are connected already"))
+        Arc::new(Revocation::on(&system, desk).expect("INVARIANT: the Portcullis nodes are already connected"))
     },
 };
-/// Its name.
+/// The workload's name.
 pub const NAME: &str = "revocation";
 
-/// One client in so many writes.
+/// One in this many clients is a writer.
 const WRITERS_SHARE: u32 = 3;
-/// One key in so many is not taken away.
+/// One in this many keys is never revoked.
 const KEPT_SHARE: u32 = 8;
-/// How often it is tried to take a key away, while the outcome is not known.
+/// The maximum number of revocation attempts while the outcome is unknown.
 const REVOKE_ATTEMPTS_MAX: u32 = 6;
 /// The longest pause of a writer between two keys, and of a reader between two checks, in milliseconds.
 const WRITER_PAUSE_MS: u64 = 30;
 const READER_PAUSE_MS: u64 = 8;
-/// About how many keys nodes are asked at the end; the newest.
+/// The number of newest keys that the final reads cover.
 const FINAL_KEYS_MAX: u64 = 2_000;
 
-/// The workload in one run.
+/// The workload instance of one run.
 pub struct Revocation {
     desk: Arc<Desk>,
     nodes: Vec<Lines>,
@@ -70,13 +70,13 @@ pub struct Revocation {
 }
 
 impl Revocation {
-    /// The workload on a system.
+    /// Creates the workload for a system.
     pub fn on(system: &dyn System, desk: Arc<Desk>) -> anyhow::Result<Self> {
         let nodes = system.nodes().into_iter().map(|node| system.connect(node)).collect::<Result<_, _>>()?;
         Ok(Self { desk, nodes, board: Board::default(), next_key: AtomicU64::new(1) })
     }
 
-    /// Asks a node about everything that was given and taken away.
+    /// Does the final reads on a node.
     pub async fn read_all(&self, node: u64) {
         let end = self.next_key.load(Ordering::SeqCst);
         let first = end.saturating_sub(FINAL_KEYS_MAX).max(1);
@@ -107,7 +107,7 @@ impl Revocation {
     }
 
     async fn read(&self, worker: &mut Worker) {
-        // Readers alone are numbered here, so that every node has as many of each half.
+        // Only readers are numbered here, so that every node gets equally many of each kind.
         let number = (worker.id - worker.id.div_ceil(WRITERS_SHARE)) as usize;
         let own = &self.nodes[self.desk.member_from(number % self.nodes.len())];
         let hot = (number / self.nodes.len()).is_multiple_of(2);
@@ -119,7 +119,7 @@ impl Revocation {
         worker.pause(READER_PAUSE_MS).await;
     }
 
-    /// The life of a key, or the first part of it.
+    /// Runs the life cycle of one key, or only its grant if it is kept.
     async fn live(&self, worker: &mut Worker) {
         let access = Access { key: Key(self.next_key.fetch_add(1, Ordering::SeqCst)) };
         self.any(worker).write.prepare(access).await;
@@ -137,7 +137,7 @@ impl Revocation {
         }
     }
 
-    /// Takes a key away, again and again while it is not known whether it is, and asks all nodes once it is.
+    /// Revokes a key, retrying while the outcome is unknown, and then checks it on all nodes.
     async fn revoke(&self, worker: &mut Worker, access: Access) {
         self.board.heat(access);
         let mut revoked = self.change(worker, access, Change::Revoke).await;
@@ -152,14 +152,14 @@ impl Revocation {
             return;
         }
         if self.desk.is_to_write(false) {
-            // Asking all of them would be more reads than the share of writes leaves room for.
+            // Checking on all nodes would exceed the reads that the target share of writes allows.
             self.check_at(worker.id, access, self.any(worker)).await;
         } else {
             join_all(self.nodes.iter().map(|node| self.check_at(worker.id, access, node))).await;
         }
     }
 
-    /// Grants or revokes, at any node.
+    /// Grants or revokes on a random node.
     async fn change(&self, worker: &mut Worker, access: Access, change: Change) -> Outcome {
         let at = self.any(worker);
         let is_hasty = (worker.id / WRITERS_SHARE).is_multiple_of(2);

@@ -1,8 +1,8 @@
-//! The workload `watch`: everything changes, and watchers follow it from node to node.
+//! The `watch` workload: watchers follow changes while moving from node to node.
 //!
-//! Writers change relationships, several at once, grants and roles, each change something of its own. Watchers watch one node
-//! for a while, and then go on at another with the token of their last message, whether the first has failed or not. At the
-//! end every node is watched from the beginning of the run to its end.
+//! Writers change grants, roles and batches of relationships, and every change is unique. A watcher stays on one node
+//! for a while and then resumes on another with the token of its last message, whether or not the first node has
+//! failed. The final reads watch every node from the start of the run to its end.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,7 +25,7 @@ use crate::{checker, outcome};
 /// The workload.
 pub const KIND: Kind = Kind {
     name: "watch",
-    what: "relationships, grants and roles change, and watchers follow from node to node",
+    what: "changes relationships, grants and roles, while watchers move from node to node",
     judges: &[checker::watch::JUDGE],
     for_elle: super::as_recorded,
     make: |desk| {
@@ -33,25 +33,25 @@ pub const KIND: Kind = Kind {
     },
 };
 
-/// What is asked.
+/// A request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "snake_case")]
 pub enum Deed {
-    /// Make these changes, all at once.
+    /// Makes these changes atomically.
     Change(Vec<String>),
-    /// What comes next?
+    /// Receives the next watch message.
     Watch,
 }
 
-/// What is answered.
+/// A response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
-    /// The changes are made.
+    /// The write was acknowledged.
     Done,
-    /// These changes were made.
+    /// A watch event with these changes.
     Changed(Vec<String>),
-    /// Nothing else was, up to here.
+    /// A checkpoint: there are no other changes up to this revision.
     Checkpoint,
 }
 
@@ -66,37 +66,37 @@ impl history::Deed for Deed {
     }
 }
 
-/// One client in so many watches; the others write.
+/// One in this many clients is a watcher; the others write.
 const WATCHERS_SHARE: u32 = 3;
-/// For how long a node is watched at the most, in milliseconds.
+/// The longest time that a watcher stays on one node, in milliseconds.
 const STAY_MS_MAX: u64 = 2_500;
 /// The longest pause of a writer, in milliseconds.
 const PAUSE_MS: u64 = 120;
-/// How many relationships one write changes at the most.
+/// The maximum number of relationships per write.
 const UPDATES_MAX: u64 = 4;
-/// How long it may take to be told everything at the end.
+/// The timeout for a final watch to reach the last revision.
 const FINAL_PATIENCE: Duration = Duration::from_secs(30);
 const VIEWER: &str = "viewer";
-/// The number of the watchers of the end begins here.
+/// The offset of the final watchers' IDs.
 const LAST_WATCHERS: u32 = 1_000_000;
-/// The name under which the token of the beginning is kept.
+/// The watcher ID under which the initial token is stored.
 const BEGINNING: u32 = 0;
 
 struct Watching {
     desk: Arc<Desk>,
     next_key: AtomicU64,
-    /// The last revision of an acknowledged write.
+    /// The highest acknowledged revision.
     reached: AtomicU64,
-    /// Where each watcher goes on.
+    /// Each watcher's resume token.
     tokens: Mutex<BTreeMap<u32, String>>,
 }
 
-/// The number of the watcher of a node at the end.
+/// Returns the ID of a node's final watcher.
 pub fn last_watcher(node: u64) -> u32 {
     LAST_WATCHERS + u32::try_from(node).expect("INVARIANT: there are few nodes")
 }
 
-/// Whether a watcher is one of the end.
+/// Returns whether this is the ID of a final watcher.
 pub fn is_final(client: u32) -> bool {
     client >= LAST_WATCHERS
 }
@@ -111,7 +111,7 @@ enum Write {
 }
 
 impl Watching {
-    /// The life of a key: something is made and changed again.
+    /// Runs the life cycle of one key: creates something and then changes it.
     async fn write(&self, worker: &mut Worker) {
         let key = self.next_key.fetch_add(1, Ordering::SeqCst);
         let name = |what: &str| format!("{what}-{key}");
@@ -122,7 +122,7 @@ impl Watching {
                 let count = worker.dice.random_range(1..=UPDATES_MAX);
                 let link = |number: u64| format!("group:g{key}#member@user:u{number}");
                 let made = (0..count).map(|number| (Touch, link(number)));
-                // In one write something goes, and something else comes.
+                // One write both deletes and adds a relationship.
                 let changed = [(Delete, link(0)), (Touch, link(count))];
                 vec![Write::Relationships(updates(made)), Write::Relationships(updates(changed))]
             }
@@ -134,7 +134,7 @@ impl Watching {
                 outcome::written(written.map(|position| (Answer::Done, revision(position))))
             };
             let came = self.desk.ask(worker.id, at.node, &Deed::Change(write.told()), call).await;
-            // What may not be there cannot be changed in a way that is known.
+            // If the write may not have happened, the effect of the next one would be unknown.
             let Came::Ok { revision, .. } = came else { return };
             self.reached.fetch_max(revision, Ordering::SeqCst);
             worker.pause(PAUSE_MS).await;
@@ -154,19 +154,20 @@ impl Watching {
         }
     }
 
-    /// Goes on where a watcher was, or begins.
+    /// Resumes a watcher from its last token, or starts it.
     fn open(&self, client: &Client, watcher: u32) -> Watch {
         let since = self.lock().get(&watcher).cloned().unwrap_or_default();
         client.watch(v1::WatchRequest { since, ..v1::WatchRequest::default() })
     }
 
-    /// Writes down what a watch tells, until it has told of a revision, or fails.
+    /// Records a watch's messages until it reaches the revision `until` or fails.
     async fn take(&self, watch: &mut Watch, watcher: u32, node: u64, until: u64) {
         loop {
             let told = watch.message().await;
             let reached = told.as_ref().map_or(0, |message| revision(message.position.clone()));
             let is_told = told.is_ok();
-            // It is noted and recorded without a pause in between, so that a watcher that is stopped has done both or neither.
+            // The token and the message are saved without yielding in between, so a cancelled watcher saves both or
+            // neither.
             if is_told {
                 self.lock().insert(watcher, watch.token().to_owned());
             }
@@ -209,7 +210,7 @@ impl Workload for Watching {
         async move {
             let until = self.reached.load(Ordering::SeqCst);
             let mut watch = self.open(&at.last, BEGINNING);
-            // Whether it got there is for the judge to see.
+            // The checker detects a watch that did not finish.
             let _ = timeout(FINAL_PATIENCE, self.take(&mut watch, last_watcher(at.node), at.node, until)).await;
         }
         .boxed()
@@ -236,7 +237,7 @@ impl Write {
         })
     }
 
-    /// What a watcher is told of it.
+    /// Returns the changes that a watcher should receive for this write.
     fn told(&self) -> Vec<String> {
         match self {
             Self::Relationships(request) => request.updates.iter().map(update).collect(),

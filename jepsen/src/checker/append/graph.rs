@@ -1,22 +1,22 @@
-//! Who must come before whom, and whether that goes round in a circle.
+//! The transaction dependency graph and its cycle detection.
 //!
-//! That everything which had returned before another call was invoked comes before it would be an edge for nearly every two
-//! calls. So returns make a chain in the order of time: who returns leads onto it, and it leads to whoever is invoked later.
+//! Direct real-time edges would connect nearly every pair of calls. Instead, returns form a chain in time order: each
+//! call has an edge into the chain at its return, and the chain has edges to the calls invoked later.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use petgraph::algo::tarjan_scc;
 use petgraph::graph::{DiGraph, NodeIndex};
 
-/// Calls, by their numbers, and their order.
+/// Calls, identified by index, and their ordering constraints.
 #[derive(Default)]
 pub(super) struct Graph {
-    /// When each was invoked, and when it had taken effect at the latest.
+    /// Each call's invocation time and the latest time at which it can have taken effect.
     calls: BTreeMap<usize, (u64, u64)>,
     before: BTreeSet<(usize, usize)>,
 }
 
-/// A call, or a place on the chain of returns.
+/// A call, or a node in the chain of returns.
 #[derive(Clone, Copy, Debug)]
 enum Stop {
     Call(usize),
@@ -28,14 +28,14 @@ impl Graph {
         self.calls.insert(call, (invoked_us, until_us));
     }
 
-    /// One must come before the other. Who was not added has no place.
+    /// Records that `one` must precede `other`. Ignores calls that were not added.
     pub(super) fn before(&mut self, one: usize, other: usize) {
         if one != other && self.calls.contains_key(&one) && self.calls.contains_key(&other) {
             self.before.insert((one, other));
         }
     }
 
-    /// A shortest circle for each set of calls that cannot be ordered.
+    /// Returns a shortest cycle for each strongly connected component.
     pub(super) fn circles(&self) -> impl Iterator<Item = Vec<usize>> {
         let (mut graph, mut places) = (DiGraph::<Stop, ()>::new(), BTreeMap::new());
         for call in self.calls.keys() {
@@ -61,7 +61,7 @@ impl Graph {
             chain.push((until_us, place));
         }
         for (call, (invoked_us, _)) in &self.calls {
-            // Strictly before: what happens in the same microsecond is concurrent.
+            // The comparison is strict because events in the same microsecond are concurrent.
             let behind = chain.partition_point(|(until_us, _)| until_us < invoked_us);
             if let Some((_, last)) = behind.checked_sub(1).map(|last| chain[last]) {
                 graph.add_edge(last, places[call], ());
@@ -72,7 +72,7 @@ impl Graph {
     }
 }
 
-/// The calls on a shortest way from one of these nodes back to it.
+/// Returns the calls on a shortest cycle through one of these nodes.
 fn shortest(graph: &DiGraph<Stop, ()>, tied: &[NodeIndex]) -> Vec<usize> {
     let tied: BTreeSet<NodeIndex> = tied.iter().copied().collect();
     let circles = tied.iter().filter(|node| matches!(graph[**node], Stop::Call(_))).take(STARTS_MAX);
@@ -85,7 +85,7 @@ fn shortest(graph: &DiGraph<Stop, ()>, tied: &[NodeIndex]) -> Vec<usize> {
     calls.collect()
 }
 
-/// From how many calls a shortest circle is looked for.
+/// The maximum number of calls from which to search for a shortest cycle.
 const STARTS_MAX: usize = 200;
 
 fn back_to(graph: &DiGraph<Stop, ()>, tied: &BTreeSet<NodeIndex>, start: NodeIndex) -> Option<Vec<NodeIndex>> {
@@ -125,15 +125,15 @@ mod tests {
     }
 
     #[test]
-    fn an_order_has_no_circle() {
+    fn a_valid_order_has_no_cycle() {
         assert!(circles(&[(0, 9), (0, 9), (0, 9)], &[(0, 1), (1, 2), (0, 2)]).is_empty());
         assert!(circles(&[(0, 9), (10, 19)], &[(0, 1)]).is_empty());
-        assert!(circles(&[(0, 9), (9, 19)], &[(1, 0)]).is_empty(), "at the same time is concurrent");
-        assert!(circles(&[(0, u64::MAX), (10, 19)], &[(1, 0)]).is_empty(), "what is open may be late");
+        assert!(circles(&[(0, 9), (9, 19)], &[(1, 0)]).is_empty(), "equal times are concurrent");
+        assert!(circles(&[(0, u64::MAX), (10, 19)], &[(1, 0)]).is_empty(), "an open call may take effect late");
     }
 
     #[test]
-    fn circles_are_found_also_by_way_of_time() {
+    fn cycles_are_found_including_through_real_time_edges() {
         let sorted = |mut circle: Vec<usize>| {
             circle.sort_unstable();
             circle

@@ -23,7 +23,7 @@ fn found(events: Vec<Event>) -> Vec<Rule> {
 }
 
 #[test]
-fn what_has_an_order_passes() {
+fn a_serializable_history_passes() {
     assert_eq!(found(vec![]), []);
     assert_eq!(
         found(vec![
@@ -49,7 +49,7 @@ fn stale_reads_are_found() {
     let stale = found(vec![append(&[1], 10, 0, 9, 1), read(&[(1, &[])], 10, 12, 0)]);
     assert_eq!(stale, [Rule::Serializable], "it was acknowledged before the read began");
     let back = vec![append(&[1], 10, 0, 99, 2), read(&[(1, &[10])], 5, 9, 2), read(&[(1, &[])], 10, 12, 1)];
-    assert_eq!(found(back), [Rule::Serializable], "somebody had seen it before the read began");
+    assert_eq!(found(back), [Rule::Serializable], "it was observed before the read began");
 }
 
 #[test]
@@ -64,14 +64,14 @@ fn two_readers_see_two_writes_in_the_same_order() {
 }
 
 #[test]
-fn what_nobody_wrote_is_not_read() {
+fn a_read_of_an_unwritten_element_is_detected() {
     assert_eq!(found(vec![read(&[(1, &[10])], 5, 9, 2)]), [Rule::NeverWritten]);
     let failed = event(&Deed::Txn(appended(&[1], 10)), 0, 3, refused());
     assert_eq!(found(vec![failed, read(&[(1, &[10])], 5, 9, 2)]), [Rule::NeverWritten]);
 }
 
 #[test]
-fn what_is_unknown_may_happen_late_or_never() {
+fn an_unknown_write_may_apply_late_or_never() {
     let open = event(&Deed::Txn(appended(&[1, 2], 10)), 0, 3, lost());
     assert_eq!(found(vec![open.clone(), read(&[(1, &[]), (2, &[])], 5, 9, 2)]), []);
     let late = vec![
@@ -84,7 +84,7 @@ fn what_is_unknown_may_happen_late_or_never() {
 }
 
 #[test]
-fn what_was_acknowledged_is_there_in_the_end() {
+fn acknowledged_writes_must_be_in_the_final_reads() {
     let mut history = of_events([append(&[1], 10, 0, 9, 1), read(&[(1, &[])], 20, 29, 2)]);
     history.phases.insert(crate::history::Phase::FinalReads, 15);
     let rules: Vec<Rule> = judge(&history).violations.into_iter().map(|violation| violation.rule).collect();
@@ -92,7 +92,7 @@ fn what_was_acknowledged_is_there_in_the_end() {
 }
 
 #[test]
-fn elle_gets_lists_in_the_order_in_which_they_grew() {
+fn elle_gets_lists_in_append_order() {
     let history = of_events([
         append(&[1], 20, 0, 9, 1),
         append(&[1], 10, 10, 19, 2),
@@ -103,7 +103,7 @@ fn elle_gets_lists_in_the_order_in_which_they_grew() {
     assert!(told.contains("[20,10,15]"), "{told}");
 }
 
-/// A small history: which element goes to which lists, or which lists are read, with times and whether it is lost.
+/// A planned transaction: the lists that it appends to or reads, and its timing.
 #[derive(Clone, Debug)]
 struct Planned {
     lists: Vec<u64>,
@@ -118,8 +118,8 @@ fn planned() -> impl Strategy<Value = Vec<Planned>> {
     proptest::collection::vec(one, 1..6)
 }
 
-/// The calls as if they had been carried out one after the other in this order, whatever their times say. What the reads in
-/// `damaged` saw lacks the last element.
+/// Returns the events of a serial execution in this order, ignoring the planned times. The read at index `damaged`
+/// misses its last element.
 fn carried_out(planned: &[Planned], damaged: usize) -> Vec<Event> {
     let mut held: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
     let mut revision = 0;
@@ -143,14 +143,14 @@ fn carried_out(planned: &[Planned], damaged: usize) -> Vec<Event> {
     planned.iter().enumerate().map(carry).collect()
 }
 
-/// Whether there is an order, by trying all of them.
+/// Returns whether a valid order exists, by brute force.
 fn has_order(events: &[Event], done: &mut Vec<usize>) -> bool {
     if done.len() == events.len() {
         return is_possible(events, done);
     }
     let open: Vec<usize> = (0..events.len()).filter(|number| !done.contains(number)).collect();
     for next in &open {
-        // Who has returned before this one began comes before it.
+        // A call that returned before this one began must precede it.
         if open.iter().any(|other| events[*other].completed_us < events[*next].invoked_us) {
             continue;
         }
@@ -178,18 +178,18 @@ fn is_possible(events: &[Event], order: &[usize]) -> bool {
 }
 
 proptest! {
-    /// What has no order at all is found.
+    /// Every history without a valid order is reported.
     #[test]
-    fn no_order_is_missed(planned in planned(), damaged in 0_usize..12) {
+    fn no_false_negatives(planned in planned(), damaged in 0_usize..12) {
         let events = carried_out(&planned, damaged);
         if !has_order(&events, &mut Vec::new()) {
             prop_assert!(!found(events).is_empty());
         }
     }
 
-    /// What was carried out one after the other, each within its time, passes.
+    /// A serial execution passes if each transaction takes effect between its invocation and its return.
     #[test]
-    fn nothing_sound_is_found(mut planned in planned()) {
+    fn no_false_positives(mut planned in planned()) {
         for (place, planned) in planned.iter_mut().enumerate() {
             // Each takes effect ten microseconds after the one before, somewhere between its call and its return.
             let effect_us = place as u64 * 10 + 20;

@@ -1,4 +1,4 @@
-//! Histories that pass, and one for each way in which they can be wrong.
+//! Valid histories, and one invalid history for each kind of violation.
 
 use super::*;
 use crate::history::samples::{event, lost, of_events, ok, refused};
@@ -8,7 +8,7 @@ use crate::workload::elevation::Ending;
 const KEY: u64 = 1;
 
 fn call(deed: Deed, invoked_us: u64, came: Came) -> Event {
-    assert!(deed.writes() || !matches!(came, Came::Unknown { .. }), "a read that is not answered fails");
+    assert!(deed.writes() || !matches!(came, Came::Unknown { .. }), "a read without a response is recorded as failed");
     event(&deed, invoked_us, invoked_us + 5, came)
 }
 
@@ -52,7 +52,7 @@ fn done() -> Came {
     ok(Answer::Done, 5)
 }
 
-/// A request that one reviewer agrees to, between 10 and 15.
+/// Returns a request that one reviewer approves between times 10 and 15.
 fn agreed() -> Vec<Event> {
     vec![ask(1, stands(Standing::Pending)), review(1, true, 10, stands(Standing::Approved))]
 }
@@ -66,7 +66,7 @@ fn after_agreement(events: impl IntoIterator<Item = Event>) -> Vec<Rule> {
 }
 
 #[test]
-fn what_is_agreed_to_is_had_until_it_ends() {
+fn an_approved_grant_is_active_until_it_ends() {
     let relinquished = end(Ending::Relinquish, 50, done());
     let sound = [look(3, false), look(12, true), list(20, &[held(false, 900)]), look(48, true), relinquished];
     let after = [look(60, false), list(70, &[held(true, 900)]), stand(80, Standing::Approved)];
@@ -74,23 +74,23 @@ fn what_is_agreed_to_is_had_until_it_ends() {
 }
 
 #[test]
-fn a_request_is_decided_once_and_everywhere_alike() {
+fn a_request_has_one_decision_on_all_nodes() {
     assert_eq!(after_agreement([stand(20, Standing::Denied)]), [Rule::DecidedTwice]);
-    assert_eq!(after_agreement([stand(20, Standing::Pending)]), [Rule::DecidedTwice], "it was open again");
-    assert_eq!(after_agreement([stand(12, Standing::Pending)]), [], "it may have been asked before");
+    assert_eq!(after_agreement([stand(20, Standing::Pending)]), [Rule::DecidedTwice], "it became pending again");
+    assert_eq!(after_agreement([stand(12, Standing::Pending)]), [], "the read may have come first");
     let withdrawn = call(Deed::Withdraw { key: KEY }, 10, stands(Standing::Withdrawn));
     let open = || ask(1, stands(Standing::Pending));
     assert_eq!(found([open(), withdrawn.clone(), stand(20, Standing::Withdrawn)]), []);
     assert_eq!(found([open(), withdrawn.clone(), stand(20, Standing::Expired)]), [Rule::DecidedTwice]);
     let approved = review(1, true, 10, lost());
-    assert_eq!(found([open(), approved, withdrawn, look(20, true)]), [Rule::DecidedTwice], "it was given all the same");
+    assert_eq!(found([open(), approved, withdrawn, look(20, true)]), [Rule::DecidedTwice], "access was granted anyway");
 }
 
 #[test]
-fn nothing_is_given_that_too_few_have_agreed_to() {
+fn access_without_enough_approvals_is_detected() {
     let two = || ask(2, stands(Standing::Pending));
     let yes = |reviewer, invoked_us, came| review(reviewer, true, invoked_us, came);
-    assert_eq!(found([two(), yes(1, 10, lost()), yes(2, 11, lost()), look(12, true)]), [], "both may have agreed");
+    assert_eq!(found([two(), yes(1, 10, lost()), yes(2, 11, lost()), look(12, true)]), [], "both may have approved");
     assert_eq!(found([two(), yes(1, 10, lost()), look(12, true)]), [Rule::NotAgreed]);
     assert_eq!(found([two(), yes(1, 10, lost()), yes(1, 11, lost()), look(12, true)]), [Rule::NotAgreed], "one person");
     assert_eq!(found([two(), yes(1, 10, lost()), yes(2, 11, refused()), look(12, true)]), [Rule::NotAgreed]);
@@ -109,7 +109,7 @@ fn a_request_has_one_grant() {
 }
 
 #[test]
-fn what_was_ended_is_over_once_that_has_returned() {
+fn an_allow_after_the_ending_call_returned_is_detected() {
     for how in [Ending::Relinquish, Ending::Revoke, Ending::Consume] {
         assert_eq!(after_agreement([end(how, 20, done()), look(26, true)]), [Rule::AllowAfterRevoke]);
         assert_eq!(after_agreement([end(how, 20, done()), look(24, true)]), [], "it had not returned");
@@ -119,9 +119,9 @@ fn what_was_ended_is_over_once_that_has_returned() {
 }
 
 #[test]
-fn what_was_seen_to_be_over_does_not_come_back() {
+fn an_allow_after_an_observed_end_is_detected() {
     assert_eq!(after_agreement([look(20, true), look(30, false), look(40, true)]), [Rule::CameBack]);
-    assert_eq!(after_agreement([look(20, true), look(30, false), look(32, true)]), [], "they were asked at once");
+    assert_eq!(after_agreement([look(20, true), look(30, false), look(32, true)]), [], "the checks were concurrent");
     assert_eq!(after_agreement([list(20, &[held(true, 900)]), look(30, true)]), [Rule::CameBack]);
     assert_eq!(after_agreement([list(20, &[held(true, 900)]), list(30, &[held(false, 900)])]), [Rule::CameBack]);
     let renewed = renew(36, ok(Answer::Grants(vec![held(false, 950)]), 6));
@@ -130,7 +130,7 @@ fn what_was_seen_to_be_over_does_not_come_back() {
 }
 
 #[test]
-fn nothing_is_had_at_its_end_or_later() {
+fn an_allow_at_or_after_the_end_time_is_detected() {
     let until = |end_us| list(20, &[held(false, end_us)]);
     assert_eq!(after_agreement([until(100), look(99, true)]), []);
     assert_eq!(after_agreement([until(100), look(100, true)]), [Rule::AfterEnd]);
@@ -140,14 +140,14 @@ fn nothing_is_had_at_its_end_or_later() {
 }
 
 #[test]
-fn nothing_is_had_before_it_is_to_begin() {
+fn an_allow_before_the_start_time_is_detected() {
     let later = || call(Deed::Ask { key: KEY, approvals: 0, start_us: 100 }, 0, stands(Standing::Approved));
-    assert_eq!(found([later(), look(95, true)]), [], "it may have been answered at its beginning");
+    assert_eq!(found([later(), look(95, true)]), [], "it may have been decided at the start time");
     assert_eq!(found([later(), look(94, true)]), [Rule::BeforeStart]);
 }
 
 #[test]
-fn a_renewal_that_nobody_knows_of_leaves_the_end_open_until_somebody_looks() {
+fn an_unknown_renewal_leaves_the_end_open_until_the_grant_is_listed() {
     let open = || [list(20, &[held(false, 100)]), renew(50, lost()), look(150, true)];
     assert_eq!(after_agreement(open()), []);
     assert_eq!(after_agreement(open().into_iter().chain([list(160, &[held(true, 180)])])), []);
@@ -155,7 +155,7 @@ fn a_renewal_that_nobody_knows_of_leaves_the_end_open_until_somebody_looks() {
 }
 
 #[test]
-fn a_wall_clock_that_is_far_off_is_no_excuse() {
+fn rules_still_apply_under_large_clock_offsets() {
     let rules = |events: Vec<Event>| {
         let mut history = of_events(agreed().into_iter().chain(events));
         history.run.nemeses = vec!["clock-far".to_owned()];
@@ -166,12 +166,12 @@ fn a_wall_clock_that_is_far_off_is_no_excuse() {
 }
 
 #[test]
-fn a_run_that_saw_too_little_proves_nothing() {
+fn a_run_with_too_little_coverage_is_inconclusive() {
     let lacks = |events: Vec<Event>| judge(&of_events(events)).untried.len();
     assert_eq!(lacks(vec![ask(0, lost())]), 5);
     let ended = [look(20, true), end(Ending::Revoke, 30, done()), look(40, false)];
-    assert_eq!(lacks(agreed().into_iter().chain(ended).collect()), 3, "it was agreed to, and ended");
+    assert_eq!(lacks(agreed().into_iter().chain(ended).collect()), 3, "it was approved and ended");
     let ran_out = [look(20, true), list(30, &[held(false, 100)]), look(101, false)];
-    assert_eq!(lacks(agreed().into_iter().chain(ran_out).collect()), 3, "it was agreed to, and ended by itself");
+    assert_eq!(lacks(agreed().into_iter().chain(ran_out).collect()), 3, "it was approved and expired");
     assert_eq!(lacks(vec![ask(1, stands(Standing::Pending)), review(3, false, 10, stands(Standing::Denied))]), 4);
 }

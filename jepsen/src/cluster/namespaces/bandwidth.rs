@@ -1,4 +1,4 @@
-//! How much the ways to and from a node hold, and the proof that it is no more.
+//! Bandwidth limits on a node's links, and the probe that verifies them.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -9,19 +9,19 @@ use anyhow::{Context, ensure};
 use super::{Namespaces, host, within};
 use crate::cluster::shell;
 
-/// How much may come at once, whatever the rate, and how long it may wait.
+/// The token bucket's burst size and maximum queueing delay.
 const BUCKET: &str = "burst 15kb latency 400ms";
-/// How many kilobits a second are tried, and how many bytes.
+/// The probe's rate in kilobits per second, and its size in bytes.
 const PROBE: (u32, usize) = (500, 100_000);
-/// How long they take at the least; a half of it at the most without a limit.
+/// The minimum duration of the limited transfer. An unlimited transfer must take less than half as long.
 const PROBE_TAKES: Duration = Duration::from_secs(1);
-/// How long they may take.
+/// The probe's timeout.
 const PROBE_PATIENCE: Duration = Duration::from_secs(5);
-/// The port of a trial.
+/// The probe's port.
 const PROBE_PORT: u16 = 8602;
 
 impl Namespaces {
-    /// Lets the ways to a node, and those from it, hold so many kilobits a second each; without a number, what they can.
+    /// Limits a node's inbound and outbound traffic to this many kilobits per second each. `None` removes the limit.
     pub(in crate::cluster) fn limit(&self, node: u64, kilobits: Option<u32>) -> anyhow::Result<()> {
         for device in [
             format!("-n {} qdisc replace dev p{node}", self.bridge()),
@@ -29,32 +29,32 @@ impl Namespaces {
         ] {
             match kilobits {
                 Some(rate) => shell::run(&format!("tc {device} root tbf rate {rate}kbit {BUCKET}"))?,
-                // Nothing that waits is what such devices begin with.
+                // These devices start without any traffic shaping.
                 None => shell::run(&format!("tc {device} root pfifo"))?,
             };
         }
         Ok(())
     }
 
-    /// Says why it cannot be limited, if so.
+    /// Verifies that bandwidth can be limited on this machine.
     pub(in crate::cluster) fn try_limit(&self) -> anyhow::Result<()> {
-        ensure!(shell::has("tc"), "there is no `tc`: install iproute2");
-        ensure!(self.nodes >= 2, "it takes two nodes");
+        ensure!(shell::has("tc"), "`tc` not found: install iproute2");
+        ensure!(self.nodes >= 2, "two nodes are required");
         let usual = self.transfer()?;
         self.limit(2, Some(PROBE.0))?;
         let limited = self.transfer();
-        // Whatever came of it, nothing may be limited that no fault limits.
+        // Remove the limit even if the transfer failed.
         self.limit(2, None)?;
         let (limited, again) = (limited?, self.transfer()?);
-        ensure!(limited >= PROBE_TAKES, "what is to take {PROBE_TAKES:?} takes {limited:?}");
+        ensure!(limited >= PROBE_TAKES, "a limited transfer should take at least {PROBE_TAKES:?} but took {limited:?}");
         ensure!(
             usual.max(again) < PROBE_TAKES / 2,
-            "without a limit it takes {usual:?} before, and {again:?} afterwards"
+            "an unlimited transfer is too slow: {usual:?} before the limit and {again:?} after it"
         );
         Ok(())
     }
 
-    /// How long it takes to send some bytes from node 1 to node 2.
+    /// Returns the duration of the probe transfer from node 1 to node 2.
     fn transfer(&self) -> anyhow::Result<Duration> {
         let address = (host(2), PROBE_PORT);
         let bound = address.clone();
@@ -65,7 +65,7 @@ impl Namespaces {
         let began = Instant::now();
         let sends = std::thread::spawn(move || speaker.write_all(&vec![0; PROBE.1]));
         heard.read_exact(&mut vec![0; PROBE.1]).context("nothing arrives")?;
-        sends.join().expect("INVARIANT: to send does not panic")?;
+        sends.join().expect("INVARIANT: the sender does not panic")?;
         Ok(began.elapsed())
     }
 }

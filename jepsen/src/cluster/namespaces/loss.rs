@@ -1,4 +1,4 @@
-//! Packets lost between nodes, at random, and the proof that they are.
+//! Random packet loss between nodes, and the probe that verifies it.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -10,26 +10,26 @@ use anyhow::ensure;
 use super::{Cutter, Namespaces, host, within};
 use crate::cluster::shell;
 
-/// How many packets of a hundred are lost to see whether they are.
+/// The loss percentage used by the probe.
 const PROBE_PERCENT: u8 = 30;
-/// How many of a hundred may be missing then: what 400 packets cannot miss by chance.
+/// The accepted range of measured loss. With 400 packets, chance is very unlikely to fall outside it.
 const PROBE_MISSING: std::ops::RangeInclusive<usize> = 15..=45;
-/// How many packets are sent, in so many parts. A part has room where they are received.
+/// The number of batches in the probe. Each batch fits in the receive buffer.
 const PROBE_PARTS: usize = 8;
-/// How many packets a part has.
+/// The number of packets per batch.
 const PROBE_PACKETS: usize = 50;
-/// How long a packet of a probe is waited for. It takes microseconds.
+/// The receive timeout for a probe packet. Delivery takes microseconds.
 const PROBE_WAIT: Duration = Duration::from_millis(20);
-/// The port of the packets of a probe.
+/// The probe's port.
 const PROBE_PORT: u16 = 8601;
 
 impl Namespaces {
-    /// Whether losses were seen to lose, or why they cannot be used.
+    /// Returns the result of the packet loss probe.
     pub(in crate::cluster) fn can_lose(&self) -> Result<(), String> {
         self.can_lose.clone()
     }
 
-    /// Loses so many packets of a hundred on exactly these ways, as (speaker, listener).
+    /// Sets the packet loss percentage on exactly these directed links, given as (sender, receiver).
     pub(in crate::cluster) fn lose(&mut self, losses: &BTreeMap<(u64, u64), u8>) -> anyhow::Result<()> {
         if self.losses == *losses {
             return Ok(());
@@ -48,30 +48,29 @@ impl Namespaces {
         Ok(())
     }
 
-    /// Loses packets between two nodes, one way, and says why that cannot be relied on, if so. A loss that loses nothing
-    /// would make every run pass.
+    /// Verifies one-way packet loss between two nodes, because an ineffective fault would make every run pass.
     pub(super) fn try_losses(&mut self) -> Result<(), String> {
         let proven = self.prove_losses();
-        // Whatever came of it, nothing may be lost that no fault loses.
+        // Remove the loss rules even if the probe failed.
         let healed = self.lose(&BTreeMap::new());
-        proven.and(healed).map_err(|error| format!("packets cannot be lost here: {error:#}"))
+        proven.and(healed).map_err(|error| format!("packet loss cannot be injected on this machine: {error:#}"))
     }
 
     fn prove_losses(&mut self) -> anyhow::Result<()> {
-        ensure!(self.missing(1, 2)? == 0, "packets are lost between nodes before any is to be");
+        ensure!(self.missing(1, 2)? == 0, "packets are lost between nodes before any loss is injected");
         self.lose(&BTreeMap::from([((1, 2), PROBE_PERCENT)]))?;
         let (there, back) = (self.missing(1, 2)?, self.missing(2, 1)?);
         ensure!(
             PROBE_MISSING.contains(&there),
-            "{there} % of packets from node 1 to node 2 are missing where {PROBE_PERCENT} % are to be"
+            "{there} % of packets from node 1 to node 2 were lost, expected {PROBE_PERCENT} %"
         );
-        ensure!(back == 0, "{back} % of packets from node 2 to node 1 are missing where none is to be");
+        ensure!(back == 0, "{back} % of packets from node 2 to node 1 were lost, expected none");
         self.lose(&BTreeMap::new())?;
-        ensure!(self.missing(1, 2)? == 0, "packets are lost after none is to be");
+        ensure!(self.missing(1, 2)? == 0, "packets are still lost after the loss rules were removed");
         Ok(())
     }
 
-    /// How many packets of a hundred do not arrive.
+    /// Returns the percentage of probe packets that do not arrive.
     fn missing(&self, from: u64, to: u64) -> anyhow::Result<usize> {
         let address = (host(to), PROBE_PORT);
         let bound = address.clone();
@@ -92,7 +91,7 @@ impl Namespaces {
     }
 }
 
-/// What replaces the losses of the bridge, as a whole.
+/// Returns the nftables script that atomically replaces the bridge's loss rules.
 fn script(losses: &BTreeMap<(u64, u64), u8>) -> String {
     let mut script = "flush chain bridge jepsen lossy\n".to_owned();
     for ((from, to), percent) in losses {
@@ -103,7 +102,7 @@ fn script(losses: &BTreeMap<(u64, u64), u8>) -> String {
     script
 }
 
-/// The rules that are to be taken away and added where nodes listen, to come from some losses to others.
+/// Returns the iptables rules to delete and add at each receiver to get from `old` to `new`.
 fn rules(old: &BTreeMap<(u64, u64), u8>, new: &BTreeMap<(u64, u64), u8>) -> Vec<(u64, String)> {
     let changed = |one: &BTreeMap<(u64, u64), u8>, other: &BTreeMap<(u64, u64), u8>, change: &str| {
         let differ = one.iter().filter(|(way, percent)| other.get(way) != Some(percent));
@@ -121,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bridge_loses_what_it_is_told_to_and_nothing_else() {
+    fn the_nft_script_has_exactly_the_configured_losses() {
         assert_eq!(script(&BTreeMap::new()), "flush chain bridge jepsen lossy\n");
         let losses = BTreeMap::from([((1, 2), 5), ((2, 1), 30)]);
         assert_eq!(
@@ -133,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn listeners_are_told_what_changes() {
+    fn only_changed_iptables_rules_are_updated() {
         let (old, new) = (BTreeMap::from([((1, 2), 5), ((3, 2), 7)]), BTreeMap::from([((1, 2), 30), ((3, 2), 7)]));
         let rule = |change, odds| {
             format!("iptables -w {change} INPUT -s 10.77.0.1 -m statistic --mode random --probability {odds} -j DROP")

@@ -1,4 +1,4 @@
-//! What nodes send each other is late, overtaken, or comes twice, and the proof that it is.
+//! Packet delay, reordering and duplication between nodes, and the probe that verifies them.
 
 use std::collections::BTreeMap;
 use std::net::UdpSocket;
@@ -9,40 +9,40 @@ use anyhow::{Context, ensure};
 use super::{Namespaces, host, within};
 use crate::cluster::switch::Slowness;
 
-/// How late a packet is made to see whether it is.
+/// The delay and duplication used by the probe.
 const PROBE: Slowness = Slowness { delay_ms: 200, jitter_ms: 0, overtake_percent: 0, twice_percent: 100 };
-/// How long a packet is waited for.
+/// The receive timeout for a probe packet.
 const PROBE_WAIT: Duration = Duration::from_millis(600);
-/// The port of such packets.
+/// The probe's port.
 const PROBE_PORT: u16 = 8603;
 
 impl Namespaces {
-    /// Does this to what is sent on exactly these ways, as (speaker, listener), by dice of this seed.
+    /// Applies these impairments to exactly these directed links, given as (sender, receiver), using this random seed.
     pub(in crate::cluster) fn slow(&self, ways: BTreeMap<(u64, u64), Slowness>, seed: u64) -> anyhow::Result<()> {
-        self.switch.as_ref().context("nodes are joined by devices of the kernel")?.slow(ways, seed);
+        self.switch.as_ref().context("nodes are connected by veth pairs, not by the user-space switch")?.slow(ways, seed);
         Ok(())
     }
 
-    /// Says why it cannot be done, if so.
+    /// Verifies that packets can be delayed and duplicated on this machine.
     pub(in crate::cluster) fn try_slow(&self) -> anyhow::Result<()> {
-        ensure!(self.nodes >= 2, "it takes two nodes");
+        ensure!(self.nodes >= 2, "two nodes are required");
         self.slow(BTreeMap::from([((1, 2), PROBE)]), 0)?;
         let (there, back) = (self.arrivals(1, 2), self.arrivals(2, 1));
-        // Whatever came of it, nothing may be late that no fault delays.
+        // Remove the delay even if the probe failed.
         self.slow(BTreeMap::new(), 0)?;
         let (there, back, healed) = (there?, back?, self.arrivals(1, 2)?);
         let delay = Duration::from_millis(PROBE.delay_ms.into());
         ensure!(
             there.len() == 2 && there[0] >= delay,
-            "a packet that is to be late and to come twice comes after {there:?}"
+            "a packet that should be delayed and duplicated arrived after {there:?}"
         );
         for (what, arrivals) in [("in the other direction", back), ("after that", healed)] {
-            ensure!(arrivals.len() == 1 && arrivals[0] < delay, "{what} a packet comes after {arrivals:?}");
+            ensure!(arrivals.len() == 1 && arrivals[0] < delay, "{what}, a packet arrived after {arrivals:?}");
         }
         Ok(())
     }
 
-    /// After how long one packet arrives, each time that it does.
+    /// Sends one packet and returns the delay of each copy that arrives.
     fn arrivals(&self, from: u64, to: u64) -> anyhow::Result<Vec<Duration>> {
         let address = (host(to), PROBE_PORT);
         let bound = address.clone();

@@ -1,5 +1,5 @@
-//! All nodes lose power, so that nothing is left of their states, which are made anew from the logs. Two of three have a bit of
-//! theirs flipped. They must not start: what was acknowledged may be behind the damage.
+//! All nodes lose power and with it their state, which is rebuilt from the log. Two of the three have a bit flipped in
+//! their log. They must refuse to start, because acknowledged entries may follow the corruption.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -11,9 +11,9 @@ use anyhow::Context;
 
 use super::super::stage::{Access, Stage};
 
-/// How many writes there are behind the first.
+/// The number of filler writes after the first grant.
 const WRITES: u64 = 50;
-/// How long damaged nodes are asked for.
+/// How long the corrupted nodes are checked.
 const ASKED_FOR: Duration = Duration::from_secs(10);
 
 pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Option<String>> {
@@ -27,7 +27,7 @@ pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Op
     for node in stage.cluster.ids() {
         stage.cluster.kill(node)?;
         let folder = stage.folder.join(format!("node-{node}"));
-        // None of it was synced.
+        // The state store is never synced.
         for path in write_ahead_logs(&folder.join("state/gen-1"))? {
             File::create(path)?;
         }
@@ -35,7 +35,7 @@ pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Op
             flip_near_the_end(&folder.join("log/entries"))?;
         }
     }
-    stage.tell("all lost power, and two of the logs are damaged");
+    stage.tell("all nodes lost power, and two logs are corrupted");
     for node in [cast.leader, cast.holder] {
         stage.cluster.restart(node)?;
     }
@@ -63,7 +63,7 @@ fn write_ahead_logs(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Flips a bit of what was written last but a little, so that the revocation lies behind it and the grant before.
+/// Flips a bit near the end of the log, after the grant and before the revocation.
 fn flip_near_the_end(folder: &Path) -> anyhow::Result<()> {
     let path = write_ahead_logs(folder)?.pop().context("the log has no write-ahead log")?;
     let file = OpenOptions::new().read(true).write(true).open(&path)?;

@@ -1,5 +1,5 @@
-//! The leader is cut off, and all others start again, so that none of them knows what it promised. They must not elect another
-//! while the old one counts on their promises. Leases are so short that they do not hide it.
+//! The leader is partitioned and all other nodes restart, which makes them forget their promises to it. They must not
+//! elect a new leader while the old one relies on those promises. Leases are too short to mask the bug.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,11 +9,11 @@ use tokio::task::JoinSet;
 
 use super::super::stage::{Access, Stage};
 
-/// How many ask the old leader all the time.
+/// The number of clients that continuously check on the old leader.
 const ASKING: u64 = 8;
-/// For how long they do once the revocation has returned.
+/// How long they continue after the revocation has returned.
 const ASKED_FOR: Duration = Duration::from_secs(1);
-/// How long it may take until others have elected a leader and the revocation returned.
+/// The timeout for electing a new leader and completing the revocation.
 const REVOKED_IN: Duration = Duration::from_secs(20);
 
 pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Option<String>> {
@@ -46,9 +46,9 @@ pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Op
     ends.store(true, Ordering::SeqCst);
     let last_allowed = asking.join_all().await.into_iter().flatten().max();
     stage.tell(&match last_allowed {
-        Some(asked) if asked > returned => format!("asked {:?} after it had returned, it allowed", asked - returned),
-        Some(asked) => format!("asked {:?} before it had returned, it allowed for the last time", returned - asked),
-        None => "it never allowed".to_owned(),
+        Some(asked) if asked > returned => format!("the old leader allowed a check sent {:?} after the revocation returned", asked - returned),
+        Some(asked) => format!("the old leader's last allow was for a check sent {:?} before the revocation returned", returned - asked),
+        None => "the old leader never allowed".to_owned(),
     });
     stage.heal()?;
     let wrong = last_allowed.is_some_and(|asked| asked > returned);

@@ -1,5 +1,5 @@
-//! Many ask a holder, which is then frozen. Its lease runs out, and a revocation returns. What it says when it goes on was
-//! decided before, and must not leave any more.
+//! A lease holder is frozen while many checks are in flight. Its lease expires and a revocation returns. When it
+//! resumes, it must not send the decisions that it made earlier.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,15 +9,16 @@ use tokio::task::JoinSet;
 
 use super::super::stage::{Access, Stage};
 
-/// How many ask.
+/// The number of clients.
 const ASKING: u64 = 32;
-/// For how long they ask before the node is frozen.
+/// How long they check before the node is frozen.
 const ASKED_FOR: Duration = Duration::from_millis(300);
-/// How many answers may have been looked at and not been sent: a node has fewer threads.
+/// The tolerated number of responses that were already revalidated but not yet sent. A node has fewer threads than
+/// this.
 const EXCUSED_MAX: usize = 8;
-/// How long it takes until the node stands still.
+/// The time allowed for the node to stop completely.
 const STOPS_IN: Duration = Duration::from_millis(50);
-/// How long an answer may take: longer than the node is frozen.
+/// The response timeout, which is longer than the freeze.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Option<String>> {
@@ -38,7 +39,7 @@ pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Op
     }
     tokio::time::sleep(ASKED_FOR).await;
     stage.cluster.freeze(cast.holder)?;
-    // Not all threads of a process stop at once where processors are scarce.
+    // When CPUs are scarce, a process's threads do not all stop at once.
     tokio::time::sleep(STOPS_IN).await;
     let frozen = Instant::now();
     let revoked = access.revoke(&writer, "").await;
@@ -49,7 +50,7 @@ pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Op
     stage.cluster.thaw(cast.holder)?;
     let last = asking.join_all().await;
     revoked?;
-    // No more than this answer was under way for each, and its node was frozen from before the revocation was sent.
+    // Each client had at most this one response in flight, and the node was frozen before the revocation was sent.
     let answered = last.iter().flatten().count();
     let late = last.iter().flatten().filter(|(allowed, at)| *allowed && *at > returned).count();
     stage.tell(&format!("of {answered} answers that were under way, {late} allow"));

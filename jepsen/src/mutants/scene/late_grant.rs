@@ -1,9 +1,9 @@
-//! Grants come in late at a node, which is then cut off. The leader counts its lease from before it answered, and the revocation
-//! returns when that has run out. The node must have counted from no later.
+//! Lease grants reach a node late, and it is then partitioned. The leader measures the lease from before it responded,
+//! and the revocation returns when that period ends. The node must have started its own measurement no later.
 
 use super::super::stage::{Access, Stage};
 
-/// What happens to the node.
+/// The failpoint configuration of the node.
 const LATE: &str = "lease.grant.received=sleep:1500ms";
 
 pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Option<String>> {
@@ -11,12 +11,12 @@ pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Op
     let writer = stage.writer(cast.leader)?;
     access.grant(&writer, "").await?;
     stage.restart_with(cast.holder, LATE)?;
-    // While a grant is late it says nothing of leases.
+    // The node reports nothing about its lease while a grant is delayed.
     stage.until_leased(cast.holder, &stage.writer(cast.holder)?).await?;
     stage.cut_off(cast.holder)?;
     let look = stage.looker(cast.holder)?;
     let leased = access.check(&look).await == Some(true);
-    stage.tell(if leased { "the node is cut off, and allows" } else { "the node is cut off, and does not allow" });
+    stage.tell(if leased { "the node is partitioned and allows" } else { "the node is partitioned and does not allow" });
     let revoked = access.revoke(&writer, "").await;
     let allowed = access.check(&look).await == Some(true);
     stage.tell(&format!("the revocation has returned, and the node allows: {allowed}"));

@@ -1,14 +1,14 @@
-//! A node is cut off until it has to be sent a snapshot. Then a call is sent again that it missed. It must do to all nodes what
-//! it did before: nothing.
+//! A node is partitioned until it needs a snapshot. A call that it missed is then retried, and must be a no-op on every
+//! node.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::super::stage::{Access, Stage};
 
-/// How many writes are made while it is away: several times as many as are kept in logs.
+/// The number of writes during the partition, several times more than the log retains.
 const WRITES: u64 = 200;
-/// How long it may take until it has caught up.
+/// The timeout for the node to catch up.
 const CATCHES_UP_IN: Duration = Duration::from_secs(20);
 
 pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Option<String>> {
@@ -27,6 +27,6 @@ pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Op
     access.grant(&writer, &key).await?;
     let hashes = stage.cluster.state_hashes().await?;
     let told: BTreeSet<&str> = hashes.iter().map(|hash| hash.hash.as_str()).collect();
-    stage.tell(&format!("{} nodes say {} hashes", hashes.len(), told.len()));
+    stage.tell(&format!("{} nodes report {} distinct hashes", hashes.len(), told.len()));
     Ok((told.len() > 1).then(|| "nodes that differ at the same revision".to_owned()))
 }

@@ -1,13 +1,14 @@
-//! A node is cut off, and its lease runs out. A revocation is taken in another region than that of the leader. The node comes
-//! back, is granted a lease, and is cut off again. The revocation must not be acknowledged before that lease has run out, too.
+//! A node is partitioned and its lease expires. A node outside the leader's region receives a revocation. The first
+//! node reconnects, is granted a lease and is partitioned again. The revocation must not be acknowledged until that
+//! lease has expired too.
 
 use std::time::{Duration, Instant};
 
 use super::super::stage::{Access, Stage};
 
-/// How long the node is away: longer than its lease lasts.
+/// The duration of the first partition, which is longer than a lease.
 const AWAY_FOR: Duration = Duration::from_secs(3);
-/// When it is cut off again, after the revocation was sent. Nodes that break the rule append it later.
+/// The time from sending the revocation to the second partition. The mutant appends the entry later than this.
 const CUT_AFTER: Duration = Duration::from_millis(2_700);
 
 pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Option<String>> {

@@ -1,7 +1,8 @@
-//! A leader and one more are cut off, and write what is never committed. The others elect another leader, and a revocation returns
-//! there. Then the one comes back: its log is longer than that of the new leader, whose entries it does not have. It must not
-//! answer by a lease before it has them. Once it has, it is cut off again: what it had registered of the old leader must not count
-//! as registered of the new one, whose next revocation has to wait for its lease.
+//! The leader and one follower are partitioned and append entries that never commit. The majority elects a new leader
+//! and completes a revocation. The follower then reconnects with a log that is longer than the new leader's but lacks
+//! its entries, and must not serve from a lease until it has them. It is then partitioned again. Entries that it
+//! registered from the old leader must not count for the new one, whose next revocation must wait for the follower's
+//! lease.
 
 use std::time::{Duration, Instant};
 
@@ -11,15 +12,15 @@ use tokio::task::JoinSet;
 
 use super::super::stage::{Access, Stage};
 
-/// How many writes are never committed: more than a new leader begins with.
+/// The number of uncommitted writes, which exceeds the number of a new leader's initial entries.
 const WRITES: u64 = 50;
-/// How long it may take until others have elected a leader and the revocation returned.
+/// The timeout for electing a new leader and completing the revocation.
 const REVOKED_IN: Duration = Duration::from_secs(20);
-/// How many ask the node that comes back.
+/// The number of clients that check on the reconnected node.
 const ASKING: u64 = 16;
-/// For how long they do.
+/// How long they check.
 const ASKED_FOR: Duration = Duration::from_secs(3);
-/// How long each of them waits: the lease may be there for as short a time.
+/// The timeout per check. It is short because the lease may be usable only briefly.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(50);
 
 pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Option<String>> {
@@ -32,12 +33,12 @@ pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Op
     let outvoted = stage.looker(cast.leader)?;
     let writes = (0..WRITES).map(|write| Access(access.0 * 1_000_000 + write));
     let written = join_all(writes.map(async |write| write.grant(&outvoted, "").await)).await;
-    ensure!(written.iter().all(Result::is_err), "a minority of the nodes took a write");
+    ensure!(written.iter().all(Result::is_err), "a minority of the nodes accepted a write");
     let (elsewhere, began) = (stage.writer(cast.other)?, Instant::now());
     while access.revoke(&elsewhere, "").await.is_err() {
-        ensure!(began.elapsed() < REVOKED_IN, "the others took no revocation");
+        ensure!(began.elapsed() < REVOKED_IN, "the majority did not accept the revocation");
     }
-    stage.tell(&format!("the revocation returned, and node {} comes back", cast.holder));
+    stage.tell(&format!("the revocation returned, and node {} reconnects", cast.holder));
     let back = Instant::now();
     let mut asking = JoinSet::new();
     for _ in 0..ASKING {
@@ -61,7 +62,7 @@ pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Op
     stage.split(&[cast.leader, cast.holder])?;
     later.revoke(&elsewhere, "").await?;
     let allowed = later.check(&look).await == Some(true);
-    stage.tell(&format!("a later revocation returned when it was cut off again, and it allows: {allowed}"));
+    stage.tell(&format!("a later revocation returned while the node was partitioned again, and it allows: {allowed}"));
     stage.heal()?;
     Ok(allowed.then(|| "an allow after a later revocation returned".to_owned()))
 }

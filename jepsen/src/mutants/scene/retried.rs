@@ -1,5 +1,5 @@
-//! A holder is cut off, and its lease keeps a revocation from being visible. Whoever sent it gives up, and sends it again under
-//! the same key. It must not be told what came of it while the holder still allows.
+//! A lease holder is partitioned, and its lease keeps a revocation from becoming visible. The client times out and
+//! retries with the same idempotency key. It must not get the outcome while the holder still allows.
 
 use super::super::stage::{Access, Stage};
 
@@ -16,7 +16,7 @@ pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Op
     let allowed = access.check(&stage.looker(cast.holder)?).await == Some(true);
     stage.tell(if allowed { "the holder allows" } else { "the holder does not allow" });
     stage.heal()?;
-    // It takes place in the end.
+    // The revocation eventually succeeds.
     access.revoke(&stage.writer(cast.leader)?, &key).await?;
     Ok((returned && allowed).then(|| "an allow after the revocation returned".to_owned()))
 }

@@ -1,20 +1,20 @@
-//! Both followers acknowledge an entry, and that is long on its way. Meanwhile they hear no more of the leader, elect another, and
-//! revoke. Then the old leader is asked, and the acknowledgements come in, one after the other. They were given before the question, so
-//! they must not count as proof that it still leads.
+//! Both followers acknowledge an entry, and the acknowledgements are delayed. Meanwhile the followers lose contact with
+//! the leader, elect a new one and complete a revocation. The old leader then receives a check, followed by the two
+//! acknowledgements. They predate the check, so they must not confirm its leadership.
 
 use std::time::{Duration, Instant};
 
 use super::super::stage::{Access, Cast, Stage};
 use crate::cluster::switch::Slowness;
 
-/// How long each acknowledgement is on its way, in milliseconds: longer than an election and a fence take, and not so long that the
-/// connection is given up. Between the two the leader commits, and wants to tell so.
+/// The delay of each acknowledgement, in milliseconds: longer than an election plus the fence, but shorter than the
+/// connection timeout. Between the two, the leader commits and tries to announce it.
 const STALLS_MS: [u32; 2] = [2_600, 2_630];
-/// How late everything else is: longer than the scene lasts. A cut would also take what is on its way.
+/// The delay of all other traffic, which outlasts the scenario. A partition would also drop the packets in flight.
 const NEVER_MS: u32 = 60_000;
-/// How long an entry takes until followers have said all about it.
+/// The time for followers to finish acknowledging an entry.
 const REPLICATED_IN: Duration = Duration::from_millis(60);
-/// Until when the old leader is asked, from when the entry was written.
+/// The deadline of the check on the old leader, measured from the write.
 const ASKED_UNTIL: Duration = Duration::from_millis(3_500);
 
 pub(super) async fn play(stage: &Stage, access: Access) -> anyhow::Result<Option<String>> {
@@ -26,10 +26,10 @@ pub(super) async fn play(stage: &Stage, access: Access) -> anyhow::Result<Option
     let inwards = [(holder, leader), (other, leader)];
     delay(stage, inwards.into_iter().zip(STALLS_MS))?;
     let began = Instant::now();
-    // Nobody ever hears what comes of it.
+    // This write never gets a response.
     let _ = tokio::time::timeout(REPLICATED_IN, Access(0).grant(&old, "")).await;
     delay(stage, inwards.into_iter().chain([(leader, holder), (leader, other)]).map(|way| (way, NEVER_MS)))?;
-    stage.tell("acknowledgements are on their way, and the leader is heard no more");
+    stage.tell("acknowledgements are delayed, and the followers have lost contact with the leader");
 
     access.revoke(&stage.writer(holder)?, "").await?;
     stage.tell("the revocation has returned");
@@ -39,7 +39,7 @@ pub(super) async fn play(stage: &Stage, access: Access) -> anyhow::Result<Option
     Ok(allowed.then(|| "an allow after the revocation returned".to_owned()))
 }
 
-/// Has what is sent from now on be late on these ways, by so many milliseconds.
+/// Delays packets sent from now on over these links, each by its number of milliseconds.
 fn delay(stage: &Stage, ways: impl Iterator<Item = ((u64, u64), u32)>) -> anyhow::Result<()> {
     let late = |(way, delay_ms)| (way, Slowness { delay_ms, jitter_ms: 0, overtake_percent: 0, twice_percent: 0 });
     stage.cluster.network().slow(ways.map(late).collect(), 0)

@@ -1,4 +1,4 @@
-//! The calls of the workload, each in the name of whom it is for.
+//! The workload's calls, each made on behalf of the appropriate user.
 
 use std::time::SystemTime;
 
@@ -10,10 +10,10 @@ use crate::messages::{may_view, revision};
 use crate::outcome;
 use crate::recorder::Recorder;
 
-/// Where something took place, or was read.
+/// The position of a write or a read.
 type Position = Option<v1::Position>;
 
-/// Asks a node, and tells what came of it.
+/// Calls a node and returns the outcome.
 pub(super) async fn call(recorder: &Recorder, client: &Client, deed: Deed) -> Came {
     match deed {
         Deed::Ask { key, approvals, start_us } => {
@@ -93,7 +93,7 @@ async fn look(client: &Client, key: u64) -> Result<(Answer, u64), Error> {
     Ok((Answer::Allowed(is_allowed), revision(answered.evaluation.unwrap_or_default().position)))
 }
 
-/// The same connections, in the name of somebody.
+/// Returns a client that shares the connections and acts on behalf of `who`.
 fn acting(client: &Client, who: &str) -> Client {
     let who = who.parse().expect("INVARIANT: the names here match the grammar");
     client.on_behalf_of(&who).expect("INVARIANT: the names here are ASCII")
@@ -116,7 +116,7 @@ fn stands(request: Option<v1::AccessRequest>, position: Position) -> (Answer, u6
 fn grants(recorder: &Recorder, grants: impl IntoIterator<Item = v1::Grant>, position: Position) -> (Answer, u64) {
     let held = |grant: v1::Grant| {
         let is_over = is_over(grant.state());
-        // One without an end is none that was asked for.
+        // Every requested grant has an end, so one without an end is unexpected.
         let end = grant.end.and_then(|end| SystemTime::try_from(end).ok());
         Held { id: grant.id, is_over, end_us: end.map_or(u64::MAX, |end| recorder.at_us(end)) }
     };

@@ -1,4 +1,5 @@
-//! The calls of the workload: those of the administrator about keys and rights, and those of services with their keys.
+//! The workload's calls: the administrator's changes to keys and permissions, and the service accounts' authenticated
+//! calls.
 
 use portcullis_client::{Client, Error, v1};
 
@@ -7,29 +8,29 @@ use crate::history::Came;
 use crate::messages::{Touch, grant, may_view, revision, updates};
 use crate::outcome;
 
-/// A key, or a further secret of one, as it is told once.
+/// A new key or secret, as returned once at creation.
 pub(super) struct Made {
-    /// All of it.
+    /// The full API key.
     pub(super) text: String,
     pub(super) api_key: v1::ApiKey,
     pub(super) position: Option<v1::Position>,
 }
 
-/// Makes a key for a service of its own, or another secret for the one with this public part.
+/// Creates a key for a dedicated service account or, if `id` is given, adds a secret to that key.
 pub(super) async fn make(client: &Client, key: u64, id: Option<&str>) -> Result<Made, Error> {
     if let Some(id) = id {
         let rotated = client.rotate_api_key(v1::RotateApiKeyRequest { id: id.to_owned(), options: None }).await?;
         let v1::RotateApiKeyResponse { key: text, api_key, position } = rotated;
         return Ok(Made { text, api_key: api_key.unwrap_or_default(), position });
     }
-    // Every other key serves for nothing else, whatever its service may do.
+    // Every second key is restricted to this role, regardless of its service account's permissions.
     let role = if key.is_multiple_of(2) { String::new() } else { SERVICE.to_owned() };
     let request = v1::CreateApiKeyRequest { subject: service(key), role, ..<_>::default() };
     let v1::CreateApiKeyResponse { key: text, api_key, position } = client.create_api_key(request).await?;
     Ok(Made { text, api_key: api_key.unwrap_or_default(), position })
 }
 
-/// Takes something away from a service whose key has this public part, or gives it the right to call.
+/// Revokes a secret of the key with this public ID, or grants or revokes its service account's permission.
 pub(super) async fn change(client: &Client, id: &str, deed: Deed) -> Result<Option<v1::Position>, Error> {
     let tenant = SYSTEM.to_owned();
     Ok(match deed {
@@ -46,12 +47,13 @@ pub(super) async fn change(client: &Client, id: &str, deed: Deed) -> Result<Opti
             client.revoke_grants(v1::RevokeGrantsRequest { tenant, ids, ..<_>::default() }).await?.position
         }
         Deed::Create { .. } | Deed::Rotate { .. } | Deed::Call { .. } => {
-            unreachable!("INVARIANT: these are asked elsewhere")
+            unreachable!("INVARIANT: these calls are handled elsewhere")
         }
     })
 }
 
-/// Calls as a service, and tells whether it was let in. That it was not is an answer, except to a write, which then did not take place.
+/// Calls as a service account and returns whether the call was accepted. A rejection is recorded as a response, except
+/// for a write, where it is a definite failure.
 pub(super) async fn run(own: &Client, key: u64, errand: Errand) -> Came {
     match errand {
         Errand::Name => told(own.who_am_i(v1::WhoAmIRequest::default()).await.map(|_| 0)),
@@ -80,7 +82,7 @@ fn service(key: u64) -> String {
     format!("service:s{key}")
 }
 
-/// The id of the grant by which a service has the right to call.
+/// Returns the ID of the grant that gives a service account its permission.
 fn right(key: u64, round: u32) -> String {
     format!("right-{key}-{round}")
 }

@@ -1,24 +1,24 @@
-//! One question whose answer is given and taken away, each in one of five ways.
+//! An access that is granted and revoked by one of five mechanisms.
 
 use crate::history::Key;
 
-/// A group in a group in a group, the outermost of which may see what lies in a folder.
+/// The innermost of three nested groups. The outermost may view the contents of a folder.
 pub const INNERMOST: &str = "group:innermost";
-/// Somebody who may see whatever lies on a shelf.
+/// A user who may view everything in [`SHELF`].
 pub const READER: &str = "user:reader";
-/// Where that somebody may see everything.
+/// The folder whose contents [`READER`] may view.
 pub const SHELF: &str = "folder:shelf";
-/// What whoever is in the group may see.
+/// The document that members of the nested groups may view.
 pub const MINUTES: &str = "document:minutes";
 
-/// How an answer is given and taken away.
+/// The mechanism that grants and revokes an access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
-    /// A grant of a role on the document to the user, revoked by its id.
+    /// A grant of a role on the document to the user, revoked by its ID.
     Direct,
     /// The user joins and leaves a group that has the role through two others.
     Group,
-    /// The document is put into and taken out of a folder on which the user has the role.
+    /// The document is added to and removed from a folder on which the user has the role.
     Scope,
     /// A grant of a role that then loses the permission.
     Role,
@@ -29,7 +29,7 @@ pub enum Way {
 impl Way {
     const ALL: [Self; 5] = [Self::Direct, Self::Group, Self::Scope, Self::Role, Self::Filter];
 
-    /// Its name.
+    /// Returns its name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Direct => "direct",
@@ -41,21 +41,21 @@ impl Way {
     }
 }
 
-/// One question whose answer is given and taken away.
+/// One independent access that is granted, checked and revoked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Access {
-    /// Its number.
+    /// Its key.
     pub key: Key,
 }
 
 impl Access {
-    /// How it is given and taken away: each way has every fifth key.
+    /// Returns its mechanism. Keys cycle through all five.
     pub fn way(self) -> Way {
         let place = self.key.0 % Way::ALL.len() as u64;
         Way::ALL[usize::try_from(place).expect("INVARIANT: there are few ways")]
     }
 
-    /// Who asks to see what.
+    /// Returns the subject and resource of its check.
     pub fn question(self) -> (String, String) {
         match self.way() {
             Way::Direct | Way::Role | Way::Filter => (self.user(), self.document()),
@@ -64,27 +64,27 @@ impl Access {
         }
     }
 
-    /// The id of what is granted.
+    /// Returns the ID of its grant.
     pub fn id(self) -> String {
         format!("grant-{}", self.key)
     }
 
-    /// The user of its own.
+    /// Returns its dedicated user.
     pub fn user(self) -> String {
         format!("user:u{}", self.key)
     }
 
-    /// The document of its own.
+    /// Returns its dedicated document.
     pub fn document(self) -> String {
         format!("document:d{}", self.key)
     }
 
-    /// The role of its own.
+    /// Returns its dedicated role.
     pub fn role(self) -> String {
         format!("role-{}", self.key)
     }
 
-    /// The relationship that makes the difference, where it is one.
+    /// Returns the relationship that grants it, for the mechanisms that use one.
     pub fn link(self) -> String {
         match self.way() {
             Way::Group => format!("{INNERMOST}#member@{}", self.user()),
@@ -100,13 +100,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_key_is_a_question_of_its_own() {
+    fn every_key_has_a_distinct_check() {
         let questions: BTreeSet<_> = (0..100).map(|key| Access { key: Key(key) }.question()).collect();
         assert_eq!(questions.len(), 100);
     }
 
     #[test]
-    fn every_way_is_taken() {
+    fn every_mechanism_is_used() {
         let ways: BTreeSet<&str> = (0..5).map(|key| Access { key: Key(key) }.way().name()).collect();
         assert_eq!(ways.len(), Way::ALL.len());
     }

@@ -1,4 +1,4 @@
-//! What readers ask about.
+//! The pool of keys that readers check.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
@@ -9,46 +9,46 @@ use rand::seq::IteratorRandom;
 
 use crate::workload::revocation::Access;
 
-/// How many keys are asked about that nobody is taking away.
+/// The number of recent keys that readers check.
 const RECENT_MAX: usize = 24;
-/// Between how many and how many keys are kept to be taken away later.
+/// The minimum and maximum number of keys kept for later revocation.
 const STOCK_MIN: usize = 20;
 const STOCK_MAX: usize = 60;
-/// How often a reader asks about what is being taken away, if anything is.
+/// The probability that a reader picks a key that is being revoked, if there is one.
 const HOT_SHARE: f64 = 0.7;
 
-/// The keys that are of interest.
+/// The keys in use.
 #[derive(Default)]
 pub(super) struct Board(Mutex<Interests>);
 
 #[derive(Default)]
 struct Interests {
     recent: VecDeque<Access>,
-    /// What is being taken away. One key a writer at the most.
+    /// The keys being revoked, at most one per writer.
     hot: Vec<Access>,
-    /// What is given and will be taken away.
+    /// The granted keys that will be revoked later.
     stock: Vec<Access>,
 }
 
 impl Board {
-    /// A key begins.
+    /// Adds a new key.
     pub(super) fn add(&self, access: Access) {
         self.lock().add(access);
     }
 
-    /// A key is being taken away.
+    /// Marks a key as being revoked.
     pub(super) fn heat(&self, access: Access) {
         self.lock().hot.push(access);
     }
 
-    /// It no longer is, and is new again to whoever asks.
+    /// Marks a key's revocation as finished, and makes the key recent again.
     pub(super) fn cool(&self, access: Access) {
         let mut interests = self.lock();
         interests.hot.retain(|hot| *hot != access);
         interests.add(access);
     }
 
-    /// Keeps a key to be taken away later, if there is room.
+    /// Keeps a key for later revocation, if there is room.
     pub(super) fn keep(&self, access: Access) -> bool {
         let mut interests = self.lock();
         let has_room = interests.stock.len() < STOCK_MAX;
@@ -58,21 +58,21 @@ impl Board {
         has_room
     }
 
-    /// A key to take away that was kept for it, if enough were.
+    /// Removes and returns a kept key to revoke, if enough are kept.
     pub(super) fn take(&self, dice: &mut StdRng) -> Option<Access> {
         let mut interests = self.lock();
         let count = interests.stock.len();
         (count > STOCK_MIN).then(|| interests.stock.swap_remove(dice.random_range(0..count)))
     }
 
-    /// A key to ask about: what is being taken away, if anything is.
+    /// Picks a key to check, favoring those being revoked.
     pub(super) fn choose_hot(&self, dice: &mut StdRng) -> Option<Access> {
         let interests = self.lock();
         let hot = interests.hot.iter().copied().choose(dice).filter(|_| dice.random_bool(HOT_SHARE));
         hot.or_else(|| interests.recent.iter().copied().choose(dice))
     }
 
-    /// A key to ask about: what nobody is taking away now.
+    /// Picks a key to check that is not being revoked.
     pub(super) fn choose_settled(&self, dice: &mut StdRng) -> Option<Access> {
         let interests = self.lock();
         interests.recent.iter().copied().filter(|recent| !interests.hot.contains(recent)).choose(dice)
@@ -103,7 +103,7 @@ mod tests {
     use crate::history::Key;
 
     #[test]
-    fn what_is_being_taken_away_is_asked_about_most_or_not_at_all() {
+    fn keys_being_revoked_are_favored_or_avoided() {
         let (board, mut dice) = (Board::default(), StdRng::seed_from_u64(1));
         assert_eq!((board.choose_hot(&mut dice), board.choose_settled(&mut dice)), (None, None));
         (0..100).for_each(|key| board.add(Access { key: Key(key) }));
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_taken_away_once() {
+    fn a_kept_key_is_taken_only_once() {
         let (board, mut dice) = (Board::default(), StdRng::seed_from_u64(1));
         assert_eq!(board.take(&mut dice), None);
         let kept = (0..100).filter(|key| board.keep(Access { key: Key(*key) })).count();
