@@ -1,23 +1,23 @@
-//! Which addresses events may be sent to.
+//! Restricts the addresses that events may be sent to, to limit server-side request forgery.
 //!
-//! Whoever administers a tenant names the endpoint, and the node connects to it from inside the operator's network. So what only
-//! that network or that machine can reach is forbidden, unless the operator allows it. The address that is connected to is
-//! judged, whatever name has led to it.
+//! A tenant administrator chooses the endpoint, but the node connects to it from inside the operator's network.
+//! Loopback, link-local, cloud metadata and unspecified addresses are therefore forbidden unless the operator allows
+//! them. The check applies to the address that is connected to, whichever name resolved to it.
 
 use core::fmt;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use core::str::FromStr;
 
-/// A range of addresses: those that begin with the same bits.
+/// An address range in CIDR notation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Range {
     address: IpAddr,
     bits: u32,
 }
 
-/// Why a text is no range.
+/// The text is not a valid address range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no range of addresses: give one such as `10.1.0.0/16`, `127.0.0.1/32` or `::1/128`")]
+#[error("`{0}` is not a valid address range: give one such as `10.1.0.0/16`, `127.0.0.1/32` or `::1/128`")]
 pub struct RangeError(String);
 
 impl FromStr for Range {
@@ -53,14 +53,14 @@ impl Range {
     }
 }
 
-/// Addresses that the operator allows.
+/// The address ranges that the operator allows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Allowed(Vec<Range>);
 
-/// Why an address may not be sent to.
+/// The reason an address is forbidden.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Forbidden {
-    /// Only the machine or the network of the node reaches it.
+    /// The address is reachable only from the node's machine or network.
     #[error(
         "the address {address} is forbidden to webhooks, because it is {what}: give another, or start the nodes with \
          `--webhook-allow {address}/{}`",
@@ -69,15 +69,15 @@ pub enum Forbidden {
     Inside {
         /// The address.
         address: IpAddr,
-        /// What it is.
+        /// The kind of address.
         what: &'static str,
     },
-    /// Anybody on the way could read it.
+    /// Plain HTTP would expose events to eavesdroppers.
     #[error("events are sent over `https` only, but for addresses that `--webhook-allow` names: give such a URL")]
     Plain,
 }
 
-/// Where machines of clouds learn their secrets, beside the link-local address that most of them use.
+/// Cloud metadata service addresses other than the link-local one that most providers use.
 const METADATA: [IpAddr; 5] = [
     IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
     IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
@@ -87,17 +87,17 @@ const METADATA: [IpAddr; 5] = [
 ];
 
 impl Allowed {
-    /// Allows these ranges.
+    /// Creates an allowlist of these ranges.
     pub fn new(ranges: impl IntoIterator<Item = Range>) -> Self {
         Self(ranges.into_iter().collect())
     }
 
-    /// Whether anything is allowed that would be forbidden.
+    /// Returns whether the allowlist is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether an address may be sent to, which is the one that is connected to; `is_plain` without TLS.
+    /// Checks that events may be sent to the address being connected to. `is_plain` is true without TLS.
     pub fn judge(&self, address: IpAddr, is_plain: bool) -> Result<(), Forbidden> {
         let within = within(address);
         if self.0.iter().any(|range| range.contains(address) || range.contains(within)) {
@@ -111,7 +111,7 @@ impl Allowed {
     }
 }
 
-/// What an address is that may not be sent to.
+/// Describes a forbidden address, or returns `None` if it is not forbidden.
 fn what(address: IpAddr) -> Option<&'static str> {
     let is_link_local = match address {
         IpAddr::V4(address) => address.is_link_local(),
@@ -132,14 +132,15 @@ fn what(address: IpAddr) -> Option<&'static str> {
     }
 }
 
-/// The address of IPv4 that one of IPv6 stands for, if it does: mapped, compatible, translated (RFC 6052) or by 6to4.
+/// Returns the IPv4 address embedded in an IPv6 address (mapped, compatible, RFC 6052 translated, or 6to4), or else the
+/// address itself.
 fn within(address: IpAddr) -> IpAddr {
     let IpAddr::V6(whole) = address else { return address };
     let [first @ .., high, low] = whole.segments();
     let v4 = |high: u16, low: u16| IpAddr::V4(Ipv4Addr::from_bits(u32::from(high) << 16 | u32::from(low)));
     match first {
         [0, 0, 0, 0, 0, 0xffff] | [0x64, 0xff9b, 0, 0, 0, 0] => v4(high, low),
-        // `::` and `::1` are themselves.
+        // `::` and `::1` embed no IPv4 address.
         [0, 0, 0, 0, 0, 0] if high != 0 => v4(high, low),
         [0x2002, high, low, ..] => v4(high, low),
         _ => address,
@@ -163,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_the_node_reaches_is_forbidden_in_every_form() {
+    fn node_local_addresses_are_forbidden_in_every_notation() {
         let (own, link, metadata, nobody) =
             ("of the node's own machine", "link-local", "where machines of a cloud learn their secrets", "unspecified");
         for (address, expected) in [
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn the_operator_allows_ranges_and_there_plain_http_too() {
+    fn allowed_ranges_also_permit_plain_http() {
         let allowed = allowed(&["127.0.0.0/8", "10.0.0.0/8", "::1/128"]);
         for (address, expected) in
             [("127.0.0.1", "fine"), ("::ffff:127.0.0.1", "fine"), ("::1", "fine"), ("10.9.9.9", "fine")]
@@ -208,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_is_an_address_and_bits() {
+    fn ranges_are_parsed_in_cidr_notation() {
         for good in ["10.0.0.0/8", "::/0", "127.0.0.1/32"] {
             assert_eq!(good.parse::<Range>().unwrap().to_string(), good);
         }

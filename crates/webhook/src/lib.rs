@@ -1,11 +1,11 @@
-//! Telling events to HTTP endpoints: what is due, how often it is tried, how it is signed, and which addresses it may go to.
+//! Webhook delivery to HTTP endpoints: ordering, retries, signatures and address restrictions.
 //!
-//! Everything but [`send`] is values in, values out. An [`Outbox`] holds what one endpoint is yet to be told and decides what
-//! comes next; whoever owns it sends that, and says what came of it. So an endpoint is told one event at a time, in the order of
-//! the log, and another endpoint knows nothing of it.
+//! Everything except [`send`] is pure. An [`Outbox`] holds the undelivered events of one endpoint and decides what to
+//! do next; its owner sends the event and reports the result. Each endpoint therefore receives one event at a time, in
+//! log order, independently of other endpoints.
 //!
-//! INVARIANT: an event leaves an outbox only when it was told or given up, and [`Outbox::take_notes`] never names a place behind
-//! one that did neither. Whoever goes on from a note misses nothing.
+//! INVARIANT: an event leaves an outbox only when it is delivered or dead-lettered, and [`Outbox::take_notes`] never
+//! returns a position after an event that is neither. Resuming from a recorded position therefore misses no event.
 
 mod address;
 mod outbox;

@@ -1,55 +1,56 @@
-//! What one endpoint is yet to be told, and what comes next.
+//! The delivery queue of one endpoint.
 //!
-//! Events are told in the order of the log. One that fails is tried again after a pause, and the others wait behind it; after so
-//! many attempts it is given up, and they go on. What was given up is told again only when somebody asks for it, out of order and
-//! with one attempt for each asking, so that an event which an endpoint never takes does not hold up the others a second time.
+//! Events are delivered in log order. A failed event is retried with backoff and blocks the events after it; after the
+//! maximum number of attempts it becomes a dead letter and delivery continues. A dead letter is redelivered only on
+//! request, out of order and with one attempt per request, so that an event that the endpoint never accepts does not
+//! block the others again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use portcullis_model::{DeadLetter, EventKind, EventPlace, Revision, Timestamp};
 
-/// The longest pause before the second attempt; it doubles with each.
+/// The maximum backoff before the second attempt. It doubles with each attempt.
 const PAUSE_FIRST: Duration = Duration::from_secs(1);
-/// The longest pause between any two attempts.
+/// The maximum backoff between any two attempts.
 const PAUSE_MAX: Duration = Duration::from_mins(5);
-/// How many entries of which nothing was to be told are passed before that is worth a note, so that the next leader has no long
-/// way to read. Idle clusters write nothing.
+/// The number of log entries without events after which progress is recorded anyway, so that the next leader has little
+/// to reread. Idle clusters write nothing.
 const IDLE_ENTRIES_MAX: u64 = 100_000;
 
-/// An event that is to be told.
+/// An event awaiting delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting<E> {
-    /// Where it is.
+    /// The event's position in the log.
     pub place: EventPlace,
-    /// What it tells of.
+    /// The kind of event.
     pub kind: EventKind,
-    /// When it took place.
+    /// The time of the event.
     pub at: Timestamp,
-    /// How often it was tried.
+    /// The number of attempts so far.
     pub attempts: u32,
-    /// The event itself.
+    /// The payload.
     pub event: E,
 }
 
-/// What an endpoint is yet to be told. Times are those of a clock that only goes forward, since any start.
+/// The undelivered events of one endpoint. Times are monotonic, from an arbitrary start.
 #[derive(Debug)]
 pub struct Outbox<E> {
     attempts_max: u32,
-    /// In the order of the log.
+    /// Events in log order.
     waiting: VecDeque<Waiting<E>>,
-    /// Those that were given up, and that somebody asked for.
+    /// Dead letters whose redelivery was requested.
     again: VecDeque<Waiting<E>>,
-    /// Which of the two was looked at last.
+    /// The queue that was selected last.
     turn: Turn,
-    /// Until when the first that waits has to.
+    /// The end of the backoff for the first waiting event.
     paused_until: Duration,
-    /// Everything up to here was taken from the log.
+    /// The position up to which the log has been read.
     read: EventPlace,
     notes: Notes,
-    /// Where the last note ended.
+    /// The revision of the last recorded progress.
     noted: Revision,
-    /// Whether anything was told or given up since.
+    /// Whether any event has been delivered or dead-lettered since then.
     has_settled: bool,
 }
 
@@ -59,39 +60,39 @@ enum Turn {
     Again,
 }
 
-/// What to do now.
+/// The next action for the outbox's owner.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next<'a, E> {
-    /// Tell this, and say what came of it by [`Outbox::settle`].
+    /// Deliver this event, and report the result with [`Outbox::settle`].
     Tell(&'a Waiting<E>),
-    /// Nothing, until then.
+    /// Wait until this time.
     Wait(Duration),
-    /// Read on in the log: everything was told.
+    /// Read more of the log: no event is waiting.
     Read,
 }
 
-/// What came of an attempt.
+/// The outcome of a delivery attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Settled {
-    /// The event was told.
+    /// The event was delivered.
     Told,
-    /// It is tried again.
+    /// The event will be retried.
     Later,
-    /// It was given up.
+    /// The event became a dead letter.
     GivenUp,
 }
 
-/// What is to be noted for whoever leads next.
+/// Delivery progress to persist for the next leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notes {
-    /// Every event up to here, and at it, was told or given up.
+    /// Every event up to and including this position was delivered or dead-lettered.
     pub upto: EventPlace,
-    /// Events that were given up; `None` for those that were told after all.
+    /// New dead letters, or `None` for dead letters that were redelivered successfully.
     pub letters: BTreeMap<EventPlace, Option<DeadLetter>>,
 }
 
 impl Notes {
-    /// Adds what was noted later.
+    /// Merges in later progress.
     pub fn add(&mut self, later: Self) {
         self.upto = self.upto.max(later.upto);
         self.letters.extend(later.letters);
@@ -99,7 +100,8 @@ impl Notes {
 }
 
 impl<E> Outbox<E> {
-    /// An outbox of an endpoint that was told everything up to a place. An event is given up after so many attempts.
+    /// Creates the outbox of an endpoint whose events are settled through `upto`. An event becomes a dead letter after
+    /// `attempts_max` attempts.
     pub fn new(upto: EventPlace, attempts_max: u32) -> Self {
         Self {
             attempts_max,
@@ -114,8 +116,8 @@ impl<E> Outbox<E> {
         }
     }
 
-    /// Takes what comes next in the log: the events that the endpoint wants, in order, and how far was read. Those that were
-    /// told before are left out.
+    /// Enqueues the endpoint's next events, in log order. `reached` is the revision up to which the log was read.
+    /// Events at or before the previous position are skipped.
     pub fn take(&mut self, events: impl IntoIterator<Item = Waiting<E>>, reached: Revision) {
         let read = self.read;
         self.waiting.extend(events.into_iter().filter(|event| event.place > read));
@@ -123,7 +125,7 @@ impl<E> Outbox<E> {
         self.pass();
     }
 
-    /// Takes events that were given up before. Those that it has already are not taken twice.
+    /// Enqueues dead letters for redelivery, skipping those already queued.
     pub fn take_again(&mut self, events: impl IntoIterator<Item = Waiting<E>>) {
         for event in events {
             if self.again.iter().all(|other| other.place != event.place) {
@@ -132,15 +134,15 @@ impl<E> Outbox<E> {
         }
     }
 
-    /// The event that waits longest to be told for the first time.
+    /// Returns the oldest undelivered event, excluding redeliveries.
     pub fn first(&self) -> Option<&Waiting<E>> {
         self.waiting.front()
     }
 
-    /// What to do now.
+    /// Returns the next action.
     pub fn next(&mut self, now: Duration) -> Next<'_, E> {
         let is_due = !self.waiting.is_empty() && now >= self.paused_until;
-        // They take turns, so that neither holds up the other.
+        // Alternate between the two queues so that neither starves the other.
         let is_turn = !is_due || self.turn == Turn::Log;
         let is_again = is_turn && !self.again.is_empty();
         self.turn = if is_again { Turn::Again } else { Turn::Log };
@@ -151,8 +153,8 @@ impl<E> Outbox<E> {
         }
     }
 
-    /// Takes what came of the attempt that [`next`](Self::next) asked for last; an error says why the event was not told. `chance`
-    /// is any number, by which endpoints that failed together are tried apart, and `at` is the time of day.
+    /// Records the result of the attempt last returned by [`next`](Self::next); an error describes why delivery failed.
+    /// `chance` is a random number for backoff jitter, and `at` is the wall-clock time.
     pub fn settle(&mut self, result: Result<(), String>, now: Duration, chance: u64, at: Timestamp) -> Settled {
         let (turn, most) = (self.turn, self.attempts_max);
         let queue = if turn == Turn::Again { &mut self.again } else { &mut self.waiting };
@@ -185,7 +187,7 @@ impl<E> Outbox<E> {
         settled
     }
 
-    /// What is worth a note since the last one.
+    /// Returns the progress since the last call, if it is worth persisting.
     pub fn take_notes(&mut self) -> Option<Notes> {
         let passed = self.notes.upto.revision.0 - self.noted.0;
         if !self.has_settled && passed <= IDLE_ENTRIES_MAX {
@@ -196,7 +198,7 @@ impl<E> Outbox<E> {
         Some(Notes { upto: self.notes.upto, letters: std::mem::take(&mut self.notes.letters) })
     }
 
-    /// Once nothing waits, everything that was read is done.
+    /// Advances the progress to the read position if no event is waiting.
     fn pass(&mut self) {
         if self.waiting.is_empty() {
             self.notes.upto = self.read;
@@ -204,8 +206,8 @@ impl<E> Outbox<E> {
     }
 }
 
-/// How long to wait after so many attempts: anything up to twice as long as the time before, so that endpoints which recover are
-/// not met by all that waits for them at once.
+/// Returns the backoff after `attempts` attempts: exponential with full jitter, so that a recovering endpoint does not
+/// receive all retries at once.
 fn pause(attempts: u32, chance: u64) -> Duration {
     let longest = PAUSE_FIRST.saturating_mul(2_u32.saturating_pow(attempts.saturating_sub(1))).min(PAUSE_MAX);
     let longest_ms = u64::try_from(longest.as_millis()).unwrap_or(u64::MAX);
@@ -238,7 +240,7 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
-    /// What is told at a time, if anything is, and what came of it.
+    /// Attempts the event that is due at `now`, and returns it with the outcome.
     fn tell(outbox: &mut Outbox<String>, now: Duration, result: Result<(), &str>) -> (String, Settled) {
         let told = match outbox.next(now) {
             Next::Tell(event) => event.event.clone(),
@@ -248,23 +250,23 @@ mod tests {
     }
 
     #[test]
-    fn events_are_told_in_order_and_noted_as_far_as_they_were() {
+    fn events_are_delivered_in_order_and_progress_is_recorded() {
         let mut outbox = outbox(&[(2, 0), (2, 3), (4, 0)], 9);
-        assert_eq!(outbox.take_notes(), None, "nothing was told");
+        assert_eq!(outbox.take_notes(), None, "nothing was delivered");
         for (expected, upto) in [("2.0", place(2, 0)), ("2.3", place(2, 3)), ("4.0", EventPlace::end_of(Revision(9)))] {
             assert_eq!(tell(&mut outbox, seconds(0), Ok(())), (expected.to_owned(), Settled::Told));
             assert_eq!(outbox.take_notes(), Some(Notes { upto, letters: BTreeMap::new() }));
         }
         assert_eq!(outbox.next(seconds(0)), Next::Read);
         outbox.take([], Revision(10));
-        assert_eq!(outbox.take_notes(), None, "of idle entries nothing is noted");
+        assert_eq!(outbox.take_notes(), None, "entries without events record no progress");
         outbox.take([], Revision(10 + IDLE_ENTRIES_MAX));
         let upto = EventPlace::end_of(Revision(10 + IDLE_ENTRIES_MAX));
         assert_eq!(outbox.take_notes().map(|notes| notes.upto), Some(upto), "unless there are many");
     }
 
     #[test]
-    fn what_was_told_before_a_change_of_leaders_is_left_out_as_far_as_it_was_noted() {
+    fn a_new_leader_skips_events_up_to_the_recorded_position() {
         let mut outbox = Outbox::new(place(4, 1), ATTEMPTS);
         outbox.take([event(4, 0), event(4, 1), event(4, 2), event(5, 0)], Revision(5));
         assert_eq!(tell(&mut outbox, seconds(0), Ok(())).0, "4.2");
@@ -272,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_holds_up_what_is_behind_it_until_it_is_given_up() {
+    fn a_failed_event_blocks_later_ones_until_it_is_dead_lettered() {
         let mut outbox = outbox(&[(2, 0), (3, 0)], 3);
         assert_eq!(tell(&mut outbox, seconds(0), Err("no")), ("2.0".to_owned(), Settled::Later));
         let Next::Wait(until) = outbox.next(seconds(0)) else { panic!("it waits") };
@@ -287,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_given_up_is_tried_once_for_each_asking_and_in_turns() {
+    fn a_dead_letter_is_tried_once_per_request_alternating_with_new_events() {
         let mut outbox = outbox(&[(7, 0), (8, 0)], 8);
         let again = || [event(2, 0), event(3, 0)].map(|event| Waiting { attempts: 12, ..event });
         outbox.take_again(again());
@@ -296,7 +298,7 @@ mod tests {
         assert_eq!(tell(&mut outbox, seconds(0), Err("no")), ("7.0".to_owned(), Settled::Later));
         assert_eq!(tell(&mut outbox, seconds(0), Err("no")), ("3.0".to_owned(), Settled::GivenUp));
         let notes = outbox.take_notes().unwrap();
-        assert_eq!(notes.upto, EventPlace::end_of(Revision(1)), "what waits is not passed");
+        assert_eq!(notes.upto, EventPlace::end_of(Revision(1)), "progress does not pass a waiting event");
         assert_eq!(notes.letters[&place(2, 0)], None);
         assert_eq!(notes.letters[&place(3, 0)].as_ref().map(|letter| letter.attempts), Some(13));
         assert!(matches!(outbox.next(seconds(0)), Next::Wait(_)));
@@ -304,14 +306,14 @@ mod tests {
     }
 
     #[test]
-    fn later_notes_count_before_earlier_ones() {
+    fn merging_progress_keeps_the_furthest_position_and_all_letters() {
         let mut notes = Notes { upto: place(4, 0), letters: [(place(2, 0), None)].into() };
         notes.add(Notes { upto: place(3, 0), letters: [(place(3, 0), None)].into() });
         assert_eq!((notes.upto, notes.letters.len()), (place(4, 0), 2));
     }
 
     #[test]
-    fn pauses_grow_up_to_five_minutes_and_are_shared_out_by_chance() {
+    fn backoff_grows_to_five_minutes_with_full_jitter() {
         let longest = |attempts| {
             let pauses = (0..=300_000).step_by(500).map(|chance| pause(attempts, chance));
             pauses.max().unwrap_or_default()

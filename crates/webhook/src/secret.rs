@@ -1,4 +1,4 @@
-//! What events are signed with, as the Standard Webhooks specification has it.
+//! Signing secrets, as defined by the Standard Webhooks specification.
 
 use core::fmt;
 use core::str::FromStr;
@@ -7,42 +7,42 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use ring::hmac;
 
-/// What every secret begins with, so that scanners for leaked secrets know one.
+/// The prefix of every secret, which lets secret scanners recognize it.
 const PREFIX: &str = "whsec_";
-/// How many bytes a secret may have.
+/// The allowed length of a secret in bytes.
 const BYTES: core::ops::RangeInclusive<usize> = 24..=64;
 
-/// A secret that an endpoint shares with the cluster. It is shown by [`reveal`](Self::reveal) alone.
+/// A secret shared by an endpoint and the cluster. Only [`reveal`](Self::reveal) returns its text.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Vec<u8>);
 
-/// Why a text is no secret. The text is not part of the message.
+/// The text is not a valid secret. The message omits the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this is no secret of a webhook: one is `{PREFIX}` and 24 to 64 bytes in base64")]
+#[error("this is not a webhook secret: give `{PREFIX}` followed by 24 to 64 bytes in base64")]
 pub struct SecretError;
 
 impl Secret {
-    /// A secret from bytes that nobody can guess.
+    /// Creates a secret from cryptographically random bytes.
     pub fn generate(random: [u8; 32]) -> Self {
         Self(random.into())
     }
 
-    /// A secret that was kept; `None` if it is not of the right length.
+    /// Restores a stored secret. Returns `None` if the length is invalid.
     pub fn from_bytes(bytes: Vec<u8>) -> Option<Self> {
         BYTES.contains(&bytes.len()).then_some(Self(bytes))
     }
 
-    /// The secret as bytes, for whoever seals it.
+    /// Returns the raw secret, for encryption at rest.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// The secret as text, for whoever receives events.
+    /// Returns the secret as text, for the receiver of the events.
     pub fn reveal(&self) -> String {
         format!("{PREFIX}{}", BASE64_STANDARD.encode(&self.0))
     }
 
-    /// The signature of a message: over its id, the time in seconds at which it is sent, and its body.
+    /// Signs a message's ID, its send time in seconds, and its body.
     pub fn sign(&self, id: &str, timestamp_s: i64, body: &[u8]) -> String {
         let mut context = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, &self.0));
         context.update(format!("{id}.{timestamp_s}.").as_bytes());
@@ -70,7 +70,7 @@ impl fmt::Debug for Secret {
 mod tests {
     use super::*;
 
-    /// The example of the specification's own libraries.
+    /// The test vector from the specification's reference libraries.
     #[test]
     fn messages_are_signed_as_specified() {
         let secret: Secret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw".parse().unwrap();
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_read_as_it_was_written_and_never_shown_by_accident() {
+    fn a_secret_round_trips_and_is_never_printed() {
         let secret = Secret::generate([7; 32]);
         assert_eq!(secret.reveal().parse(), Ok(secret.clone()));
         assert_eq!(format!("{secret:?}"), "Secret(…)");

@@ -1,8 +1,8 @@
-//! Sending one event: the only input and output of this crate.
+//! Sends one event over HTTP. This is the only I/O in the crate.
 //!
-//! The name of the endpoint is resolved, the address is judged, and that very address is connected to, so a name that changes its
-//! mind gains nothing. No redirect is followed, no proxy is used, and of the answer only the status counts. The whole has a limit
-//! in time.
+//! The host name is resolved, the address is checked, and that same address is connected to, which defeats DNS
+//! rebinding. Redirects are not followed, no proxy is used, and only the response status is read. One timeout covers
+//! the whole exchange.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -24,23 +24,23 @@ use tokio_rustls::TlsConnector;
 
 use crate::{Allowed, Forbidden, Secret};
 
-/// How long it may take to tell an event, from the name's resolution to the status of the answer.
+/// The timeout for a delivery, from name resolution to the response status.
 pub const TIME_LIMIT: Duration = Duration::from_secs(10);
-/// How much of that one of several addresses may take until it is connected.
+/// The timeout for connecting to one of the host's addresses.
 const CONNECT_LIMIT: Duration = Duration::from_secs(4);
-/// How many names are resolved at a time: each takes a thread for as long as that lasts.
+/// The maximum number of concurrent DNS lookups. Each occupies a thread while it runs.
 const LOOKUPS_MAX: usize = 128;
-/// What bodies are: events of `CloudEvents`, in JSON.
+/// The content type of event bodies: `CloudEvents` in JSON.
 const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/cloudevents+json");
 
 /// An event as it is sent.
 #[derive(Clone, Debug)]
 pub struct Message {
-    /// Its id, the same for every attempt.
+    /// The event ID, which is the same for every attempt.
     pub id: String,
-    /// When it is sent, in seconds since 1970-01-01 UTC.
+    /// The send time, in seconds since the Unix epoch.
     pub timestamp_s: i64,
-    /// Its body.
+    /// The body.
     pub body: Bytes,
 }
 
@@ -54,39 +54,39 @@ struct Means {
     lookups: Arc<Semaphore>,
 }
 
-/// Why an event was not told. It says nothing of what the endpoint has answered but the status, and nothing of its URL.
+/// The reason a delivery failed. It reveals neither the URL nor any part of the response except the status.
 #[derive(Debug, thiserror::Error)]
 pub enum SendError {
-    /// The URL is none that can be connected to.
+    /// The URL has no usable host.
     #[error("the URL has no host that can be connected to: correct it")]
     Url,
-    /// The address may not be sent to.
+    /// The address is forbidden.
     #[error(transparent)]
     Forbidden(#[from] Forbidden),
-    /// The name leads nowhere.
+    /// The host name cannot be resolved.
     #[error("the name of the host cannot be resolved")]
     Unresolved,
-    /// Nobody answers there.
+    /// The connection failed.
     #[error("the host cannot be connected to: {}", .0.kind())]
     Unreachable(io::Error),
-    /// Whoever answers is not the host.
+    /// The TLS handshake failed.
     #[error("the host does not prove who it is: {0}")]
     Tls(io::Error),
-    /// What was answered is no HTTP.
+    /// The connection ended without a valid HTTP response.
     #[error("the connection ended before there was an answer")]
     Ended(#[source] hyper::Error),
-    /// It took too long.
+    /// The delivery timed out.
     #[error("there was no answer within {TIME_LIMIT:?}")]
     Late,
-    /// The endpoint does not take it.
+    /// The endpoint returned a non-success status.
     #[error("the endpoint answered with status {}", .0.as_u16())]
     Status(StatusCode),
-    /// The endpoint has taken it, and has yet to do what is asked of it.
+    /// The endpoint accepted the event but has not finished processing it.
     #[error("the endpoint is not done yet: it answered with status 202")]
     Unfinished,
 }
 
-/// Where an endpoint is.
+/// A parsed endpoint URL.
 struct Endpoint {
     host: String,
     port: u16,
@@ -103,7 +103,7 @@ impl Endpoint {
         Some(Self { host, port, is_plain, uri })
     }
 
-    /// A request, as an origin is asked.
+    /// Starts a POST request with an origin-form target.
     fn request(&self, content_type: HeaderValue) -> Option<request::Builder> {
         let request = Request::builder()
             .method(Method::POST)
@@ -115,7 +115,7 @@ impl Endpoint {
         Some(request)
     }
 
-    /// The request that tells an event.
+    /// Builds the signed request that delivers an event.
     fn telling(&self, message: Message, secret: &Secret) -> Option<Request<Full<Bytes>>> {
         let Message { id, timestamp_s, body } = message;
         let signature = secret.sign(&id, timestamp_s, &body);
@@ -129,13 +129,13 @@ impl Endpoint {
 }
 
 impl Sender {
-    /// Sends to these addresses, too, which would be forbidden otherwise.
+    /// Creates a sender that may also connect to the otherwise forbidden addresses in `allowed`.
     pub fn new(allowed: Allowed) -> Self {
         let lookups = Arc::new(Semaphore::new(LOOKUPS_MAX));
         Self(Arc::new(Means { allowed, tls: OnceLock::new(), lookups }))
     }
 
-    /// Refuses a URL that no event could ever be sent to, as far as that can be told without resolving its name.
+    /// Rejects a URL to which no event could ever be sent, as far as can be determined without resolving its host.
     pub fn check(&self, url: &WebhookUrl) -> Result<(), SendError> {
         let endpoint = Endpoint::of(url).ok_or(SendError::Url)?;
         match endpoint.host.parse::<IpAddr>() {
@@ -145,14 +145,14 @@ impl Sender {
         }
     }
 
-    /// Tells an event. An answer with a status from 200 to 299 means that it was taken, and that is returned.
+    /// Delivers an event. A 2xx status means success and is returned.
     pub async fn send(&self, url: &WebhookUrl, message: Message, secret: &Secret) -> Result<StatusCode, SendError> {
         let endpoint = Endpoint::of(url).ok_or(SendError::Url)?;
         let request = endpoint.telling(message, secret).ok_or(SendError::Url)?;
         self.deliver(endpoint, request).await
     }
 
-    /// Sends a text that proves by itself who wrote it, so that nothing is signed here.
+    /// Posts a text that carries its own signature, so no webhook signature is added.
     pub async fn publish(&self, url: &WebhookUrl, text: String) -> Result<(), SendError> {
         let endpoint = Endpoint::of(url).ok_or(SendError::Url)?;
         let request = endpoint.request(HeaderValue::from_static("text/plain; charset=utf-8")).ok_or(SendError::Url)?;
@@ -176,7 +176,7 @@ impl Sender {
         ask(stream, request).await
     }
 
-    /// Connects to the first address that is allowed and answers.
+    /// Connects to the first address that is allowed and reachable.
     async fn connect(&self, endpoint: &Endpoint) -> Result<TcpStream, SendError> {
         let mut failed = SendError::Unresolved;
         for address in self.addresses(endpoint).await? {
@@ -199,7 +199,7 @@ impl Sender {
         }
         let place = Arc::clone(&self.0.lookups).acquire_owned().await;
         let name = (endpoint.host.clone(), endpoint.port);
-        // The system goes on resolving a name whose event was given up meanwhile, and keeps its place for as long.
+        // A system lookup continues after its delivery has timed out, so it holds its permit until it finishes.
         let found = tokio::spawn(async move {
             let found = lookup_host(name).await.map(Iterator::collect);
             drop(place);
@@ -209,7 +209,7 @@ impl Sender {
     }
 }
 
-/// Asks over a connection that serves nothing else, and returns the status of the answer.
+/// Sends a request over a dedicated connection and returns the response status.
 async fn ask<S>(stream: S, request: Request<Full<Bytes>>) -> Result<StatusCode, SendError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -219,14 +219,14 @@ where
     let answer = tokio::select! {
         biased;
         answer = &mut answer => answer,
-        // It may have ended behind the answer.
+        // The connection may have closed after the response arrived.
         _ = connection => answer.await,
     };
     Ok(answer.map_err(SendError::Ended)?.status())
 }
 
-/// Believes hosts whom this system believes. What cannot be read of its authorities is left out, as any program does; without any,
-/// no host proves anything.
+/// Returns a connector that uses the system trust store, skipping unreadable certificates. If the store is empty, every
+/// handshake fails.
 fn connector() -> TlsConnector {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);

@@ -21,7 +21,7 @@ fn secret() -> Secret {
     Secret::generate([7; 32])
 }
 
-/// Reads a request, gives an answer, and returns what was asked.
+/// Reads a request, writes the response, and returns the request.
 async fn serve(mut stream: impl AsyncRead + AsyncWrite + Unpin, answer: &str) -> String {
     let mut asked = Vec::new();
     while !asked.ends_with(b"{\"a\":1}") {
@@ -32,7 +32,7 @@ async fn serve(mut stream: impl AsyncRead + AsyncWrite + Unpin, answer: &str) ->
     String::from_utf8(asked).unwrap()
 }
 
-/// An endpoint on loopback that takes one request, and its URL.
+/// Starts a loopback endpoint that serves one request, and returns its URL.
 async fn endpoint(answer: &'static str) -> (WebhookUrl, JoinHandle<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/hook?a=b", listener.local_addr().unwrap()).parse().unwrap();
@@ -40,7 +40,7 @@ async fn endpoint(answer: &'static str) -> (WebhookUrl, JoinHandle<String>) {
 }
 
 #[tokio::test]
-async fn a_text_is_published_as_it_is() {
+async fn a_text_is_published_unchanged() {
     let (url, asked) = endpoint(TAKEN).await;
     sender(&["127.0.0.0/8"]).publish(&url, "{\"a\":1}".to_owned()).await.unwrap();
     let asked = asked.await.unwrap();
@@ -68,7 +68,7 @@ async fn an_event_is_sent_whole_and_signed() {
 }
 
 #[tokio::test]
-async fn only_success_counts_and_no_redirect_is_followed() {
+async fn only_2xx_succeeds_and_no_redirect_is_followed() {
     for (answer, expected) in [
         ("HTTP/1.1 200 OK\r\ncontent-length: 1000000\r\n\r\nthe rest is not waited for", None),
         ("HTTP/1.1 302 Found\r\nlocation: http://127.0.0.1:1/\r\n\r\n", Some(302)),
@@ -91,7 +91,7 @@ async fn only_success_counts_and_no_redirect_is_followed() {
 }
 
 #[tokio::test]
-async fn a_forbidden_address_is_not_connected_to_whatever_leads_there() {
+async fn a_forbidden_address_is_never_connected_to_under_any_name() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     for host in ["127.0.0.1", "localhost", "[::ffff:127.0.0.1]"] {
@@ -106,11 +106,11 @@ async fn a_forbidden_address_is_not_connected_to_whatever_leads_there() {
         _ = listener.accept() => false,
         () = std::future::ready(()) => true,
     };
-    assert!(nobody, "somebody has connected");
+    assert!(nobody, "a connection was made");
 }
 
 #[test]
-fn what_can_never_be_sent_to_is_refused_at_once() {
+fn undeliverable_urls_are_rejected_up_front() {
     let (nothing, own) = (sender(&[]), sender(&["127.0.0.0/8"]));
     for (url, first, second) in [
         ("https://example.org/hook", true, true),
@@ -118,7 +118,7 @@ fn what_can_never_be_sent_to_is_refused_at_once() {
         ("https://[::1]/hook", false, false),
         ("https://169.254.169.254/latest", false, false),
         ("http://192.0.2.7/hook", false, false),
-        // What the name leads to is judged when it is connected to.
+        // The resolved address is checked at connection time.
         ("http://example.org/hook", false, true),
         ("https://exa{mple/", false, false),
     ] {
@@ -128,7 +128,7 @@ fn what_can_never_be_sent_to_is_refused_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_endpoint_that_does_not_answer_is_given_up() {
+async fn an_unresponsive_endpoint_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/", listener.local_addr().unwrap()).parse().unwrap();
     let late = sender(&["127.0.0.0/8"]).send(&url, message(), &secret()).await.unwrap_err();
@@ -136,7 +136,7 @@ async fn an_endpoint_that_does_not_answer_is_given_up() {
 }
 
 #[tokio::test]
-async fn over_tls_the_host_proves_who_it_is() {
+async fn the_server_certificate_is_verified() {
     let keys = rcgen::KeyPair::generate().unwrap();
     let certificate = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap().self_signed(&keys).unwrap();
     let private = PrivateKeyDer::try_from(keys.serialize_der()).unwrap();
@@ -148,7 +148,7 @@ async fn over_tls_the_host_proves_who_it_is() {
     let url = format!("https://localhost:{}/", listener.local_addr().unwrap().port()).parse().unwrap();
     let served = tokio::spawn(async move {
         let first = acceptor.accept(listener.accept().await.unwrap().0).await;
-        assert!(first.is_err(), "a stranger's certificate is taken");
+        assert!(first.is_err(), "an untrusted certificate was accepted");
         let stream = acceptor.accept(listener.accept().await.unwrap().0).await.unwrap();
         serve(stream, TAKEN).await
     });
