@@ -1,5 +1,5 @@
-//! Generates the messages and services from `proto/`, without protoc, and the services of `authzed.api.v1`, whose messages come
-//! from a crate that has no services.
+//! Generates the messages and services from `proto/` without protoc. Also generates the services of `authzed.api.v1`,
+//! whose messages come from a crate that has no services.
 
 use std::path::Path;
 use std::{env, fs};
@@ -22,7 +22,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     fs::write(out, descriptors.encode_to_vec())?;
     let mut config = tonic_prost_build::Config::new();
     config.enable_type_names();
-    // It is much larger than what else may have changed.
+    // These variants are much larger than the others.
     config.boxed(".portcullis.v1.Change.change.grant");
     config.boxed(".portcullis.v1.Change.change.request");
     config.boxed(".portcullis.v1.EventData.object.grant");
@@ -34,17 +34,18 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// How a method is called.
+/// The streaming mode of a method.
 #[derive(Clone, Copy)]
 enum Way {
     Unary,
-    /// The answer is a stream.
+    /// Server streaming.
     Streaming,
-    /// The question is one.
+    /// Client streaming.
     Uploading,
 }
 
-/// The services of `authzed.api.v1`. Methods of the experimental service have the messages of those that took their place.
+/// Returns the services of `authzed.api.v1`. The experimental service's methods use the messages of the methods that
+/// replaced them.
 fn authzed() -> Vec<(Service, String)> {
     use Way::{Streaming, Unary, Uploading};
     vec![
@@ -86,7 +87,7 @@ fn authzed() -> Vec<(Service, String)> {
     ]
 }
 
-/// A service and the paths of its methods, from the names of its methods and of their messages.
+/// Builds a service and the paths of its methods from the method and message names.
 fn service(name: &str, methods: &[(&str, &str, Way)]) -> (Service, String) {
     let mut paths = String::new();
     let mut service = Service::builder().name(name).package("authzed.api.v1");
@@ -108,7 +109,7 @@ fn service(name: &str, methods: &[(&str, &str, Way)]) -> (Service, String) {
     (service.build(), paths)
 }
 
-/// `check_permission` for `CheckPermission`.
+/// Converts a name such as `CheckPermission` to `check_permission`.
 fn snake(name: &str) -> String {
     let mut words = String::new();
     for letter in name.chars() {

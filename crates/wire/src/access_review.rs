@@ -1,4 +1,4 @@
-//! Access reviews, from messages and to messages.
+//! Conversions between access reviews and their messages.
 
 use portcullis_model::{AccessReview, AccessReviewState, Fate, GrantFilter, Reason, ReviewedGrant};
 
@@ -6,23 +6,23 @@ use crate::error::FieldError;
 use crate::from_model::{wire_actor, wire_timestamp};
 use crate::v1;
 
-/// What becomes of a grant; `None` where nothing is said.
+/// Parses a review outcome for a grant. Returns `None` if it is unspecified.
 pub fn fate(name: &str, given: i32) -> Result<Option<Fate>, FieldError> {
     match v1::Fate::try_from(given) {
         Ok(v1::Fate::Unspecified) => Ok(None),
         Ok(v1::Fate::Keep) => Ok(Some(Fate::Keep)),
         Ok(v1::Fate::Revoke) => Ok(Some(Fate::Revoke)),
-        Err(_) => Err(FieldError::new(name, format!("`{given}` is nothing that becomes of a grant: see `Fate`"))),
+        Err(_) => Err(FieldError::new(name, format!("`{given}` is not a valid review outcome: see `Fate`"))),
     }
 }
 
-/// Which state of access reviews is wanted, if any.
+/// Parses an access review state filter. Returns `None` if it is unspecified.
 pub fn wanted_review_state(given: i32) -> Result<Option<v1::access_review::State>, FieldError> {
     use v1::access_review::State;
     match State::try_from(given) {
         Ok(State::Unspecified) => Ok(None),
         Ok(state) => Ok(Some(state)),
-        Err(_) => Err(FieldError::new("state", format!("`{given}` is no state: see `AccessReview`"))),
+        Err(_) => Err(FieldError::new("state", format!("`{given}` is not a valid state: see `AccessReview`"))),
     }
 }
 
@@ -37,7 +37,7 @@ fn wire_reason(reason: Option<&Reason>) -> String {
     reason.map(ToString::to_string).unwrap_or_default()
 }
 
-/// An access review.
+/// Converts an access review to its message.
 pub fn wire_access_review(review: &AccessReview) -> v1::AccessReview {
     use v1::access_review::State;
     let (state, closed) = match &review.state {
@@ -71,7 +71,7 @@ pub fn wire_access_review(review: &AccessReview) -> v1::AccessReview {
     }
 }
 
-/// A grant that an access review is about, as it is shown.
+/// Converts a grant under review and its decision, if any, to a message.
 pub fn wire_reviewed_grant(item: &ReviewedGrant, grant: v1::Grant) -> v1::ReviewedGrant {
     let Some(decision) = &item.decision else {
         return v1::ReviewedGrant { grant: Some(grant), ..v1::ReviewedGrant::default() };

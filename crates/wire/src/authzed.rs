@@ -1,5 +1,5 @@
-//! `authzed.api.v1`, the interface of SpiceDB: its messages from the crate that publishes them, its services, and the only
-//! conversions between its messages and the model.
+//! The SpiceDB API, `authzed.api.v1`: its messages, re-exported from the crate that publishes them, its services, and
+//! the only conversions between its messages and the model.
 
 mod from_model;
 mod to_model;
@@ -9,7 +9,7 @@ pub use prost_types::Struct;
 pub use spicedb_grpc_tonic::v1;
 pub use to_model::*;
 
-/// The services, for whoever serves them.
+/// The generated server traits and services.
 #[expect(clippy::pedantic, reason = "generated; the comments are in the published interface")]
 pub mod server {
     include!(concat!(env!("OUT_DIR"), "/authzed.api.v1.PermissionsService.rs"));
@@ -18,8 +18,8 @@ pub mod server {
     include!(concat!(env!("OUT_DIR"), "/authzed.api.v1.ExperimentalService.rs"));
 }
 
-/// The path of each method of these services, a line each. They have no descriptors that would tell.
+/// The path of every method of these services, one per line. The services have no descriptors to derive them from.
 pub const METHODS: &str = include_str!(concat!(env!("OUT_DIR"), "/authzed-methods.txt"));
 
-/// How a subject is written that is no userset, where a relation is expected.
+/// The relation that denotes a subject that is not a userset.
 const ELLIPSIS: &str = "...";

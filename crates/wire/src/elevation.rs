@@ -1,4 +1,4 @@
-//! Entitlements and requests for access, from messages and to messages.
+//! Conversions between entitlements, access requests and their messages.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
@@ -17,12 +17,12 @@ use crate::v1;
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 
-/// A number that is not said if it is 0.
+/// Treats 0 as unset.
 fn count(number: u32) -> Option<u32> {
     (number > 0).then_some(number)
 }
 
-/// A duration that may be left out, in milliseconds.
+/// Parses an optional duration into milliseconds.
 pub fn optional_ms(name: &str, duration: Option<&prost_types::Duration>) -> Result<Option<u64>, FieldError> {
     duration.map(|duration| duration_ms(name, duration).map(NonZeroU64::get)).transpose()
 }
@@ -31,9 +31,9 @@ fn text(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-/// The id of an entitlement, and what may be asked for.
+/// Parses an entitlement into its ID and policy.
 pub fn entitlement(given: Option<&v1::Entitlement>) -> Result<(EntitlementId, Policy), FieldError> {
-    let Some(given) = given else { return Err(FieldError::new("entitlement", "there is none: give one")) };
+    let Some(given) = given else { return Err(FieldError::new("entitlement", "the field is required")) };
     let parsed = policy(given).map_err(|error| error.within("entitlement"))?;
     let id = field("id", &given.id).map_err(|error| error.within("entitlement"))?;
     Ok((id, parsed))
@@ -48,7 +48,8 @@ fn policy(given: &v1::Entitlement) -> Result<Policy, FieldError> {
         "" if given.emergency => Justification::Text,
         "" => Justification::None,
         justification => Justification::parse(justification).ok_or_else(|| {
-            let problem = format!("`{justification}` is nothing to ask for: give `none`, `text` or `ticket:PATTERN`");
+            let problem = format!("`{justification}` is not a valid justification requirement: give `none`, `text` or \
+             `ticket:PATTERN`");
             FieldError::new("justification", problem)
         })?,
     };
@@ -96,7 +97,7 @@ fn step(nth: usize, given: &v1::ReviewStep) -> Result<Step, FieldError> {
     Ok(Step { alternatives: given.alternatives.iter().enumerate().map(alternative).collect::<Result<_, _>>()? })
 }
 
-/// A step of a review as it is written: `2 of group:leads#member or 1 of user:cto`.
+/// Converts a review step, such as `2 of group:leads#member or 1 of user:cto`, to its message.
 pub fn wire_step(step: &Step) -> v1::ReviewStep {
     let alternative = |one: &Alternative| v1::ReviewAlternative {
         approvals: one.approvals,
@@ -106,13 +107,13 @@ pub fn wire_step(step: &Step) -> v1::ReviewStep {
     v1::ReviewStep { alternatives: step.alternatives.iter().map(alternative).collect() }
 }
 
-/// A duration.
+/// Converts milliseconds to a protobuf duration.
 pub fn wire_duration(ms: u64) -> prost_types::Duration {
     let nanos = i32::try_from(ms % 1_000 * 1_000_000).expect("INVARIANT: below a second");
     prost_types::Duration { seconds: i64::try_from(ms / 1_000).unwrap_or(i64::MAX), nanos }
 }
 
-/// An entitlement.
+/// Converts an entitlement to its message.
 pub fn wire_entitlement(entitlement: &Entitlement) -> v1::Entitlement {
     let policy = &entitlement.policy;
     let (on, text) = (|ms| Some(wire_duration(ms)), |text: &Option<String>| text.clone().unwrap_or_default());
@@ -148,7 +149,7 @@ pub fn wire_entitlement(entitlement: &Entitlement) -> v1::Entitlement {
     }
 }
 
-/// A request for access.
+/// Converts an access request to its message.
 pub fn wire_access_request(request: &AccessRequest) -> v1::AccessRequest {
     let (state, closed_at, found) = wire_state(&request.state);
     let said = |text: Option<String>| text.unwrap_or_default();
@@ -175,7 +176,7 @@ pub fn wire_access_request(request: &AccessRequest) -> v1::AccessRequest {
     }
 }
 
-/// Where a request stands, since when, and what was found of its use.
+/// Returns a request's state, when it was closed, and the result of the review of its use.
 fn wire_state(state: &RequestState) -> (v1::access_request::State, Option<Timestamp>, v1::access_request::Use) {
     use v1::access_request::{State, Use};
     match state {
@@ -210,7 +211,7 @@ fn wire_review(review: &Review) -> v1::Review {
     }
 }
 
-/// A grant with what it is under beside its window.
+/// Converts a grant to its message, including its constraints other than the time window.
 pub fn wire_grant_under(grant: &Grant, terms: Option<&Terms>) -> v1::Grant {
     let wired = wire_grant(grant);
     let Some(terms) = terms else { return wired };
@@ -225,38 +226,39 @@ pub fn wire_grant_under(grant: &Grant, terms: Option<&Terms>) -> v1::Grant {
     }
 }
 
-/// What a reviewer says.
+/// Parses a reviewer's verdict.
 pub fn verdict(given: i32) -> Result<Verdict, FieldError> {
     match v1::Verdict::try_from(given) {
         Ok(v1::Verdict::Approve) => Ok(Verdict::Approve),
         Ok(v1::Verdict::Deny) => Ok(Verdict::Deny),
         Ok(v1::Verdict::Unspecified) | Err(_) => {
-            Err(FieldError::new("verdict", format!("`{given}` is no verdict: approve or deny")))
+            Err(FieldError::new("verdict", format!("`{given}` is not a valid verdict: approve or deny")))
         }
     }
 }
 
-/// Which state of requests is wanted, if any.
+/// Parses an access request state filter. Returns `None` if it is unspecified.
 pub fn wanted_state(given: i32) -> Result<Option<v1::access_request::State>, FieldError> {
     use v1::access_request::State;
     match State::try_from(given) {
         Ok(State::Unspecified) => Ok(None),
         Ok(state) => Ok(Some(state)),
-        Err(_) => Err(FieldError::new("state", format!("`{given}` is no state: see `AccessRequest`"))),
+        Err(_) => Err(FieldError::new("state", format!("`{given}` is not a valid state: see `AccessRequest`"))),
     }
 }
 
-/// What a separation is made of: its id, the roles, how many of them one may have, and what counts.
+/// Parses a separation-of-duties rule into its ID, its roles, the maximum number of them that one subject may hold, and
+/// its kind.
 pub fn separation(
     given: Option<&v1::Separation>,
 ) -> Result<(SeparationId, BTreeSet<RoleId>, u32, SeparationKind), FieldError> {
-    let Some(given) = given else { return Err(FieldError::new("separation", "there is none: give one")) };
+    let Some(given) = given else { return Err(FieldError::new("separation", "the field is required")) };
     let parsed = || {
         let kind = match given.kind() {
             v1::separation::Kind::Static => SeparationKind::Static,
             v1::separation::Kind::Dynamic => SeparationKind::Dynamic,
             v1::separation::Kind::Unspecified => {
-                return Err(FieldError::new("kind", "it is not said: give KIND_STATIC or KIND_DYNAMIC"));
+                return Err(FieldError::new("kind", "the field is required: give KIND_STATIC or KIND_DYNAMIC"));
             }
         };
         Ok((field("id", &given.id)?, fields("roles", &given.roles)?, given.max.max(1), kind))
@@ -264,7 +266,7 @@ pub fn separation(
     parsed().map_err(|error: FieldError| error.within("separation"))
 }
 
-/// An external subject.
+/// Converts an external subject to its message.
 pub fn wire_external(external: &External) -> v1::ExternalSubject {
     v1::ExternalSubject {
         subject: external.subject.to_string(),
@@ -278,7 +280,7 @@ pub fn wire_external(external: &External) -> v1::ExternalSubject {
     }
 }
 
-/// A separation of duty as a message.
+/// Converts a separation-of-duties rule to its message.
 pub fn wire_separation(separation: &Separation) -> v1::Separation {
     let kind = match separation.kind {
         SeparationKind::Static => v1::separation::Kind::Static,

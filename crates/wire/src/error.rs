@@ -1,32 +1,32 @@
-//! Errors of requests.
+//! Request validation errors.
 
 use std::fmt::Display;
 
-/// The domain of every `google.rpc.ErrorInfo` of this interface.
+/// The domain of every `google.rpc.ErrorInfo` in this API.
 pub struct Domain;
 
 impl Domain {
-    /// Its name.
+    /// The domain name.
     pub const NAME: &'static str = "portcullis";
 }
 
-/// A field of a request is not what it should be. Nothing was done; correct it and call again.
+/// A request field is invalid. The request had no effect; correct the field and retry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {problem}")]
 pub struct FieldError {
-    /// The field, as a path: `options.preconditions[2].role`.
+    /// The path of the field, such as `options.preconditions[2].role`.
     pub field: String,
-    /// What is wrong with its value, and what to give instead.
+    /// The problem with the value and how to correct it.
     pub problem: String,
 }
 
 impl FieldError {
-    /// Makes an error of a field.
+    /// Creates an error for a field.
     pub fn new(field: impl Into<String>, problem: impl Display) -> Self {
         Self { field: field.into(), problem: format!("{problem}") }
     }
 
-    /// The error of a field within a field.
+    /// Prefixes the field path with the enclosing field.
     #[must_use]
     pub fn within(mut self, outer: &str) -> Self {
         self.field = format!("{outer}.{}", self.field);

@@ -1,4 +1,4 @@
-//! From the model to messages.
+//! Conversions from the model to messages.
 
 use std::fmt::Write;
 
@@ -9,12 +9,13 @@ use portcullis_model::{
 
 use crate::v1;
 
-/// The position of a revision.
+/// Returns the position message for a revision.
 pub fn position(group: GroupId, revision: Revision) -> v1::Position {
     v1::Position { revision: revision.0, token: Token { group, revision }.to_string(), ..v1::Position::default() }
 }
 
-/// The position that an answer was given from, and the token that a later read needs to be no older.
+/// Returns the position of a read: the revision at which it was served, and the consistency token that makes a later
+/// read at least as fresh.
 pub fn shown(group: GroupId, revision: Revision, token: Revision) -> v1::Position {
     v1::Position {
         revision: revision.0,
@@ -23,7 +24,7 @@ pub fn shown(group: GroupId, revision: Revision, token: Revision) -> v1::Positio
     }
 }
 
-/// A cursor as callers see it.
+/// Encodes a cursor as a page token. `None` becomes an empty string.
 pub fn page_token(next: Option<&[u8]>) -> String {
     let mut text = String::new();
     for byte in next.unwrap_or_default() {
@@ -32,18 +33,18 @@ pub fn page_token(next: Option<&[u8]>) -> String {
     text
 }
 
-/// A point in time.
+/// Converts a timestamp to its message.
 pub fn wire_timestamp(time: Timestamp) -> prost_types::Timestamp {
     let nanos = i32::try_from(time.0.rem_euclid(1_000) * 1_000_000).expect("INVARIANT: below a second");
     prost_types::Timestamp { seconds: time.0.div_euclid(1_000), nanos }
 }
 
-/// A tenant.
+/// Converts a tenant to its message.
 pub fn wire_tenant(tenant: &Tenant) -> v1::Tenant {
     v1::Tenant { id: tenant.id.to_string(), created_revision: tenant.created.0, ..v1::Tenant::default() }
 }
 
-/// What a tenant may take.
+/// Converts a tenant's quotas to their message.
 pub fn wire_quotas(quotas: &Quotas) -> v1::Quotas {
     let most = |quota| quotas.get(&quota).copied();
     v1::Quotas {
@@ -56,7 +57,7 @@ pub fn wire_quotas(quotas: &Quotas) -> v1::Quotas {
     }
 }
 
-/// A filter over relationships.
+/// Converts a relationship filter to its message.
 pub fn wire_tuple_filter(filter: &TupleFilter) -> v1::RelationshipFilter {
     let TupleFilter { resource_type, resource_key, resource_prefix, relation, subject } = filter;
     v1::RelationshipFilter {
@@ -80,7 +81,8 @@ pub fn wire_tuple_filter(filter: &TupleFilter) -> v1::RelationshipFilter {
     }
 }
 
-/// A role, and whether it counts only where it was asked for.
+/// Converts a role to its message. `elevated_only` means that the role applies only if it was obtained through an
+/// access request.
 pub fn wire_role(role: &Role, elevated_only: bool) -> v1::Role {
     v1::Role {
         id: role.id.to_string(),
@@ -92,7 +94,7 @@ pub fn wire_role(role: &Role, elevated_only: bool) -> v1::Role {
     }
 }
 
-/// A grant.
+/// Converts a grant to its message.
 pub fn wire_grant(grant: &Grant) -> v1::Grant {
     let (ended_at, revoked_by, revoke_reason) = match &grant.state {
         GrantState::Scheduled | GrantState::Active | GrantState::Dormant => (None, None, None),
@@ -136,7 +138,7 @@ fn grant_state(state: &GrantState) -> v1::grant::State {
     }
 }
 
-/// How risky a subject is.
+/// Converts a subject's risk score to its message.
 pub fn wire_risk(risk: &Risk) -> v1::RiskScore {
     v1::RiskScore {
         subject: risk.subject.to_string(),
@@ -145,7 +147,7 @@ pub fn wire_risk(risk: &Risk) -> v1::RiskScore {
     }
 }
 
-/// A lock.
+/// Converts a lock to its message.
 pub fn wire_lock(lock: &Lock) -> v1::Lock {
     v1::Lock {
         id: lock.id.to_string(),
@@ -158,7 +160,7 @@ pub fn wire_lock(lock: &Lock) -> v1::Lock {
     }
 }
 
-/// An alert.
+/// Converts an alert to its message.
 pub fn wire_alert(alert: &Alert) -> v1::Alert {
     let Alert { rule, subject, with, times } = alert;
     v1::Alert {
@@ -169,14 +171,14 @@ pub fn wire_alert(alert: &Alert) -> v1::Alert {
     }
 }
 
-/// A webhook, without its secret, and where it stands.
+/// Converts a webhook and its delivery progress to a message, without the secret.
 pub fn wire_webhook(webhook: &Webhook, progress: WebhookProgress, dead_letters: usize) -> v1::Webhook {
     v1::Webhook {
         id: webhook.id.to_string(),
         url: webhook.url.to_string(),
         events: webhook.events.iter().map(ToString::to_string).collect(),
         created_revision: webhook.created.0,
-        // Of the change that it stands in not everything may have been told.
+        // If progress stops within a revision, only the previous revision is known to be fully delivered.
         told_revision: progress.upto.revision.0 - u64::from(progress.upto.effect != u32::MAX),
         dead_letters: dead_letters as u64,
         dead_letters_forgotten: progress.forgotten,
@@ -184,7 +186,7 @@ pub fn wire_webhook(webhook: &Webhook, progress: WebhookProgress, dead_letters: 
     }
 }
 
-/// An event that was given up, which was sent under an id.
+/// Converts a dead letter to its message. `event_id` is the ID under which the event was sent.
 pub fn wire_dead_letter(letter: &DeadLetter, event_id: String) -> v1::DeadLetter {
     v1::DeadLetter {
         revision: letter.place.revision.0,
@@ -197,7 +199,7 @@ pub fn wire_dead_letter(letter: &DeadLetter, event_id: String) -> v1::DeadLetter
     }
 }
 
-/// Who acted.
+/// Converts an actor to its message.
 pub fn wire_actor(actor: &Actor) -> v1::Actor {
     v1::Actor {
         caller: actor.caller.to_string(),

@@ -1,4 +1,4 @@
-//! Messages as JSON, by the protobuf mapping.
+//! Serializes messages with the protobuf JSON mapping.
 
 use std::sync::LazyLock;
 
@@ -11,23 +11,24 @@ use crate::DESCRIPTORS;
 static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).expect("INVARIANT: the build wrote these descriptors"));
 
-/// Whatever has a name in the descriptors, and so can be written as JSON.
+/// A message that is named in the descriptors and can therefore be serialized as JSON.
 pub trait Document: Message + Name {}
 
 impl<M: Message + Name> Document for M {}
 
-/// Something that JSON has no form for, such as a time behind year 9999.
+/// A message holds a value that the JSON mapping cannot represent, such as a time after year 9999.
 #[derive(Debug, thiserror::Error)]
-#[error("a message of the server, `{message}`, has no form in JSON")]
+#[error("the server's message `{message}` cannot be represented in JSON")]
 pub struct NoJson {
     /// The name of the message.
     message: String,
-    /// What it holds.
+    /// The serialization error.
     #[source]
     source: serde_json::Error,
 }
 
-/// A message as JSON, fields with their default value included, so that scripts find every name.
+/// Serializes a message as JSON. Fields with default values are included, so that scripts can rely on every field being
+/// present.
 pub fn to_json<M: Document>(message: &M) -> Result<Value, NoJson> {
     let name = M::full_name();
     let descriptor = POOL.get_message_by_name(&name).expect("INVARIANT: every message is in the descriptors");
@@ -45,7 +46,7 @@ mod tests {
     use crate::v1::{Grant, Position, Role};
 
     #[test]
-    fn names_are_those_of_the_mapping() {
+    fn field_names_follow_the_json_mapping() {
         let role = Role { id: "viewer".to_owned(), modified_revision: 7, ..Role::default() };
         let json = super::to_json(&role).unwrap();
         assert_eq!(json["id"], "viewer");
@@ -55,13 +56,13 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_form_in_json_is_an_error() {
+    fn an_unrepresentable_value_is_an_error() {
         let at = |seconds, nanos| Grant { end: Some(Timestamp { seconds, nanos }), ..Grant::default() };
         assert_eq!(super::to_json(&at(253_402_300_799, 999_000_000)).unwrap()["end"], "9999-12-31T23:59:59.999Z");
         assert_eq!(super::to_json(&at(-62_135_596_800, 0)).unwrap()["end"], "0001-01-01T00:00:00Z");
         for (seconds, nanos) in [(253_402_300_800, 0), (-62_135_596_801, 0), (i64::MAX, 0), (i64::MIN, 0)] {
             let error = super::to_json(&at(seconds, nanos)).unwrap_err();
-            assert_eq!(error.to_string(), "a message of the server, `portcullis.v1.Grant`, has no form in JSON");
+            assert_eq!(error.to_string(), "the server's message `portcullis.v1.Grant` cannot be represented in JSON");
             assert!(std::error::Error::source(&error).is_some());
         }
         let duration = Duration { seconds: i64::MAX, nanos: 0 };

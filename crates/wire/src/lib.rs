@@ -1,7 +1,7 @@
 //! The generated messages and services, and the only conversions between them and the model.
 //!
-//! Whatever arrives is parsed here, once; what leaves this crate inwards is valid by construction. Errors name the
-//! field, the value and the remedy.
+//! All input is parsed here, once, so the model values that this crate returns are valid by construction. Errors name
+//! the field, the value and the remedy.
 
 mod access_review;
 pub mod authzed;
@@ -18,24 +18,25 @@ pub use from_model::*;
 pub use prost_types::{Duration, Timestamp};
 pub use to_model::*;
 
-/// The metadata with which an error of the code `UNAVAILABLE` says where the leader is, `host:port`, if the node knows: it is
-/// the one that is most likely to do better.
+/// The metadata key under which an `UNAVAILABLE` error gives the leader's address as `host:port`, if the node knows it.
+/// A retry is most likely to succeed at the leader.
 pub const LEADER_HEADER: &str = "portcullis-leader";
 
-/// The metadata in which a call names the cluster identity that it is meant for, or [`ANY_CLUSTER`]. A node of another cluster
-/// refuses it with `CLUSTER_MISMATCH`. The response to such a call carries the node's own cluster identity under the same name.
+/// The metadata key under which a call gives the identity of its intended cluster, or [`ANY_CLUSTER`]. A node of
+/// another cluster refuses the call with `CLUSTER_MISMATCH`. The response to such a call carries the node's own cluster
+/// identity under the same key.
 pub const CLUSTER_HEADER: &str = "portcullis-cluster";
 
 /// The value of [`CLUSTER_HEADER`] that every cluster accepts.
 pub const ANY_CLUSTER: &str = "any";
 
-/// The public interface.
+/// The public API.
 #[expect(missing_docs, clippy::pedantic, reason = "generated; the comments are in the proto files")]
 pub mod v1 {
     tonic::include_proto!("portcullis.v1");
 }
 
-/// What nodes say to each other.
+/// The internal protocol between nodes.
 #[expect(clippy::pedantic, reason = "generated")]
 pub mod peer {
     tonic::include_proto!("portcullis.peer.v1");
@@ -50,9 +51,9 @@ mod tests {
 
     use crate::peer::{CallRequest, CallResponse};
 
-    /// Nodes of different builds read these.
+    /// Nodes running different builds must be able to read these messages.
     #[test]
-    fn what_carries_messages_between_nodes_is_frozen() {
+    fn the_peer_envelope_encoding_never_changes() {
         let request = CallRequest { cluster: vec![1, 2], group: 1, from: 300, to: 2, body: vec![9] };
         let bytes = [0x0a, 2, 1, 2, 0x10, 1, 0x18, 0xac, 2, 0x20, 2, 0x2a, 1, 9];
         assert_eq!(request.encode_to_vec(), bytes);

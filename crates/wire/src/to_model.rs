@@ -1,4 +1,4 @@
-//! From messages to the model.
+//! Conversions from messages to the model.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -21,7 +21,7 @@ pub fn field<T: FromStr<Err: Error>>(name: &str, text: &str) -> Result<T, FieldE
     })
 }
 
-/// What is known for caveats; empty is nothing.
+/// Parses a caveat context. An empty string is an empty context.
 pub fn context(name: &str, text: &str) -> Result<Context, FieldError> {
     if text.is_empty() { Ok(Context::default()) } else { field(name, text) }
 }
@@ -31,17 +31,17 @@ pub fn optional<T: FromStr<Err = NameError>>(name: &str, text: &str) -> Result<O
     if text.is_empty() { Ok(None) } else { field(name, text).map(Some) }
 }
 
-/// Parses every text of a list.
+/// Parses every item of a repeated field.
 pub fn fields<T: FromStr<Err = NameError>, C: FromIterator<T>>(name: &str, texts: &[String]) -> Result<C, FieldError> {
     texts.iter().enumerate().map(|(nth, text)| field(&format!("{name}[{nth}]"), text)).collect()
 }
 
-/// The tenant of a request; empty is the default tenant.
+/// Parses the tenant of a request. An empty string is the default tenant.
 pub fn tenant(text: &str) -> Result<TenantId, FieldError> {
     Ok(optional("tenant", text)?.unwrap_or_else(TenantId::default_tenant))
 }
 
-/// Which quotas change: those that are set, and those that are lifted.
+/// Parses quota changes. A quota that is set maps to its limit, and one that is lifted maps to `None`.
 pub fn quotas(set: Option<&v1::Quotas>, lifted: &[String]) -> Result<BTreeMap<Quota, Option<u64>>, FieldError> {
     let set = set.copied().unwrap_or_default();
     let most = |quota| match quota {
@@ -61,29 +61,29 @@ pub fn quotas(set: Option<&v1::Quotas>, lifted: &[String]) -> Result<BTreeMap<Qu
         }
     }
     if changed.is_empty() {
-        return Err(FieldError::new("quotas", "there is none: set or lift at least one"));
+        return Err(FieldError::new("quotas", "no quota is given: set or lift at least one"));
     }
     Ok(changed)
 }
 
-/// How fresh an answer has to be.
+/// The consistency level of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// As everything that was acknowledged anywhere.
+    /// Reflects every write acknowledged by any node.
     Linearizable,
-    /// The same, and what is being changed at this very moment is no.
+    /// Like `Linearizable`, but denies instead of waiting if a pending write affects the result.
     FailClosed,
-    /// At least as fresh as a token.
+    /// At least as fresh as a consistency token.
     AtLeast(Token),
-    /// Exactly at a token.
+    /// Exactly at the revision of a consistency token.
     Exactly(Token),
-    /// Exactly at a moment.
+    /// Exactly at a point in time.
     ExactlyAt(Timestamp),
-    /// Whatever the node has.
+    /// The node's current state, which may be stale.
     MinimizeLatency,
 }
 
-/// How fresh the answer to a request has to be.
+/// Parses the consistency level of a request. The default is linearizable.
 pub fn freshness(consistency: Option<&v1::Consistency>) -> Result<Freshness, FieldError> {
     use v1::consistency::Mode;
     match consistency.and_then(|consistency| consistency.mode.as_ref()) {
@@ -98,12 +98,12 @@ pub fn freshness(consistency: Option<&v1::Consistency>) -> Result<Freshness, Fie
     }
 }
 
-/// The page of a list request: how many items, and after what.
+/// Parses the pagination of a list request into the page size and the cursor to continue after.
 pub fn page(page_size: u32, page_token: &str) -> Result<(usize, Option<Vec<u8>>), FieldError> {
     let size = usize::try_from(page_size).unwrap_or(usize::MAX);
     let size = if size == 0 { limit::PAGE_DEFAULT } else { size };
     if size > limit::PAGE_MAX {
-        let problem = format!("`{size}` is too large: the most is {}", limit::PAGE_MAX);
+        let problem = format!("`{size}` is too large: the maximum is {}", limit::PAGE_MAX);
         return Err(FieldError::new("page_size", problem));
     }
     if page_token.is_empty() {
@@ -112,10 +112,10 @@ pub fn page(page_size: u32, page_token: &str) -> Result<(usize, Option<Vec<u8>>)
     let malformed = || {
         FieldError::new(
             "page_token",
-            format!("`{page_token}` is not a cursor: give that of the page before, unchanged"),
+            format!("`{page_token}` is not a cursor: give the token from the previous page, unchanged"),
         )
     };
-    // A sign before a digit would be read as a number, too.
+    // `from_str_radix` would also accept a sign before a digit.
     if !page_token.len().is_multiple_of(2) || !page_token.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Err(malformed());
     }
@@ -123,17 +123,17 @@ pub fn page(page_size: u32, page_token: &str) -> Result<(usize, Option<Vec<u8>>)
     Ok((size, Some(bytes.collect::<Result<_, _>>().map_err(|_| malformed())?)))
 }
 
-/// The reason of a write.
+/// Parses the reason of a write.
 pub fn reason(options: Option<&v1::WriteOptions>) -> Result<Option<Reason>, FieldError> {
     optional("options.reason", options.map_or("", |options| options.reason.as_str()))
 }
 
-/// The idempotency key of a write.
+/// Parses the idempotency key of a write.
 pub fn idempotency_key(options: Option<&v1::WriteOptions>) -> Result<Option<IdempotencyKey>, FieldError> {
     optional("options.idempotency_key", options.map_or("", |options| options.idempotency_key.as_str()))
 }
 
-/// A filter over relationships.
+/// Parses a relationship filter.
 pub fn relationship_filter(filter: Option<&v1::RelationshipFilter>) -> Result<TupleFilter, FieldError> {
     let Some(filter) = filter else { return Ok(TupleFilter::default()) };
     if filter.resource_type.is_empty() && !filter.resource_id.is_empty() {
@@ -147,7 +147,7 @@ pub fn relationship_filter(filter: Option<&v1::RelationshipFilter>) -> Result<Tu
         (Some(_), Some(_)) => {
             return Err(FieldError::new(
                 "filter.subject_filter",
-                "the subject is given as a whole: leave one of the two out",
+                "`filter.subject` is also set: give only one of the two",
             ));
         }
         (Some(whole), None) => Some(SubjectFilter::from(&whole)),
@@ -177,12 +177,12 @@ fn subject_filter(filter: &v1::SubjectFilter) -> Result<SubjectFilter, FieldErro
     })
 }
 
-/// What a write says to those who watch.
+/// Parses the metadata that a write passes to watchers.
 pub fn metadata(options: Option<&v1::WriteOptions>) -> Result<Context, FieldError> {
     context("options.metadata", options.map_or("", |options| options.metadata.as_str()))
 }
 
-/// A filter over grants.
+/// Parses a grant filter.
 pub fn grant_filter(filter: Option<&v1::GrantFilter>) -> Result<GrantFilter, FieldError> {
     let Some(filter) = filter else { return Ok(GrantFilter::default()) };
     Ok(GrantFilter {
@@ -192,24 +192,24 @@ pub fn grant_filter(filter: Option<&v1::GrantFilter>) -> Result<GrantFilter, Fie
     })
 }
 
-/// Nanoseconds of a second; a message has fewer beside its seconds.
+/// The number of nanoseconds in a second, which is the exclusive upper bound of a `nanos` field.
 const NANOS_END: i32 = 1_000_000_000;
 
-/// A point in time, to the millisecond below.
+/// Parses a timestamp, rounding down to milliseconds.
 pub fn timestamp(name: &str, time: &prost_types::Timestamp) -> Result<Timestamp, FieldError> {
     let ms = whole_ms(time.seconds, time.nanos).map(Timestamp);
     ms.filter(|time| (Timestamp::MIN..=Timestamp::MAX).contains(time)).ok_or_else(|| {
         let given = format!("{} s {} ns", time.seconds, time.nanos);
-        FieldError::new(name, format!("{given} is not a time from year 1 on and before year 10000"))
+        FieldError::new(name, format!("{given} is not a time between the years 1 and 9999"))
     })
 }
 
-/// A duration above zero, in milliseconds.
+/// Parses a positive duration into milliseconds.
 pub fn duration_ms(name: &str, duration: &prost_types::Duration) -> Result<NonZeroU64, FieldError> {
     let ms = whole_ms(duration.seconds, duration.nanos).and_then(|ms| u64::try_from(ms).ok());
     ms.and_then(NonZeroU64::new).ok_or_else(|| {
         let given = format!("{} s {} ns", duration.seconds, duration.nanos);
-        FieldError::new(name, format!("{given} is not a duration above zero: give at least one millisecond"))
+        FieldError::new(name, format!("{given} is not a positive duration: give at least one millisecond"))
     })
 }
 

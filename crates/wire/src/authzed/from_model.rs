@@ -1,4 +1,4 @@
-//! From the model to messages of `authzed.api.v1`.
+//! Conversions from the model to `authzed.api.v1` messages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,22 +13,22 @@ use crate::from_model::wire_timestamp;
 /// Every integer up to this magnitude is exact as a double.
 const EXACT_INTEGER_MAX: u64 = 1 << 53;
 
-/// The token of a revision.
+/// Returns the `ZedToken` for a revision.
 pub fn zed_token(group: GroupId, revision: Revision) -> v1::ZedToken {
     v1::ZedToken { token: Token { group, revision }.to_string() }
 }
 
-/// A place to go on from.
+/// Wraps a pagination token in a cursor.
 pub fn cursor(token: String) -> v1::Cursor {
     v1::Cursor { token }
 }
 
-/// An object.
+/// Converts an object to its message.
 pub fn object_reference(object: &Object) -> v1::ObjectReference {
     v1::ObjectReference { object_type: object.object_type.to_string(), object_id: object.key.to_string() }
 }
 
-/// A subject.
+/// Converts a subject to its message.
 pub fn subject_reference(subject: &Subject) -> v1::SubjectReference {
     let (object, relation) = match subject {
         Subject::Object(object) => (object_reference(object), String::new()),
@@ -40,7 +40,7 @@ pub fn subject_reference(subject: &Subject) -> v1::SubjectReference {
     v1::SubjectReference { object: Some(object), optional_relation: relation }
 }
 
-/// A relationship, with what it holds under.
+/// Converts a relationship, with its caveat and expiration, to its message.
 pub fn relationship(tuple: &Tuple) -> v1::Relationship {
     let Tuple { relationship, qualifier } = tuple;
     v1::Relationship {
@@ -55,12 +55,12 @@ pub fn relationship(tuple: &Tuple) -> v1::Relationship {
     }
 }
 
-/// Values by name.
+/// Converts a context to a protobuf `Struct`.
 pub fn struct_of(context: &Context) -> Struct {
     struct_of_fields(context.fields())
 }
 
-/// The same without their limit.
+/// Converts named values to a protobuf `Struct`, without the size limit of a context.
 pub fn struct_of_fields(fields: &BTreeMap<Arc<str>, Value>) -> Struct {
     Struct { fields: fields.iter().map(|(name, value)| (name.to_string(), said(value))).collect() }
 }
@@ -86,7 +86,7 @@ fn said(value: &Value) -> Said {
     Said { kind: Some(kind) }
 }
 
-/// What an answer lacks.
+/// Lists the missing caveat parameters of a conditional result. Returns `None` if there are none.
 pub fn partial(missing: impl Iterator<Item = impl ToString>) -> Option<v1::PartialCaveatInfo> {
     let missing_required_context: Vec<String> = missing.map(|name| name.to_string()).collect();
     (!missing_required_context.is_empty()).then_some(v1::PartialCaveatInfo { missing_required_context })

@@ -1,4 +1,4 @@
-//! From messages of `authzed.api.v1` to the model.
+//! Conversions from `authzed.api.v1` messages to the model.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,19 +14,19 @@ use super::{ELLIPSIS, v1};
 use crate::error::FieldError;
 use crate::to_model::{Freshness, field, optional, timestamp};
 
-/// An object.
+/// Parses a required object reference.
 pub fn object(name: &str, given: Option<&v1::ObjectReference>) -> Result<Object, FieldError> {
-    let given = given.ok_or_else(|| FieldError::new(name, "there is none: give an object type and an object id"))?;
+    let given = given.ok_or_else(|| FieldError::new(name, "the field is required: give an object type and an object id"))?;
     Ok(Object {
         object_type: field(&format!("{name}.object_type"), &given.object_type)?,
         key: field(&format!("{name}.object_id"), &given.object_id)?,
     })
 }
 
-/// A subject.
+/// Parses a required subject reference.
 pub fn subject(name: &str, given: Option<&v1::SubjectReference>) -> Result<Subject, FieldError> {
     let given =
-        given.ok_or_else(|| FieldError::new(name, "there is none: give an object, and a relation of it if need be"))?;
+        given.ok_or_else(|| FieldError::new(name, "the field is required: give an object and, optionally, a relation"))?;
     let relation = relation_of_subject(&format!("{name}.optional_relation"), &given.optional_relation)?;
     let object_name = format!("{name}.object");
     match (given.object.as_ref(), relation) {
@@ -42,12 +42,12 @@ fn relation_of_subject(name: &str, given: &str) -> Result<Option<RelationName>, 
     if given == ELLIPSIS { Ok(None) } else { optional(name, given) }
 }
 
-/// The kind of subjects that a lookup is about: the relation of usersets, if they are some.
+/// Parses the subject relation of a lookup. Returns `None` if the subjects are not usersets.
 pub fn subject_relation(name: &str, given: &str) -> Result<Option<RelationName>, FieldError> {
     relation_of_subject(name, given)
 }
 
-/// What conditions are asked about, or what a write says to those who watch.
+/// Parses a caveat context, or the metadata that a write passes to watchers.
 pub fn context(name: &str, given: Option<&Struct>) -> Result<Context, FieldError> {
     let fields = given.map(|given| fields(&given.fields)).transpose();
     let context = fields.and_then(|fields| Context::new(fields.unwrap_or_default()));
@@ -69,10 +69,10 @@ fn value(given: &Given) -> Result<Value, ContextError> {
     })
 }
 
-/// A relationship, with what it holds under.
+/// Parses a required relationship, with its caveat and expiration.
 pub fn tuple(name: &str, given: Option<&v1::Relationship>) -> Result<Tuple, FieldError> {
     let given =
-        given.ok_or_else(|| FieldError::new(name, "there is none: give a resource, a relation and a subject"))?;
+        given.ok_or_else(|| FieldError::new(name, "the field is required: give a resource, a relation and a subject"))?;
     let caveat = given.optional_caveat.as_ref().map(|caveat| {
         let name = format!("{name}.optional_caveat");
         Ok(CaveatUse {
@@ -92,7 +92,7 @@ pub fn tuple(name: &str, given: Option<&v1::Relationship>) -> Result<Tuple, Fiel
     })
 }
 
-/// A filter over relationships.
+/// Parses a relationship filter.
 pub fn filter(name: &str, given: Option<&v1::RelationshipFilter>) -> Result<TupleFilter, FieldError> {
     let Some(given) = given else { return Ok(TupleFilter::default()) };
     let prefix = given.optional_resource_id_prefix.as_str();
@@ -128,8 +128,7 @@ fn subject_filter(name: &str, given: &v1::SubjectFilter) -> Result<SubjectFilter
     })
 }
 
-/// How fresh an answer has to be. The latency of fresh answers is as low as that of others, so whoever asks for the lowest
-/// gets fresh ones.
+/// Parses a consistency requirement. `minimize_latency` is served as a linearizable read, because that is just as fast.
 pub fn freshness(given: Option<&v1::Consistency>) -> Result<Freshness, FieldError> {
     use v1::consistency::Requirement;
     match given.and_then(|given| given.requirement.as_ref()) {
@@ -149,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn relationships_come_and_go_unchanged() {
+    fn relationships_round_trip() {
         for text in [
             "document:plan#viewer@user:alice",
             "document:plan#viewer@group:eng#member",
@@ -162,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn errors_name_the_invalid_field() {
         let mut given = relationship(&"document:plan#viewer@user:alice".parse().unwrap());
         given.subject.as_mut().unwrap().object.as_mut().unwrap().object_id = "a b".to_owned();
         assert_eq!(
@@ -178,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subject_filter_tells_no_relation_from_any() {
+    fn a_subject_filter_distinguishes_no_relation_from_any_relation() {
         let relation = |relation: Option<&str>| v1::SubjectFilter {
             subject_type: "group".to_owned(),
             optional_subject_id: String::new(),
