@@ -9,7 +9,7 @@ pub(crate) fn run(input: &[u8]) {
             Err(error) => assert!(!error.to_string().is_empty()),
         }
     }
-    // Whatever is issued is understood.
+    // Every generated key must parse.
     if let Some(random) = input.first_chunk::<RANDOM_BYTES>() {
         let key = ApiKey::generate(*random);
         let read = ApiKey::parse(&key.reveal()).expect("a key is understood");

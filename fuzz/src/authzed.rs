@@ -1,4 +1,4 @@
-//! Messages of `authzed.api.v1`, and what they mean.
+//! Decoding and conversion of `authzed.api.v1` messages.
 
 use portcullis_model::Tuple;
 use portcullis_wire::authzed::{
@@ -10,7 +10,7 @@ use portcullis_wire::{Freshness, relationship_filter, wire_tuple_filter};
 use crate::context;
 use crate::message::{chosen, decoded, meant};
 
-/// The first byte says what the others are.
+/// The first byte selects the message type of the remaining bytes.
 pub(crate) fn run(input: &[u8]) {
     chosen(&[relationships, filters, structs, consistencies, objects, subjects], input);
 }
@@ -30,7 +30,7 @@ fn filters(input: &[u8]) {
     let Some(given) = decoded::<v1::RelationshipFilter>(input) else { return };
     let Some(meaning) = meant("filter", filter("filter", Some(&given))) else { return };
     crate::filter::sound(&meaning);
-    // The other interface does not take an id of any type.
+    // `portcullis.v1` does not accept a resource ID without a type.
     if meaning.resource_key.is_none() || meaning.resource_type.is_some() {
         assert_eq!(relationship_filter(Some(&wire_tuple_filter(&meaning))).as_ref(), Ok(&meaning));
     }

@@ -1,4 +1,4 @@
-//! Conditions in CEL, and what they are asked about.
+//! CEL caveat expressions and their contexts.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use portcullis_caveat::{Error, Problem, Program, Type, Verdict, compile, limit};
 use portcullis_model::{Context, Value};
 
-/// What expressions are over.
+/// The parameters available to expressions.
 static PARAMETERS: LazyLock<Vec<(String, Type)>> = LazyLock::new(|| {
     let list = |element| Type::List(Box::new(element));
     let map = |value| Type::Map(Box::new(value));
@@ -31,7 +31,7 @@ static PARAMETERS: LazyLock<Vec<(String, Type)>> = LazyLock::new(|| {
     parameters.map(|(name, kind)| (name.to_owned(), kind)).into()
 });
 
-/// The expression; then, each after a line that begins so, what the relationship says and what the request says.
+/// Separates the parts of an input: the expression, the relationship's context and the request's context.
 const SEPARATOR: &str = "\n---";
 
 pub(crate) fn run(input: &[u8]) {
@@ -49,8 +49,8 @@ pub(crate) fn run(input: &[u8]) {
     let (relationship, request) = (contexts.next().unwrap_or_default(), contexts.next().unwrap_or_default());
     let whole = joined(&relationship, &request);
     let verdict = evaluated(&program, &Context::default(), &whole);
-    assert_eq!(evaluated(&program, &relationship, &request), verdict, "it matters who says what");
-    assert_eq!(evaluated(&program, &whole, &request), verdict, "what the request says counts too much");
+    assert_eq!(evaluated(&program, &relationship, &request), verdict, "the result depends on which context supplies a value");
+    assert_eq!(evaluated(&program, &whole, &request), verdict, "the request's context overrides the relationship's");
     less_is_known(&program, &whole, &verdict);
     if program.check_context(&whole).is_ok() {
         assert!(!matches!(verdict, Err(Error::WrongType { .. } | Error::UnknownParameter { .. })), "{verdict:?}");
@@ -65,7 +65,8 @@ fn refused(expression: &str, problems: &[Problem]) {
     }
 }
 
-/// The verdict, which takes no more than was said, and says no more than was asked.
+/// Evaluates a program, and checks that it stays within its cost bound and reports only referenced, absent parameters
+/// as missing.
 fn evaluated(program: &Program, relationship: &Context, request: &Context) -> Result<Verdict, Error> {
     let (verdict, steps) = program.measure(relationship, request);
     assert_eq!(program.evaluate(relationship, request), verdict, "evaluated twice");
@@ -92,7 +93,8 @@ fn evaluated(program: &Program, relationship: &Context, request: &Context) -> Re
     verdict
 }
 
-/// What was decided without a parameter stays decided with it, and what failed fails.
+/// Checks that removing a parameter never changes a definite result to a different one, and never causes a new error
+/// other than exceeding the cost limit.
 fn less_is_known(program: &Program, whole: &Context, with_all: &Result<Verdict, Error>) {
     if matches!(with_all, Err(Error::WrongType { .. } | Error::CostExceeded { .. })) {
         return;
@@ -111,25 +113,25 @@ fn less_is_known(program: &Program, whole: &Context, with_all: &Result<Verdict, 
     }
 }
 
-/// Both contexts as one: the relationship counts.
+/// Merges both contexts. The relationship's values take precedence.
 fn joined(relationship: &Context, request: &Context) -> Context {
     let mut fields = request.fields().clone();
     fields.extend(relationship.fields().iter().map(|(name, value)| (Arc::clone(name), value.clone())));
     context(fields)
 }
 
-/// Too much is nothing.
+/// Builds a context, or an empty one if the fields exceed the limits.
 fn context(fields: BTreeMap<Arc<str>, Value>) -> Context {
     Context::new(fields).unwrap_or_default()
 }
 
-/// Whether a value is as small as expressions are judged by, with whatever is in it.
+/// Returns whether a value, including its nested values, is within the sizes that cost estimation assumes.
 fn is_within_assumption(value: &Value) -> bool {
     let (elements, bytes) = size(value);
     elements <= limit::ELEMENTS_ASSUMED && bytes <= limit::TEXT_BYTES_ASSUMED
 }
 
-/// Its elements and its bytes of text, those of its elements included.
+/// Returns a value's number of elements and bytes of text, including nested values.
 fn size(value: &Value) -> (u64, u64) {
     let sum = |(elements, bytes): (u64, u64), (more, text): (u64, u64)| (elements + more, bytes + text);
     match value {

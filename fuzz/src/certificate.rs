@@ -1,4 +1,4 @@
-//! Certificates in DER, and the names that they have.
+//! DER certificates and their names.
 
 use std::sync::LazyLock;
 
@@ -52,7 +52,7 @@ fn named(id: &SpiffeId, text: &str) {
     }
 }
 
-/// A subject is of the only name that counts.
+/// Checks that a mapped subject comes from a name that rules are allowed to match.
 fn mapped(names: &Names) {
     match MAPPED.identify(names) {
         Ok(identity) => {

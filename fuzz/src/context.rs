@@ -1,4 +1,4 @@
-//! What is known for caveats, as JSON.
+//! Caveat contexts in JSON.
 
 use portcullis_model::{Context, ContextError, Value, limit};
 use portcullis_wire::authzed;
@@ -11,7 +11,7 @@ pub(crate) fn run(input: &[u8]) {
     }
 }
 
-/// What holds for every context, wherever it comes from.
+/// Checks the properties that every context must have, regardless of its source.
 pub(crate) fn sound(context: &Context) {
     let printed = context.to_string();
     assert!(printed.len() <= limit::CONTEXT_BYTES_MAX, "{} bytes", printed.len());
@@ -22,16 +22,16 @@ pub(crate) fn sound(context: &Context) {
     if context.fields().values().all(is_told_exactly) {
         assert_eq!(told.as_ref(), Ok(context), "{printed}");
     } else if let Err(error) = told {
-        // What a number becomes may be longer.
+        // A number may be longer after conversion to floating point.
         let long = ContextError::TooLong { length: 0, most: limit::CONTEXT_BYTES_MAX }.to_string();
         let (_, ending) = long.split_once(" bytes").expect("the error tells bytes");
         assert!(error.problem.ends_with(ending), "{error}: {printed}");
     }
 }
 
-/// Whether floating-point numbers can tell it apart from all others.
+/// Returns whether a value survives conversion of its numbers to floating point.
 fn is_told_exactly(value: &Value) -> bool {
-    /// The first whole number that a floating-point number cannot tell from its neighbour.
+    /// The smallest integer that `f64` cannot distinguish from its successor.
     const WHOLE_END: u64 = 1 << f64::MANTISSA_DIGITS;
     match value {
         Value::Int(whole) => whole.unsigned_abs() < WHOLE_END,

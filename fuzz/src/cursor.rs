@@ -1,16 +1,16 @@
-//! The pages of lists: how long, and after what.
+//! Pagination: page sizes and cursors.
 
 use portcullis_model::limit;
 use portcullis_wire::{page, page_token};
 
-/// Four bytes for the size of the page, then the cursor.
+/// The input is four bytes of page size followed by the cursor.
 pub(crate) fn run(input: &[u8]) {
     let Some((size, rest)) = input.split_first_chunk() else { return };
     let size = u32::from_le_bytes(*size);
     if let Some(text) = crate::text(rest) {
         asked(size, text);
     }
-    // Whatever is handed out is understood.
+    // Every issued cursor must parse.
     let expected = (!rest.is_empty()).then(|| rest.to_vec());
     assert_eq!(page(1, &page_token(Some(rest))), Ok((1, expected)));
 }

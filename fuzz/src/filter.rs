@@ -1,8 +1,8 @@
-//! Filters over relationships, as text.
+//! The text form of relationship filters.
 
 use portcullis_model::{ObjectKey, Prefix, Relationship, RelationshipFilter, TupleFilter};
 
-/// A filter, and, in a line of its own, a relationship that is selected or not.
+/// The input is a filter and, on a second line, a relationship to match against it.
 pub(crate) fn run(input: &[u8]) {
     let Some(text) = crate::text(input) else { return };
     let (text, relationship) = text.split_once('\n').unwrap_or((text, ""));
@@ -21,7 +21,7 @@ pub(crate) fn run(input: &[u8]) {
     }
 }
 
-/// What holds for every filter, wherever it comes from: it has a text, unless no text tells its parts from each other.
+/// Checks that a filter from any source round-trips through text, unless its text form is ambiguous.
 pub(crate) fn sound(filter: &TupleFilter) {
     let ids =
         [filter.resource_key.as_ref().map(ObjectKey::as_str), filter.resource_prefix.as_ref().map(Prefix::as_str)];

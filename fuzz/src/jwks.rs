@@ -1,4 +1,4 @@
-//! Sets of public keys.
+//! JSON Web Key Sets.
 
 use portcullis_identity::jwt::{KEYS_MAX, KeySet};
 

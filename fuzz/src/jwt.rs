@@ -1,4 +1,4 @@
-//! Signed tokens: as they come in, and what they say when the signature is right.
+//! JSON Web Tokens: raw input, and arbitrary headers and claims with a valid signature.
 
 use std::sync::LazyLock;
 
@@ -22,7 +22,7 @@ context = ["department"]
 
 const NOW: Clock = Clock { reading: Timestamp(1_500_000), error_ms: 250 };
 
-/// Behind the header, where an input says what is to be signed.
+/// Separates the header from the claims in an input that the target signs.
 const SEPARATOR: &str = "\n---\n";
 
 #[derive(Deserialize)]
@@ -30,11 +30,11 @@ struct File {
     issuers: Issuers,
 }
 
-/// Of no use to anybody else: the seed is here.
+/// A test-only key: its seed is public.
 static KEY: LazyLock<Ed25519KeyPair> =
     LazyLock::new(|| Ed25519KeyPair::from_seed_unchecked(&[7; 32]).expect("a seed of 32 bytes"));
 
-/// Remembers a few tokens, which must not matter.
+/// The verifier has a small cache, which must not affect results.
 static VERIFIER: LazyLock<Verifier> = LazyLock::new(|| {
     let file: File = toml::from_str(ISSUERS).expect("the issuers are valid");
     let verifier = Verifier::new(&file.issuers, 32);
@@ -47,20 +47,21 @@ static VERIFIER: LazyLock<Verifier> = LazyLock::new(|| {
 
 pub(crate) fn run(input: &[u8]) {
     let Some(text) = crate::text(input) else { return };
-    assert!(!verified(text), "nobody has signed it");
+    assert!(!verified(text), "an unsigned token was accepted");
     if let Some((header, claims)) = text.split_once(SEPARATOR) {
         let message = format!("{}.{}", URL_SAFE_NO_PAD.encode(header), URL_SAFE_NO_PAD.encode(claims));
         let signature = URL_SAFE_NO_PAD.encode(KEY.sign(message.as_bytes()));
         let token = format!("{message}.{signature}");
         if verified(&token) {
-            // The claims are what is signed.
+            // A wrong or padded signature must be rejected.
             assert!(!verified(&format!("{message}.{}", URL_SAFE_NO_PAD.encode([0; 64]))));
             assert!(!verified(&format!("{token}=")));
         }
     }
 }
 
-/// Whether a token is taken, twice alike; and what it is taken for is possible.
+/// Returns whether a token is accepted. Checks that verifying it twice gives the same result and that the identity is
+/// well-formed.
 fn verified(token: &str) -> bool {
     let found = VERIFIER.verify(token, &NOW, |_| None);
     assert_eq!(VERIFIER.verify(token, &NOW, |_| None), found, "verified twice");

@@ -1,11 +1,12 @@
-//! What must hold for any input that comes from outside, as functions of bytes.
+//! Fuzz targets: properties that must hold for any external input, as functions of bytes.
 //!
-//! A target reads the bytes as a text or a message of one kind and panics where a property does not hold. That nothing else
-//! panics and nothing takes for ever is a property, too. Most inputs are refused; then the refusal has to name what is wrong.
-//! Who makes the inputs up is not said here: the tests of this crate replay `corpus` and change it by a seed, and the package in
-//! `coverage`, which is not of the workspace, is guided by what the inputs reach.
+//! A target parses the bytes as one kind of text or message and panics if a property is violated. Not panicking
+//! otherwise, and terminating, are properties too. Most inputs are rejected, and the error must then name the problem.
 //!
-//! A target keeps no state and depends on nothing but its input, so that a find can be replayed.
+//! Inputs are generated elsewhere: this crate's tests replay `corpus` and mutate it from a seed, and the `coverage`
+//! package, which is outside the workspace, runs coverage-guided fuzzing.
+//!
+//! A target is stateless and depends only on its input, so that a failure can be replayed.
 
 mod api_key;
 mod authzed;
@@ -22,15 +23,15 @@ mod relationship;
 mod schema;
 mod token;
 
-/// A kind of input, and what must hold for it.
+/// A fuzz target.
 pub struct Target {
-    /// The name; that of its folder in `corpus`.
+    /// The target's name, which is also its directory in `corpus`.
     pub name: &'static str,
     /// Panics if a property does not hold for an input.
     pub run: fn(&[u8]),
 }
 
-/// All targets, in the order of their names.
+/// All targets, sorted by name.
 pub const TARGETS: &[Target] = &[
     Target { name: "api_key", run: api_key::run },
     Target { name: "authzed", run: authzed::run },
@@ -47,13 +48,13 @@ pub const TARGETS: &[Target] = &[
     Target { name: "token", run: token::run },
 ];
 
-/// Runs the target of a name.
+/// Runs the target with this name.
 pub fn run(name: &str, input: &[u8]) {
     let target = TARGETS.iter().find(|target| target.name == name).unwrap_or_else(|| panic!("there is no `{name}`"));
     (target.run)(input);
 }
 
-/// The input as a text, if it is one. Files of texts end in a line break, which is not part of it.
+/// Returns the input as UTF-8 text, if it is valid, without the trailing newline that text files have.
 fn text(input: &[u8]) -> Option<&str> {
     let text = str::from_utf8(input).ok()?;
     Some(text.strip_suffix('\n').unwrap_or(text))

@@ -1,12 +1,11 @@
-//! Messages in their binary form.
+//! Helpers for binary protobuf messages.
 
 use std::fmt::Debug;
 
 use portcullis_wire::FieldError;
 use prost::Message;
 
-/// Reads a message. What it says stays the same when it is written again; bytes are compared, because numbers that are none
-/// are not equal to themselves.
+/// Decodes a message and checks that it round-trips. Bytes are compared because a NaN is not equal to itself.
 pub(crate) fn decoded<M: Message + Default>(input: &[u8]) -> Option<M> {
     let message = M::decode(input).ok()?;
     let bytes = message.encode_to_vec();
@@ -15,7 +14,7 @@ pub(crate) fn decoded<M: Message + Default>(input: &[u8]) -> Option<M> {
     Some(message)
 }
 
-/// What a message means, unless it is refused; then the error names a field of it.
+/// Returns the converted value, or checks that the error names the expected field.
 pub(crate) fn meant<T: Debug>(field: &str, result: Result<T, FieldError>) -> Option<T> {
     match result {
         Ok(value) => Some(value),
@@ -27,7 +26,7 @@ pub(crate) fn meant<T: Debug>(field: &str, result: Result<T, FieldError>) -> Opt
     }
 }
 
-/// Runs the property that the first byte stands for.
+/// Runs the property selected by the first byte.
 pub(crate) fn chosen(properties: &[fn(&[u8])], input: &[u8]) {
     if let Some((first, rest)) = input.split_first() {
         properties[usize::from(*first) % properties.len()](rest);

@@ -1,4 +1,4 @@
-//! Messages of `portcullis.v1`, and what they mean.
+//! Decoding and conversion of `portcullis.v1` messages.
 
 use portcullis_wire::json::to_json;
 use portcullis_wire::{
@@ -9,7 +9,7 @@ use portcullis_wire::{
 use crate::context;
 use crate::message::{chosen, decoded, meant};
 
-/// The first byte says what the others are.
+/// The first byte selects the message type of the remaining bytes.
 pub(crate) fn run(input: &[u8]) {
     chosen(&[filters, grant_filters, consistencies, options, times, durations, checks, grants], input);
 }
@@ -28,7 +28,7 @@ fn grant_filters(input: &[u8]) {
         subject: meaning.subject.as_ref().map(ToString::to_string).unwrap_or_default(),
         role: meaning.role.as_ref().map(ToString::to_string).unwrap_or_default(),
         scope: meaning.scope.as_ref().map(ToString::to_string).unwrap_or_default(),
-        // Labels select through the terms of a grant, by another way.
+        // Labels are matched separately, against a grant's constraints.
         session: given.session.clone(),
         tag: given.tag.clone(),
     };
@@ -82,7 +82,7 @@ fn durations(input: &[u8]) {
 
 fn checks(input: &[u8]) {
     let Some(given) = decoded::<v1::CheckRequest>(input) else { return };
-    // Only a time that is refused has no form in JSON.
+    // Only a timestamp that would be rejected has no JSON representation.
     assert!(
         to_json(&given).is_ok_and(|json| json.is_object())
             || meant("consistency.", freshness(given.consistency.as_ref())).is_none()
@@ -97,7 +97,7 @@ fn grants(input: &[u8]) {
     let times = [&given.start, &given.end, &given.granted_at, &given.ended_at];
     match to_json(&given) {
         Ok(json) => assert_eq!(json["id"], given.id),
-        // JSON has the times that a request may have, and a few more.
+        // JSON can represent every timestamp that a request may contain, and a few more.
         Err(_) => assert!(times.into_iter().flatten().any(|time| timestamp("grant", time).is_err())),
     }
 }

@@ -1,4 +1,4 @@
-//! Relationships as text, with what they hold under.
+//! The text form of relationships, with caveats and expirations.
 
 use portcullis_model::{Relationship, Tuple, TupleFilter};
 
@@ -19,7 +19,7 @@ pub(crate) fn run(input: &[u8]) {
     }
 }
 
-/// The text of a relationship is that of a filter which selects it.
+/// Checks that a relationship's text is also a filter that matches it.
 fn selected(relationship: &Relationship) {
     let filter: TupleFilter = relationship.to_string().parse().expect("a relationship is a filter");
     assert!(filter.matches(relationship), "`{filter}` does not select `{relationship}`");

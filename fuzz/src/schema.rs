@@ -1,4 +1,4 @@
-//! The text of schemas.
+//! Schema text.
 
 use portcullis_schema::{Problems, Schema, compile, diff, limit, lint, print};
 
@@ -13,10 +13,10 @@ pub(crate) fn run(input: &[u8]) {
 fn sound(schema: &Schema) {
     assert!(diff(schema, schema).is_empty(), "a schema differs from itself");
     for warning in lint(schema) {
-        assert!(schema.definition(&warning.object_type).is_some(), "a warning of a definition that there is none of");
+        assert!(schema.definition(&warning.object_type).is_some(), "a warning refers to an unknown definition");
     }
     let printed = print(schema);
-    // Partials are printed where they are spread, so this may be much longer than what was written.
+    // Partials are expanded when printed, so the output may be much longer than the input.
     if printed.len() > limit::TEXT_BYTES_MAX {
         return;
     }

@@ -1,4 +1,4 @@
-//! Tokens of freshness.
+//! Consistency tokens.
 
 use portcullis_model::{GroupId, Revision, Token};
 
@@ -8,7 +8,7 @@ pub(crate) fn run(input: &[u8]) {
     {
         assert!(token.to_string().eq_ignore_ascii_case(text), "{token} was read from {text}");
     }
-    // Whatever is handed out is understood.
+    // Every issued token must parse.
     if let Some((group, rest)) = input.split_first_chunk()
         && let Some(revision) = rest.first_chunk()
     {

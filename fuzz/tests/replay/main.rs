@@ -1,7 +1,7 @@
-//! Replays the corpus of every target, and changes it by a seed.
+//! Replays each target's corpus and seeded mutations of it.
 //!
-//! A run that fails prints the seed of the change that it was, and leaves the input in a file beside the temporary ones of
-//! the system. `PORTCULLIS_FUZZ_SEED` and `PORTCULLIS_FUZZ_MUTATIONS` say where to begin and how far to go.
+//! A failing run prints the mutation's seed and saves the input in the system's temporary directory.
+//! `PORTCULLIS_FUZZ_SEED` sets the first seed and `PORTCULLIS_FUZZ_MUTATIONS` the number of mutations.
 
 mod mutate;
 
@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 
 use portcullis_fuzz::TARGETS;
 
-/// Changes of each corpus unless asked for otherwise.
+/// The default number of mutations per corpus.
 const MUTATIONS: u64 = 3_000;
 
-/// A test for each target.
+/// Defines a test for each target.
 macro_rules! targets {
     ($($name:ident),* $(,)?) => {
         $(#[test] fn $name() { replay(stringify!($name)); })*
@@ -39,7 +39,7 @@ fn replay(target: &str) {
     }
 }
 
-/// Runs a target; a failure says what it was for.
+/// Runs a target, and reports the input and its origin on failure.
 fn held(target: &str, origin: &str, input: &[u8]) {
     if let Err(panic) = catch_unwind(AssertUnwindSafe(|| portcullis_fuzz::run(target, input))) {
         let find = std::env::temp_dir().join(format!("portcullis-fuzz-{target}"));
@@ -49,7 +49,7 @@ fn held(target: &str, origin: &str, input: &[u8]) {
     }
 }
 
-/// The files of a target, in the order of their names.
+/// Returns a target's corpus files, sorted by name.
 fn corpus(target: &str) -> Vec<(PathBuf, Vec<u8>)> {
     let mut paths: Vec<PathBuf> = names(&folder("corpus").join(target)).map(|(path, _)| path).collect();
     paths.sort();
@@ -61,7 +61,7 @@ fn folder(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(name)
 }
 
-/// What is in a folder, with the names as far as their extension.
+/// Returns the entries of a directory with their file stems.
 fn names(folder: &Path) -> impl Iterator<Item = (PathBuf, String)> {
     let entries = fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     entries.map(|entry| {
@@ -76,7 +76,7 @@ fn number(variable: &str, otherwise: u64) -> u64 {
 }
 
 #[test]
-fn every_target_is_replayed_and_guided_by_coverage() {
+fn every_target_has_a_replay_test_a_corpus_and_a_coverage_harness() {
     let expected: BTreeSet<String> = TARGETS.iter().map(|target| target.name.to_owned()).collect();
     assert_eq!(TESTED.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>(), expected);
     for place in ["corpus", "coverage/fuzz_targets"] {

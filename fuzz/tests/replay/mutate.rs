@@ -1,12 +1,12 @@
-//! Changes of inputs that lead somewhere more often than chance would.
+//! Input mutations that reach deeper code paths more often than random bytes do.
 
-/// Longest input, in bytes. More bytes find nothing that fewer do not, and take longer.
+/// The maximum input length in bytes. Longer inputs are slower and find nothing new.
 const INPUT_BYTES_MAX: usize = 4_096;
-/// Most changes of one input.
+/// The maximum number of mutations per input.
 const CHANGES_MAX: usize = 5;
-/// Most times that a piece is repeated.
+/// The maximum number of times that a slice is repeated.
 const REPEATS_MAX: usize = 300;
-/// Pieces that mean something in one input or another.
+/// A dictionary of tokens that are meaningful in some input format.
 const PIECES: &[&[u8]] = &[
     b"(",
     b")",
@@ -77,7 +77,7 @@ const PIECES: &[&[u8]] = &[
     b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01",
 ];
 
-/// One of the inputs, changed. The same seed makes the same of the same inputs.
+/// Returns a mutation of one of the inputs. The result is determined by the inputs and the seed.
 pub(crate) fn mutated(inputs: &[Vec<u8>], seed: u64) -> Vec<u8> {
     let mut dice = Dice(seed);
     let mut input = dice.one(inputs).clone();
@@ -92,38 +92,38 @@ pub(crate) fn mutated(inputs: &[Vec<u8>], seed: u64) -> Vec<u8> {
 fn change(input: &mut Vec<u8>, other: &[u8], dice: &mut Dice) {
     let place = dice.piece(input.len());
     match dice.below(9) {
-        // A bit is flipped.
+        // Flip a bit.
         0 => {
             if let Some(byte) = input.get_mut(place.start) {
                 *byte ^= 1 << dice.below(8);
             }
         }
-        // A byte becomes another.
+        // Replace a byte.
         1 => {
             if let Some(byte) = input.get_mut(place.start) {
                 *byte = dice.byte();
             }
         }
-        // A piece is cut out.
+        // Delete a slice.
         2 => drop(input.drain(place)),
-        // Something that means something comes in, or takes a place.
+        // Insert a dictionary token, or replace a slice with one.
         3 => drop(input.splice(place.start..place.start, dice.one(PIECES).iter().copied())),
         4 => drop(input.splice(place, dice.one(PIECES).iter().copied())),
-        // A piece of another input comes in.
+        // Insert a slice of another input.
         5 => drop(input.splice(place.start..place.start, other[dice.piece(other.len())].iter().copied())),
-        // The beginning of one and the end of another.
+        // Join the start of this input to the end of another.
         6 => {
             input.truncate(place.start);
             input.extend_from_slice(&other[dice.below(other.len() + 1)..]);
         }
-        // A piece is repeated.
+        // Repeat a slice.
         7 => {
             let most = if dice.below(4) == 0 { REPEATS_MAX } else { 4 };
             let times = 1 + dice.below(most);
             let piece = input[place.clone()].repeat(times);
             input.splice(place.end..place.end, piece);
         }
-        // A piece is written over by one of the same length, which keeps what counts lengths.
+        // Overwrite a slice with one of the same length, which keeps length prefixes valid.
         _ => {
             let from = dice.below(other.len() + 1);
             let length = place.len().min(other.len() - from);
@@ -132,7 +132,7 @@ fn change(input: &mut Vec<u8>, other: &[u8], dice: &mut Dice) {
     }
 }
 
-/// Numbers that look random, and are the same for the same seed.
+/// A seeded pseudorandom number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -156,7 +156,7 @@ impl Dice {
         &of[self.below(of.len())]
     }
 
-    /// A piece of so many bytes, more often a short one.
+    /// Returns a range within `length` bytes, biased toward short ones.
     fn piece(&mut self, length: usize) -> std::ops::Range<usize> {
         let start = self.below(length + 1);
         let most = if self.below(2) == 0 { 8.min(length - start) } else { length - start };
@@ -165,7 +165,7 @@ impl Dice {
 }
 
 #[test]
-fn a_seed_makes_the_same_change_again() {
+fn mutations_are_deterministic_for_a_seed() {
     let inputs = [b"document:plan#viewer@user:alice".to_vec(), b"group:eng#member@user:*".to_vec(), Vec::new()];
     let changed: Vec<Vec<u8>> = (0..200).map(|seed| mutated(&inputs, seed)).collect();
     assert_eq!(changed, (0..200).map(|seed| mutated(&inputs, seed)).collect::<Vec<_>>());
