@@ -1,8 +1,8 @@
 //! The API methods.
 //!
-//! Each method takes the request message and fills in the client's tenant if the message has none. Writes get an
-//! idempotency key if the caller gave none, so that they can be retried safely; the exceptions are documented on the
-//! methods. Futures are boxed so that they are compiled once here instead of in every calling crate.
+//! Each method takes the request message and fills in the client's tenant if the message has none. Most writes get an
+//! idempotency key if the caller gave none, so that they can be retried safely. Futures are boxed so that they are
+//! compiled once here instead of in every calling crate.
 
 use std::time::Duration;
 

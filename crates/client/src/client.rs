@@ -339,7 +339,7 @@ fn leader_beside(node: &Node, status: &Status) -> Option<String> {
     (leader != node.address).then(|| leader.to_owned())
 }
 
-/// Returns whether a retry, possibly on another node, may succeed. Writes are safe to retry because they carry an
+/// Returns whether a retry, possibly on another node, may succeed. A write is safe to retry if it carries an
 /// idempotency key.
 pub(crate) fn is_worth_another(status: &Status) -> bool {
     let may_pass =

@@ -1,9 +1,9 @@
 //! The Portcullis client library, with failover, safe retries and a bound on decision age.
 //!
 //! A [`Client`] knows several nodes and calls the one with the lowest latency. When a node is unavailable, the client
-//! retries on another node with jittered backoff until the call's deadline. Writes carry an idempotency key so that a
-//! retry is not applied twice; methods without one document how they behave on retry. A decision that arrives more than
-//! `max_decision_age` after its request was sent is discarded.
+//! retries on another node with jittered backoff until the call's deadline. Most writes carry an idempotency key so
+//! that a retry is not applied twice; those that return a new secret or rotate a key do not, and document how they
+//! behave on retry. A decision that arrives more than `max_decision_age` after its request was sent is discarded.
 
 mod age;
 mod calls;
