@@ -1,7 +1,7 @@
-//! What it costs a node to let in a caller, once it is known what that presents: its rights are part of the state. Prints the median of
-//! many rounds, and the quickest.
+//! Measures the cost of authorizing an authenticated caller against the rights in the state. Prints the median and
+//! fastest rounds.
 //!
-//! `cargo bench -p portcullis-node`. The node is a cluster of its own, in this process.
+//! Run with `cargo bench -p portcullis-node`. The node is an in-process, single-node cluster.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use portcullis_model::{Actor, BuiltInRole, Context, KeyId, NodeId, Object, Right
 use portcullis_node::{Action, Claim, ClockSync, Config, Databases, Draft, Node, Request, Seams};
 use tokio::time::Instant;
 
-/// Rounds of which the median is taken.
+/// Number of measured rounds.
 const ROUNDS: usize = 51;
-/// How often a caller is let in, in one round.
+/// Authorizations per round.
 const COUNT: u32 = 10_000;
-/// How long the node may take for what comes before.
+/// Timeout for each call to the node.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The way to other nodes, of which there are none.
+/// A transport with no peers.
 struct Nobody;
 
 impl Transport for Nobody {
@@ -52,7 +52,7 @@ impl Transport for Nobody {
 
 #[tokio::main]
 async fn main() {
-    // `cargo test --benches` only wants to know whether it runs.
+    // `cargo test --benches` only checks that the benchmark runs.
     let rounds = if std::env::args().any(|argument| argument == "--bench") { ROUNDS } else { 1 };
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start(config(folder.path().to_owned()), Seams::system(Arc::new(Nobody))).await.unwrap();
@@ -89,12 +89,12 @@ async fn main() {
             }
             times.push(started.elapsed() / COUNT);
         }
-        print(&format!("rights of {name}, known to the connection"), times);
+        print(&format!("rights of {name}, cached per connection"), times);
     }
     node.stop().await;
 }
 
-/// Grants a key whatever its holder may do.
+/// Grants an API key all rights of its holder.
 async fn key_of(node: &Node, holder: &Object) -> Claim {
     let (id, key) = (KeyId::from_bytes([7; KeyId::BYTES]), "api_key:measured".parse::<Object>().unwrap());
     let action = Action::CreateGrant {

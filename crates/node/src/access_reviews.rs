@@ -1,4 +1,4 @@
-//! Lists of access reviews, and of the grants that they are about.
+//! Reads of access reviews and the grants under review.
 
 use portcullis_model::{AccessReview, AccessReviewId, Grant, ReviewedGrant, Subject, TenantId};
 use portcullis_storage::state::Page;
@@ -9,7 +9,7 @@ use crate::node::Node;
 use crate::view::ViewError;
 
 impl Node {
-    /// An access review.
+    /// Returns an access review.
     pub fn access_review(
         &self,
         source: &Source,
@@ -19,7 +19,7 @@ impl Node {
         source.read(|past| past.access_review(tenant, id), |present| present.access_review(tenant, id))
     }
 
-    /// Access reviews of which `is_wanted` is true.
+    /// Lists the access reviews that match `is_wanted`.
     pub fn access_reviews(
         &self,
         source: &Source,
@@ -34,7 +34,7 @@ impl Node {
         )
     }
 
-    /// The grants that an access review is about, with what was said of them.
+    /// Lists the grants under an access review, with their review decisions.
     pub fn reviewed_grants(
         &self,
         source: &Source,
@@ -55,7 +55,7 @@ impl Node {
         Ok(Page { items: items.into_iter().map(with_grant).collect::<Result<_, ViewError>>()?, next })
     }
 
-    /// Says of access reviews whether somebody can decide on them now, and something is left to decide.
+    /// Returns a predicate that matches open reviews with undecided grants that `who` can currently decide.
     pub fn certifies(
         &self,
         tenant: &TenantId,

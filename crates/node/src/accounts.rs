@@ -1,7 +1,6 @@
-//! What tenants have asked of this node.
+//! Per-tenant usage counters of this node.
 //!
-//! Every check looks here, so that takes no lock: the accounts are a map that never changes, and is replaced when a tenant
-//! comes for the first time.
+//! Every check reads them, so reads are lock-free: the map is immutable and is replaced on a tenant's first request.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +16,7 @@ use crate::bucket::Bucket;
 
 type Map = imbl::GenericHashMap<TenantId, Arc<Account>, FixedState, DefaultSharedPtr>;
 
-/// What a tenant has asked of this node since it started, and what it has here now.
+/// A tenant's request counts since this node started, and its current number of watchers.
 #[derive(Debug, Default)]
 pub(crate) struct Account {
     pub(crate) checks: Meter,
@@ -25,7 +24,7 @@ pub(crate) struct Account {
     pub(crate) watchers: AtomicU64,
 }
 
-/// Something that is counted, and may have a rate.
+/// A counter with an optional rate limit.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     count: AtomicU64,
@@ -42,7 +41,7 @@ impl Meter {
     }
 }
 
-/// The accounts of all tenants that have come.
+/// The accounts of all tenants that have sent requests.
 pub(crate) struct Accounts {
     started: Instant,
     by_tenant: ArcSwap<Map>,
@@ -53,24 +52,25 @@ impl Accounts {
         Self { started: Instant::now(), by_tenant: ArcSwap::default() }
     }
 
-    /// The time by which buckets are filled.
+    /// Returns the time used to refill token buckets.
     pub(crate) fn now(&self) -> Duration {
         self.started.elapsed()
     }
 
-    /// Looks at the account of a tenant, if it has come.
+    /// Calls `at` with the tenant's account, if it has one.
     pub(crate) fn look<T>(&self, tenant: &TenantId, at: impl FnOnce(&Account) -> T) -> Option<T> {
         self.by_tenant.load().get(tenant).map(|account| at(account))
     }
 
-    /// The account of a tenant. To be asked for tenants that exist only, or anybody could fill the memory with names.
+    /// Returns or creates a tenant's account. Call this only for existing tenants, or callers could exhaust memory with
+    /// made-up names.
     pub(crate) fn open(&self, tenant: &TenantId) -> Arc<Account> {
         if let Some(account) = self.by_tenant.load().get(tenant) {
             return Arc::clone(account);
         }
         let new = Arc::new(Account::default());
         self.by_tenant.rcu(|accounts| {
-            // Somebody else may have been faster.
+            // Another thread may have inserted it first.
             let mut accounts = Map::clone(accounts);
             accounts.entry(tenant.clone()).or_insert_with(|| Arc::clone(&new));
             accounts
@@ -78,7 +78,7 @@ impl Accounts {
         self.by_tenant.load().get(tenant).map_or(new, Arc::clone)
     }
 
-    /// Closes the accounts of tenants that are gone.
+    /// Removes the accounts of deleted tenants.
     pub(crate) fn close(&self, is_gone: impl Fn(&TenantId) -> bool) {
         let gone: Vec<TenantId> = self.by_tenant.load().keys().filter(|tenant| is_gone(tenant)).cloned().collect();
         if !gone.is_empty() {
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_comes_first_nothing_is_lost() {
+    fn concurrent_opens_lose_no_counts() {
         let accounts = Accounts::new();
         let tenants: Vec<TenantId> = (0..50).map(|nth| format!("t{nth}").parse().unwrap()).collect();
         std::thread::scope(|scope| {

@@ -13,9 +13,9 @@ use crate::node::Node;
 /// The process that answers at an address under this node's id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Occupant {
-    /// This one.
+    /// This process.
     ThisProcess,
-    /// Another one, so one of the two runs on a copy of the data folder.
+    /// Another process, so one of the two runs on a copy of the data folder.
     OtherProcess,
     /// Nothing answers, or a different node does.
     Nobody,

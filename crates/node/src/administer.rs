@@ -1,4 +1,4 @@
-//! Changes of the cluster.
+//! Cluster initialisation and membership changes.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -23,46 +23,46 @@ use crate::write::WriteError;
 /// How long a change waits before it looks for a leader again.
 pub(crate) const LEADER_PAUSE: Duration = Duration::from_millis(50);
 
-/// How long a node that is let in waits for another change of the membership to be done.
+/// How long a join waits for another membership change to finish.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Why the cluster was not changed, or may not have been.
+/// Why a cluster change failed or has an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdministerError {
     /// There is no cluster yet. A retry is safe, and helps once there is one.
     #[error("this node belongs to no cluster yet: run `cluster init` on the first node")]
     NotInitialised,
-    /// It was initialised before.
-    #[error("the cluster is initialised already")]
+    /// The cluster is already initialised.
+    #[error("the cluster is already initialised")]
     Initialised,
-    /// The change makes no sense now.
+    /// The change is invalid in the current state.
     #[error("{0}")]
     Refused(String),
     /// No leader was found in time.
-    #[error("no leader was found in time: the cluster has lost its majority, or is electing")]
+    #[error("no leader was found before the deadline: the cluster has lost its majority or is electing a leader")]
     NoLeader,
     /// There is no leader because this node belongs to no cluster.
     #[error("{}", WriteError::NoCluster)]
     NoCluster,
-    /// It may or may not have been done.
+    /// The change may or may not have been applied.
     #[error("the outcome is unknown: see `cluster status`; {0}")]
     Unknown(String),
 }
 
-/// A node that asks to be let in.
+/// A node that requests to join the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Newcomer {
     /// Its id, never used before.
     pub id: NodeId,
-    /// Where its listeners for other nodes and for clients are reached.
+    /// Its peer and client addresses.
     pub addresses: (String, String),
     /// Its region.
     pub region: Option<Region>,
-    /// The newest version of commands that it carries out.
+    /// The newest command version that it supports.
     pub command_version: u32,
-    /// What it asks again under.
+    /// The idempotency key for retries.
     pub key: Option<IdempotencyKey>,
-    /// What lets it in, where nodes prove who they are.
+    /// The join token proof, if nodes authenticate each other.
     pub admission: Option<AdmitByToken>,
 }
 
@@ -72,8 +72,8 @@ impl Node {
         self.must_join.store(true, Ordering::Release);
     }
 
-    /// Makes a cluster of this node alone: of a certain identity, whose nodes prove who they are, if it is `founded` so; and
-    /// makes `admin` its administrator. One that has no administrator yet may be given one by the same call later.
+    /// Creates a single-node cluster with `admin` as its administrator. `founded` supplies the cluster id and the CA
+    /// that authenticates nodes. Calling this again adds the administrator if the cluster has none.
     pub async fn initialise(
         &self,
         founded: Option<(ClusterId, Authority)>,
@@ -81,7 +81,7 @@ impl Node {
         deadline: Instant,
     ) -> Result<ClusterId, AdministerError> {
         let (identity, authority) = founded.unzip();
-        // A node that died between these steps goes on where it stopped.
+        // A node that crashed between these steps resumes where it stopped.
         let cluster = if let Some(cluster) = self.cluster() {
             cluster
         } else if self.must_join.load(Ordering::Acquire) {
@@ -105,7 +105,7 @@ impl Node {
         }
         let initialised = match self.write(self.own_draft(Action::Initialise(cluster, self.id())), deadline).await {
             Ok(_) => {
-                // Nobody else has to be able to follow yet.
+                // There are no other members whose versions need checking.
                 self.raise_version(std::iter::empty()).await;
                 Ok(cluster)
             }
@@ -124,7 +124,7 @@ impl Node {
         }
     }
 
-    /// Whether somebody administers the cluster.
+    /// Returns whether the cluster has an administrator.
     async fn is_administered(&self, deadline: Instant) -> Result<bool, AdministerError> {
         let unknown = |error: ViewError| AdministerError::Unknown(error.to_string());
         let source = self.source(Freshness::Linearizable, deadline).await.map_err(unknown)?;
@@ -137,7 +137,7 @@ impl Node {
         Ok(!grants.found.items.is_empty())
     }
 
-    /// Has the cluster trust its first authority, unless it does.
+    /// Installs the cluster's first CA, unless it already has one.
     async fn install_first(&self, authority: Authority, deadline: Instant) -> Result<(), AdministerError> {
         let trust = self.trust(deadline).await.map_err(|error| AdministerError::Unknown(error.to_string()))?;
         if !trust.authorities.is_empty() {
@@ -147,20 +147,20 @@ impl Node {
         self.write(draft, deadline).await.map(|_| ()).map_err(not_written)
     }
 
-    /// Who signs certificates of nodes, and who may become one: as fresh as can be.
+    /// Returns the trusted CAs and join tokens, using a linearizable read.
     pub async fn trust(&self, deadline: Instant) -> Result<Trust, ViewError> {
         self.prove_fresh(deadline).await?;
         self.trust_here()
     }
 
-    /// The same as this node knows it.
+    /// Like [`Node::trust`], but reads the local state.
     pub fn trust_here(&self) -> Result<Trust, ViewError> {
         self.reader.trust().map_err(|error| ViewError::failed(&error))
     }
 
-    /// Lets a node in that asks for it, as a learner, and returns the cluster that it now belongs to. With a key it may ask again.
+    /// Adds a joining node as a learner and returns the cluster id. Retries are safe with an idempotency key.
     pub async fn join(&self, newcomer: Newcomer, deadline: Instant) -> Result<ClusterId, AdministerError> {
-        // The state and not the node's own file: the first node has that before the cluster can let anybody in.
+        // Read the id from the state: the first node has it in its own file before the cluster can accept joins.
         let cluster = self.reader.cluster().map_err(|error| AdministerError::Unknown(error.to_string()))?;
         let cluster = cluster.ok_or(AdministerError::NotInitialised)?;
         let Newcomer { id, addresses: (peer, client), region, command_version, key, admission } = newcomer;
@@ -175,7 +175,7 @@ impl Node {
         Ok(cluster)
     }
 
-    /// Adds a node as a learner before it asks.
+    /// Adds a node as a learner without a join request from it.
     pub async fn add_node(
         &self,
         id: NodeId,
@@ -186,12 +186,12 @@ impl Node {
         self.administer(Change::AddNode { id, peer, client, region }, deadline).await.map(|_| ())
     }
 
-    /// Lets a learner vote.
+    /// Promotes a learner to voter.
     pub async fn promote(&self, id: NodeId, deadline: Instant) -> Result<(), AdministerError> {
         self.administer(Change::Promote { id }, deadline).await.map(|_| ())
     }
 
-    /// Removes a node for good.
+    /// Removes a node permanently.
     pub async fn remove(&self, id: NodeId, deadline: Instant) -> Result<(), AdministerError> {
         self.administer(Change::Remove { id }, deadline).await.map(|_| ())
     }
@@ -213,7 +213,7 @@ impl Node {
                 Answer::Administered(leader) => return Ok(leader),
                 Answer::Failed(why) => return Err(AdministerError::Refused(why)),
                 Answer::ClockDeviates(by_ms) => {
-                    return Err(AdministerError::Refused(format!("the clock of the leader is {by_ms} ms wrong")));
+                    return Err(AdministerError::Refused(format!("the leader's clock is off by {by_ms} ms")));
                 }
                 Answer::Unknown
                 | Answer::Wrote(_)
@@ -227,7 +227,7 @@ impl Node {
                 | Answer::StateHash(_)
                 | Answer::Replication(_)
                 | Answer::TooManyPending(_) => {
-                    return Err(AdministerError::Unknown("the leader changed meanwhile".to_owned()));
+                    return Err(AdministerError::Unknown("the leader changed during the request".to_owned()));
                 }
                 Answer::NotLeader if Instant::now() >= deadline => {
                     return Err(self.cluster().map_or(AdministerError::NoCluster, |_| AdministerError::NoLeader));
@@ -280,8 +280,8 @@ impl Node {
         draft
     }
 
-    /// The id is taken before the node becomes a member, so that no second node can come under it. Whoever asks again under the
-    /// same key is the same.
+    /// Reserves the id before adding the member, so that no second node can use it. A retry with the same idempotency
+    /// key is treated as the same node.
     async fn join_as_leader(&self, id: NodeId, peer: Peer, version: u32, draft: Draft) -> Answer {
         if let Err(why) = self.check_version(id, version) {
             return Answer::Failed(why);
@@ -304,7 +304,7 @@ impl Node {
             },
             other => return other,
         }
-        // A request that comes again is told what was so when it first came: the node may have been removed since.
+        // A retry gets the original outcome, but the node may have been removed since.
         if let Some(failed) = self.refuse_retired(id) {
             return failed;
         }
@@ -312,7 +312,7 @@ impl Node {
         let added = self.add_admitted(id, peer).await;
         self.points.wait(Point::MembershipAdded).await;
         match added {
-            // Somebody has added it before it asked.
+            // The node was added before it requested to join.
             Err(MembershipError::Member(_)) => self.administered(Ok(())),
             done => self.administered(done),
         }
@@ -321,13 +321,13 @@ impl Node {
     fn refuse_retired(&self, id: NodeId) -> Option<Answer> {
         match self.reader.is_retired(id) {
             Ok(false) => None,
-            Ok(true) => Some(Answer::Failed(format!("node id {id} was used before and is retired: take a new one"))),
+            Ok(true) => Some(Answer::Failed(format!("node id {id} is retired and cannot be reused: choose a new id"))),
             Err(error) => Some(Answer::Failed(error.to_string())),
         }
     }
 
-    /// Nodes that are started together ask together, and only one change can be under way. The id of this one is taken
-    /// already, so it cannot ask again: it waits here.
+    /// Nodes that start together join concurrently, but only one membership change can be in progress. This node's id
+    /// is already reserved, so it cannot repeat the request and waits here instead.
     async fn add_admitted(&self, id: NodeId, peer: Peer) -> Result<(), MembershipError> {
         let deadline = Instant::now() + CHANGE_TIMEOUT;
         loop {
@@ -340,7 +340,7 @@ impl Node {
         }
     }
 
-    /// The id is used up before the node goes, so that it can never come back under it.
+    /// Retires the id before removing the member, so that the node can never rejoin with it.
     async fn remove_as_leader(&self, id: NodeId) -> Answer {
         if !self.group.status().nodes.iter().any(|node| node.id == id) {
             return Answer::Failed(MembershipError::NotMember(id).to_string());
@@ -352,7 +352,7 @@ impl Node {
             return self.make_way().await;
         }
         match self.write_as_leader(self.own_draft(Action::RetireNode(id)), None).await {
-            // A removal that died half-way has used the id up already.
+            // An interrupted removal may already have retired the id.
             Answer::Wrote(_) => {
                 self.points.wait(Point::MembershipRetired).await;
                 self.wait_for_lease_end(id).await;
@@ -372,7 +372,8 @@ impl Node {
         }
     }
 
-    /// Leaves the removal of this node to the next leader. Where there can be none, its id is not used up.
+    /// Transfers leadership so that the next leader removes this node. If there is no other voter, its id is not
+    /// retired.
     async fn make_way(&self) -> Answer {
         let status = self.group.status();
         if !status.leads {
@@ -385,8 +386,8 @@ impl Node {
         if matches!(handed, Answer::Administered(_)) { Answer::NotLeader } else { handed }
     }
 
-    /// A node that is no member cannot be asked to give back its lease, so it goes only once it has none (R10). Its id is
-    /// used up, so it gets no other.
+    /// Waits for the node's lease to end, because a non-member cannot be asked to release it (R10). Its id is retired,
+    /// so it gets no new lease.
     async fn wait_for_lease_end(&self, id: NodeId) {
         while self.group.status().leads && self.group.may_hold_lease(id) {
             tokio::time::sleep(LEADER_PAUSE).await;
@@ -402,7 +403,7 @@ impl Node {
         }
     }
 
-    /// A write that the node itself makes, in the tenant `system`.
+    /// Builds an internal write by this node in the `system` tenant.
     pub(crate) fn own_draft(&self, action: Action) -> Draft {
         let caller: Subject = format!("node:{}", self.id()).parse().expect("INVARIANT: a node id is a subject");
         Draft {
@@ -417,7 +418,7 @@ impl Node {
     }
 }
 
-/// What makes somebody an administrator of the cluster.
+/// Returns the action that makes `admin` a cluster administrator.
 pub(crate) fn administrator(admin: Object) -> Action {
     Action::CreateGrant {
         id: None,

@@ -1,4 +1,4 @@
-//! Decisions.
+//! Permission checks.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -17,160 +17,161 @@ use crate::over::over;
 use crate::quota::Load;
 use crate::view::{Freshness, Served};
 
-/// How many tuples a check visits at the most where short ones are made: a fraction of a millisecond.
+/// The maximum number of tuples that an inline check visits, which takes a fraction of a millisecond.
 const SHORT_VISITED_MAX: u64 = 2_000;
 
 thread_local! {
-    /// A check runs to its end on one thread, and the next one there uses the same memory.
+    /// Scratch memory that checks on this thread reuse. A check runs to completion on one thread.
     static SCRATCH: RefCell<Scratch> = RefCell::default();
 }
 
-/// May `subject` do `permission` with `resource`?
+/// A check request: does `subject` have `permission` on `resource`?
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
-    /// Who.
+    /// The subject.
     pub subject: Subject,
-    /// What.
+    /// The permission.
     pub permission: PermissionName,
-    /// With what.
+    /// The resource.
     pub resource: Object,
-    /// What is known for the caveats on the way.
+    /// Values for caveat parameters.
     pub context: Context,
 }
 
-/// What was decided.
+/// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// The subject may.
+    /// The subject has the permission.
     Allow,
-    /// The subject may not.
+    /// The subject does not have the permission.
     Deny,
-    /// It depends on these parameters, which the question did not give.
+    /// The result depends on these parameters, which the request did not supply.
     Conditional(BTreeSet<Arc<str>>),
 }
 
-/// A decision, and what it cost.
+/// A decision and its evaluation details.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// The decision.
     pub decision: Decision,
-    /// The grant that an allow rests on, if the schema alone does not give it: one of them, where there are several. What else would
-    /// do is no part of the decision, which stands as long as any does.
+    /// One of the grants that support an allow, if the schema alone does not. The choice is not part of the decision,
+    /// which holds as long as any such grant does.
     pub grant: Option<GrantId>,
-    /// Whether a lock took away what would be allowed without it.
+    /// Whether a lock denied access that would otherwise be allowed.
     pub locked: bool,
-    /// Whether it is no only because what it depends on is not certain, and nothing more certain was waited for.
+    /// Whether this is a denial only because the result was uncertain and the check did not wait.
     pub in_doubt: bool,
     /// How many tuples were visited.
     pub visited: u64,
-    /// Whether something was looked at that ends by itself.
+    /// Whether the evaluation read data that expires.
     pub ends: bool,
 }
 
 impl Answer {
-    /// Whether it says more than no, so that it must not outlive what it rests on.
+    /// Returns whether this is not a denial, and so must be revalidated before it is sent.
     pub fn is_guarded(&self) -> bool {
         self.decision != Decision::Deny
     }
 }
 
-/// About whom and what is asked, and what is known for the caveats on the way.
+/// A subject and a resource, with caveat context.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pair {
-    /// Who.
+    /// The subject.
     pub subject: Subject,
-    /// With what.
+    /// The resource.
     pub resource: Object,
-    /// What is known.
+    /// Values for caveat parameters.
     pub context: Context,
 }
 
-/// What a subject may do.
+/// The permissions that a subject has on a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Permissions {
-    /// The permissions of the schema, and those that roles name, that the subject holds, in order.
+    /// The permissions held, from the schema and from roles, sorted.
     pub names: Vec<PermissionName>,
-    /// Those that depend on parameters, and on which, in order.
+    /// The conditional permissions with their missing parameters, sorted.
     pub conditional: Vec<(PermissionName, BTreeSet<Arc<str>>)>,
     /// Whether it holds every permission of the type.
     pub all: bool,
 }
 
-/// A decision and how it came about.
+/// A decision with its explanation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Why {
     /// The decision.
     pub answer: Answer,
-    /// The steps, in words.
+    /// The evaluation steps, as text.
     pub steps: Vec<String>,
     /// Whether steps were left out.
     pub truncated: bool,
 }
 
-/// Why there is no decision. It is never an allow.
+/// Why a check failed. An error is never an allow.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckError {
     /// The tenant does not exist.
-    #[error("tenant `{0}` does not exist: create it with `tenant create {0}`, or name another")]
+    #[error("tenant `{0}` does not exist: create it with `tenant create {0}`, or use another tenant")]
     TenantMissing(TenantId),
     /// A chain of groups or scopes is too long.
-    #[error("the check goes deeper than {most} steps: flatten the groups or the folders")]
+    #[error("the check exceeds the maximum depth of {most}: flatten the group or folder hierarchy")]
     DepthExceeded {
         /// The limit.
         most: u32,
     },
-    /// Too much has to be looked at.
-    #[error("the check visits more than {most} tuples: fewer groups or grants on the way would help")]
+    /// The check visits too many tuples.
+    #[error("the check visits more than {most} tuples: reduce the number of groups or grants involved")]
     VisitedExceeded {
         /// The limit.
         most: u64,
     },
-    /// The permissions of the schema lie too deep within each other.
-    #[error("the check follows more than {most} expressions within each other: simplify the permissions of the schema")]
+    /// The schema's permissions are nested too deeply.
+    #[error("the check evaluates more than {most} nested expressions: simplify the permissions in the schema")]
     NestingExceeded {
         /// The limit.
         most: u32,
     },
-    /// The schema knows no such permission, and no role names it.
+    /// The permission is neither in the schema nor named by a role.
     #[error("`{object_type}#{permission}` is neither in the schema nor named by a role: correct the name, or add it")]
     PermissionUnknown {
         /// The type of the resource.
         object_type: TypeName,
-        /// What was asked for.
+        /// The requested permission.
         permission: PermissionName,
     },
     /// The answer depends on its own negation.
-    #[error("the answer depends on a cycle through an exclusion: delete a relationship of the cycle")]
+    #[error("the check depends on a cycle through an exclusion: delete one of the relationships in the cycle")]
     ExclusionCycle,
-    /// A condition cannot be evaluated with what it was given.
+    /// A caveat cannot be evaluated with the given context.
     #[error("the caveat `{caveat}` cannot be evaluated: {problem}")]
     Caveat {
         /// Its name.
         caveat: CaveatName,
-        /// Why not, and what to do.
+        /// The cause and remedy.
         problem: String,
     },
-    /// The caller's deadline came first.
-    #[error("the deadline came before the decision")]
+    /// The caller's deadline expired.
+    #[error("the deadline expired before the check completed")]
     DeadlineExceeded,
-    /// The answer is changing at this very moment: a grant ends, and its end is not visible yet.
+    /// The decision is changing: a grant is expiring, and its expiry is not visible yet.
     #[error(
-        "the answer is changing right now, because a grant on which it depends is about to end, or the time is unconfirmed: ask again"
+        "the decision is changing because a grant that it depends on is about to expire, or the time is \
+         unconfirmed: retry the request"
     )]
     Undecided,
     /// This node cannot read its state.
-    #[error("this node cannot read its state: ask another node")]
+    #[error("this node cannot read its state: try another node")]
     Unreadable,
-    /// Something that a lookup found was taken away, or the lease ended, before it could be told.
+    /// Access found by a lookup was revoked, or the lease expired, before the result was sent.
     #[error(
-        "what was found was taken away, or the node's lease ended, before it was told: look up again, or go on from the last \
-         cursor with how things were at its revision"
+        "access was revoked or the node's read lease expired before the result was sent: repeat the lookup, \
+         or resume from the last cursor to read at its revision"
     )]
     Overtaken,
 }
 
 impl CheckError {
-    /// The reason as programs see it, documented in `docs/errors.md`.
+    /// Returns the machine-readable reason, documented in `docs/errors.md`.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::TenantMissing(_) => "TENANT_NOT_FOUND",
@@ -186,7 +187,7 @@ impl CheckError {
         }
     }
 
-    /// What callers are told when the rows of a tenant cannot be read.
+    /// Logs a storage error and returns the error that callers see.
     pub(crate) fn unreadable(error: &StoreError) -> Self {
         tracing::error!(error = error as &dyn std::error::Error, "the state cannot be read");
         Self::Unreadable
@@ -201,7 +202,7 @@ impl From<Error> for CheckError {
             Error::NestingExceeded { most } => Self::NestingExceeded { most },
             Error::PermissionUnknown { object_type, permission } => Self::PermissionUnknown { object_type, permission },
             Error::CaveatMissing { caveat } => {
-                Self::Caveat { caveat, problem: "the schema does not have it".to_owned() }
+                Self::Caveat { caveat, problem: "it is not defined in the schema".to_owned() }
             }
             Error::Caveat { caveat, source } => Self::Caveat { caveat, problem: source.to_string() },
             Error::ExclusionCycle => Self::ExclusionCycle,
@@ -211,7 +212,7 @@ impl From<Error> for CheckError {
 }
 
 impl Node {
-    /// Decides one question. One that turns out to take long is begun anew where it holds up nobody else.
+    /// Evaluates one check. An expensive check is restarted on the worker pool so that it does not delay others.
     pub async fn check(
         self: &Arc<Self>,
         freshness: Freshness,
@@ -225,7 +226,7 @@ impl Node {
                 let (node, of, question) = (Arc::clone(self), tenant.clone(), question.clone());
                 let whole =
                     async move { node.check_within(limit::VISITED_MAX, freshness, &of, &question, deadline).await };
-                // In a box, so that it takes no room in all others.
+                // Boxed so that it does not enlarge the future of every check.
                 Box::pin(self.lane.run(tenant, deadline, whole)).await?
             }
             answered => answered,
@@ -248,7 +249,7 @@ impl Node {
         self.decide(freshness, tenant, deadline, judge).await
     }
 
-    /// Decides many questions, all from one version.
+    /// Evaluates a batch of checks against one version of the state.
     pub async fn check_all(
         &self,
         freshness: Freshness,
@@ -270,7 +271,7 @@ impl Node {
         self.decide(freshness, tenant, deadline, judge).await
     }
 
-    /// Decides one question and says why.
+    /// Evaluates one check and explains the decision.
     pub async fn explain(
         &self,
         freshness: Freshness,
@@ -292,7 +293,7 @@ impl Node {
         self.decide(freshness, tenant, deadline, judge).await
     }
 
-    /// Lists what a subject may do with a resource. Undecided as soon as one of its answers is.
+    /// Lists a subject's permissions on a resource. The list is undecided if any permission is.
     pub async fn permissions(
         &self,
         freshness: Freshness,
@@ -309,8 +310,8 @@ impl Node {
         self.decide(freshness, tenant, deadline, judge).await
     }
 
-    /// Looks again, at the last moment, whether decisions that are no denials may leave: the lease must hold, and nothing that came meanwhile may
-    /// take any of them away.
+    /// Revalidates allows and conditional decisions just before they are sent: the lease must be valid, and no newer
+    /// entry may revoke any of them.
     pub fn still_allows(
         &self,
         served: &Served,
@@ -327,7 +328,7 @@ impl Node {
         })
     }
 
-    /// The same for a list of permissions.
+    /// Like [`Node::still_allows`], for a list of permissions.
     pub fn still_permits(
         &self,
         served: &Served,
@@ -350,7 +351,7 @@ impl Node {
         deadline: Instant,
     ) -> Result<Permissions, CheckError> {
         let (stored, doubts) = ground.tenant(tenant)?;
-        // A role that is about to be added may name permissions that none names yet.
+        // A pending role may introduce new permission names.
         if doubts.is_some_and(|doubts| doubts.is_whole() || doubts.touches_roles()) && !ground.fails_closed() {
             return Err(CheckError::Undecided);
         }

@@ -1,8 +1,8 @@
-//! Whether the copy of this node is that of the others.
+//! Detects divergence between this replica and the others.
 //!
-//! All nodes decide the same from the same log, so after the same entry their states are equal, and so are the change logs that these
-//! hold. Each node looks now and then whether that is so. One that differs from what most voters have answers no more. Where no majority
-//! agrees nobody can tell who is right, and all stop.
+//! Applying the log is deterministic, so all nodes have the same state, including the audit log, after the same entry.
+//! Each node periodically compares state hashes. A node that differs from the majority of voters stops serving. If no
+//! majority agrees, the correct state is unknown and all nodes stop.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -16,23 +16,23 @@ use portcullis_storage::state::Sum;
 use crate::internal::{Answer, Message};
 use crate::node::Node;
 
-/// How often a node compares.
+/// Interval between comparisons.
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
 
-/// What the copies of the voters say of this one.
+/// The result of comparing this replica with the voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
-    /// It is theirs, as far as they have told.
+    /// It matches the majority, or every voter that responded.
     Right,
-    /// Most of them have another.
+    /// The majority has a different hash.
     Wrong,
-    /// No majority can have the same.
+    /// No hash can have a majority.
     Split,
-    /// They differ, and too few have told.
+    /// Hashes differ, and too few voters responded.
     Open,
 }
 
-/// Compares now and then, until the node is dropped, or its copy found to be wrong.
+/// Compares periodically until the node is dropped or has diverged.
 pub(crate) async fn keep_comparing(node: Weak<Node>) {
     let mut looks = tokio::time::interval(COMPARE_EVERY);
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -46,7 +46,7 @@ pub(crate) async fn keep_comparing(node: Weak<Node>) {
     }
 }
 
-/// Why this node must not go on, if it must not.
+/// Returns the reason why this node must stop, if any.
 async fn compare(node: &Arc<Node>) -> Option<String> {
     let revision = node.visible();
     let own = node.state_hash(revision)?;
@@ -63,19 +63,21 @@ async fn compare(node: &Arc<Node>) -> Option<String> {
     let differs = format!("its state differs from that of node {} since revision {since}", other.id);
     match verdict {
         Verdict::Right | Verdict::Open => {
-            tracing::error!("{differs}, and too few voters have said what theirs is");
+            tracing::error!("{differs}, and too few voters have reported their state hash");
             None
         }
         Verdict::Wrong => Some(format!(
-            "{differs}, and most voters have another than this node: wipe the node's data folder and let it join again as a learner under a new node id"
+            "{differs}, and this node disagrees with the majority of voters: wipe the node's data folder and \
+             let it join again as a learner under a new node id"
         )),
         Verdict::Split => Some(format!(
-            "{differs}, and no majority of the voters agrees: nobody can tell who is right, so restore the cluster from a copy that is"
+            "{differs}, and no majority of the voters agrees: the correct state is unknown, so restore the \
+             cluster from a known good copy"
         )),
     }
 }
 
-/// The hash of a member's state at a revision; `None` if it does not say.
+/// Fetches a member's state hash at a revision; `None` if it is unavailable.
 async fn hash_of(node: &Arc<Node>, member: &NodeStatus, revision: Revision) -> Option<Sum> {
     if member.id == node.id() {
         return node.state_hash(revision);
@@ -88,7 +90,8 @@ async fn hash_of(node: &Arc<Node>, member: &NodeStatus, revision: Revision) -> O
     }
 }
 
-/// The first revision at which two states differ, as far back as both nodes know. They never agree again once they have differed.
+/// Bisects for the first revision at which two states differ, within the history that both nodes keep. Diverged states
+/// never converge.
 async fn first_difference(node: &Arc<Node>, member: &NodeStatus, upto: Revision) -> Revision {
     let (mut same, mut differs) = (0, upto.0);
     while same + 1 < differs {
@@ -103,7 +106,8 @@ async fn first_difference(node: &Arc<Node>, member: &NodeStatus, upto: Revision)
     Revision(differs)
 }
 
-/// What the hashes of all voters say of a copy, this node's among them if it votes. Whoever could not tell has none.
+/// Compares `own` with the hashes of all voters, including this node if it votes. `None` marks a voter that reported no
+/// hash.
 fn judge(own: Sum, voters: &[Option<Sum>]) -> Verdict {
     let majority = voters.len() / 2 + 1;
     let count = |hash: Option<Sum>| voters.iter().filter(|voter| **voter == hash).count();
@@ -126,13 +130,13 @@ fn judge(own: Sum, voters: &[Option<Sum>]) -> Verdict {
 mod tests {
     use super::*;
 
-    /// A hash for each letter, and none for a dash.
+    /// Maps each letter to a hash, and a dash to `None`.
     fn hash(letter: char) -> Option<Sum> {
         (letter != '-').then(|| Sum::of_row(letter.to_string().as_bytes(), b""))
     }
 
     #[test]
-    fn a_copy_is_judged_by_most_voters() {
+    fn the_majority_of_voters_decides_divergence() {
         for (own, voters, expected) in [
             ('a', "aaa", Verdict::Right),
             ('a', "a--", Verdict::Right),

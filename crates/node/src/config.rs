@@ -1,4 +1,4 @@
-//! How a node is run.
+//! Node configuration.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,12 +7,12 @@ use portcullis_consensus::Timing;
 use portcullis_model::{GroupId, NodeId, Region};
 use portcullis_storage::{OPENING_THREADS, log, state};
 
-/// How a node is run. Values are checked where they are read; here they are valid.
+/// A node's configuration. Values are validated when they are parsed.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// Its id, never used before by another node.
     pub id: NodeId,
-    /// The folder that holds everything it knows.
+    /// The folder for all its persistent data.
     pub data_dir: PathBuf,
     /// Its region.
     pub region: Option<Region>,
@@ -20,40 +20,40 @@ pub struct Config {
     pub peer: String,
     /// Where clients reach it, `host:port`.
     pub client: String,
-    /// The most that its wall clock may be wrong, in milliseconds.
+    /// The maximum wall clock error, in milliseconds.
     pub max_clock_error_ms: u64,
-    /// What follows when the machine says that nothing keeps its wall clock right.
+    /// What to do when the OS reports that the wall clock is unsynchronised.
     pub clock_sync: ClockSync,
-    /// How long the state can be read as it was. That of the leader counts.
+    /// How long history stays readable. The leader's value applies.
     pub history_retention: Duration,
-    /// Above which version it does not raise the cluster's while it leads.
+    /// The highest cluster version that this node activates as leader.
     pub active_version_max: Option<u32>,
-    /// How much of the disk is kept for what takes away, in bytes.
+    /// Disk space reserved for revocations and deletions, in bytes.
     pub disk_reserve_bytes: u64,
-    /// How much memory what checks read may take before an alarm is raised, in bytes.
+    /// The size of the in-memory index above which an alarm is raised, in bytes.
     pub memory_budget_bytes: u64,
-    /// How many watchers it may have at a time.
+    /// The maximum number of concurrent watchers.
     pub watchers_max: usize,
-    /// How long a watcher may leave an event untaken before it is disconnected.
+    /// How long a watcher may leave an event unread before it is disconnected.
     pub watcher_patience: Duration,
-    /// The times that its group lives by.
+    /// Raft timing parameters.
     pub timing: Timing,
-    /// How many entries lie between two snapshots, and how many are kept behind the last one.
+    /// The number of entries between snapshots, which is also the number retained before the last snapshot.
     pub snapshot_every: u64,
-    /// What its databases take.
+    /// Database resource settings.
     pub databases: Databases,
 }
 
-/// What the databases of a node take. A buffer is written before it is merged into tables.
+/// Resource settings of a node's databases. Writes go to a buffer before they are merged into tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Databases {
-    /// The buffer of the log, in bytes.
+    /// The write buffer size of the log, in bytes.
     pub log_buffer_bytes: usize,
-    /// The buffer of the state, in bytes.
+    /// The write buffer size of the state, in bytes.
     pub state_buffer_bytes: usize,
-    /// How much of the disk is set aside for a journal, in bytes; as much as for a buffer, at the most.
+    /// Disk space preallocated for a write-ahead log, in bytes; capped at the write buffer size.
     pub journal_bytes: u64,
-    /// How many threads open the tables of one of them.
+    /// The number of threads that open each database's tables.
     pub opening_threads: u16,
 }
 
@@ -69,14 +69,14 @@ impl Default for Databases {
     }
 }
 
-/// What follows when the machine says that nothing keeps its wall clock right, or that it may be more wrong than is assumed.
+/// What to do when the OS reports that the wall clock is unsynchronised or may exceed the assumed error.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClockSync {
-    /// Nothing: for nodes that share one clock.
+    /// Do nothing. For nodes that share one clock.
     Ignore,
-    /// An alarm.
+    /// Raise an alarm.
     #[default]
     Warn,
-    /// An alarm, and the node is not ready.
+    /// Raise an alarm and report the node as not ready.
     Require,
 }

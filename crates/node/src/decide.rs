@@ -1,8 +1,8 @@
-//! How a decision is made: from what, and when it may leave.
+//! The read path of a decision: which state it reads, and when it may be sent.
 //!
-//! A node with a lease decides from its own copy. Entries that are in its log and not visible yet put rows in doubt; an
-//! answer that does not depend on them is final at once, and any other waits until they are visible. Before an allow
-//! leaves, the lease and what came meanwhile are looked at again.
+//! A node with a lease evaluates against its own replica. Entries in its log that are not yet visible form the
+//! pending-write overlay. A decision that does not depend on them is final immediately; any other waits until they are
+//! visible. Before an allow is sent, it is revalidated against the lease and newer entries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,40 +20,40 @@ use crate::quota::OverQuota;
 use crate::turnstile::Crowded;
 use crate::view::{Freshness, Served, ServedBy, ViewError};
 
-/// How long an answer lies until it leaves, where it is not looked at again.
+/// How long a decision is delayed when fault injection disables revalidation.
 const LIES: Duration = Duration::from_millis(5);
 /// How soon a check that depends on the time is evaluated again, since a confirmation of the time publishes nothing.
 const TIME_RETRY: Duration = Duration::from_millis(100);
 
-/// Why there is no decision. It is never an allow. A retry, here or at another node, is safe.
+/// Why no decision was made. An error is never an allow. A retry on any node is safe.
 #[derive(Debug, thiserror::Error)]
 pub enum DecideError {
-    /// There is nothing to decide from.
+    /// No sufficiently fresh state is available.
     #[error(transparent)]
     View(#[from] ViewError),
-    /// The question has no answer.
+    /// The evaluation failed.
     #[error(transparent)]
     Check(#[from] CheckError),
-    /// The tenant asks for more than it may.
+    /// The tenant has exceeded a quota.
     #[error(transparent)]
     OverQuota(#[from] OverQuota),
-    /// The tenant asks for too much at a time.
+    /// The tenant has too many concurrent requests.
     #[error(transparent)]
     Crowded(#[from] Crowded),
 }
 
-/// What is decided from.
+/// The read context of a decision.
 pub(crate) struct Ground<'a> {
     state: &'a state::View,
-    /// What entries behind the state put in doubt, if that matters.
+    /// The pending-write overlay, if it applies.
     doubts: Option<Arc<Doubts>>,
-    /// Whether what is in doubt counts as no.
+    /// Whether an uncertain result is a denial.
     fail_closed: bool,
-    /// The time that counts, where that is not the present.
+    /// The evaluation time, for a historical read.
     then: Option<Clock>,
 }
 
-/// A decision, and whether it lets somebody do something.
+/// A decision, and whether it allows anything.
 pub(crate) struct Judged<T> {
     pub(crate) value: T,
     pub(crate) allows: bool,
@@ -64,8 +64,8 @@ impl<'a> Ground<'a> {
         Self { state, doubts: None, fail_closed, then: None }
     }
 
-    /// What was served for less than the newest state. What was in doubt at the time of a state of the past is no: nothing
-    /// will ever be more certain there.
+    /// Returns the context for a read that need not be linearizable. Historical reads fail closed, because waiting
+    /// cannot resolve their uncertainty.
     fn served(served: &'a Served) -> Self {
         Self { state: &served.view, doubts: None, fail_closed: served.then.is_some(), then: served.then }
     }
@@ -75,27 +75,27 @@ impl<'a> Ground<'a> {
         Self { state: &view.state, doubts, fail_closed, then: None }
     }
 
-    /// The time that counts.
+    /// Returns the evaluation time.
     pub(crate) fn now(&self, node: &Node) -> Clock {
         self.then.unwrap_or_else(|| node.wall())
     }
 
-    /// Before which time what a caller proved itself with counts no more.
+    /// Returns the subject's not-before time. Credentials issued earlier are invalid.
     pub(crate) fn not_before(&self, subject: &Object) -> Option<Timestamp> {
         self.state.resident.not_before(subject)
     }
 
-    /// Whether what is in doubt counts as no.
+    /// Returns whether an uncertain result is a denial.
     pub(crate) fn fails_closed(&self) -> bool {
         self.fail_closed
     }
 
-    /// Whether everything counts, so that waiting would bring no answer that is more certain.
+    /// Returns whether there is no pending-write overlay, so that waiting would not make the result more certain.
     pub(crate) fn is_certain(&self) -> bool {
         self.doubts.is_none()
     }
 
-    /// The tenant that is decided in, and what is in doubt in it.
+    /// Returns the tenant's data and its pending-write overlay.
     pub(crate) fn tenant<'s>(
         &'s self,
         tenant: &'s TenantId,
@@ -116,7 +116,7 @@ impl<'a> Ground<'a> {
 }
 
 impl Node {
-    /// Decides, as freshly as was asked for, and waits until `deadline` only where the answer itself is changing.
+    /// Evaluates `judge` at the requested freshness. Waits, until `deadline`, only if the decision itself is changing.
     pub(crate) async fn decide<T>(
         &self,
         freshness: Freshness,
@@ -151,7 +151,7 @@ impl Node {
                 Err(CheckError::Undecided) if self.faults.has(Fault::GrantEndsByLocalClock) => {
                     judge(&Ground::certain(&view.state, true))?
                 }
-                // Only time is in doubt: the end of a grant is about to become visible, or the time is unconfirmed.
+                // Only the time is uncertain: a grant's expiry is about to become visible, or the time is unconfirmed.
                 Err(CheckError::Undecided) => {
                     let until = deadline.min(Instant::now() + TIME_RETRY);
                     let next = self.group.wait_published(base + 1, until).await;
@@ -179,8 +179,8 @@ impl Node {
         }
     }
 
-    /// Looks once more before an allow leaves: the lease must still hold, and nothing that came meanwhile may take the
-    /// answer away. `None` to start again.
+    /// Revalidates an allow: the lease must still be valid, and no newer entry may revoke it. Returns `None` if the
+    /// read must restart.
     fn emitted<T>(
         &self,
         mut made: Made<T>,
@@ -199,8 +199,8 @@ impl Node {
         Some(made)
     }
 
-    /// Looks again whether allows in a tenant may leave. `holds` says whether they still hold on other ground. What was not
-    /// decided by the lease may always.
+    /// Returns whether allows in a tenant may still be sent. `holds` re-evaluates them in a newer read context.
+    /// Decisions that were not served under the lease always pass.
     pub(crate) fn may_leave(&self, served: &Served, tenant: &TenantId, holds: impl Fn(&Ground<'_>) -> bool) -> bool {
         let Some(mut counted) = served.counted.filter(|_| !self.faults.has(Fault::EmitTouched)) else { return true };
         loop {
@@ -213,7 +213,7 @@ impl Node {
     }
 }
 
-/// Something that was decided, and from what.
+/// A decision and the view that it was evaluated on.
 struct Made<T> {
     judged: Judged<T>,
     view: Arc<View>,

@@ -1,4 +1,4 @@
-//! Writes before the leader has stamped them.
+//! Write requests, before the leader stamps them.
 
 use std::collections::BTreeSet;
 
@@ -24,47 +24,47 @@ use sha2::{Digest, Sha256};
 
 use crate::turnstile::Turn;
 
-/// How many updates hold up others about as long as a write does that makes one.
+/// The number of updates that delay other writers about as much as one single-update write.
 const UPDATES_IN_PLACE: usize = 64;
 
-/// The digest of every alert. The key of one says all that makes it the same, and nodes may have counted differently.
+/// The digest of every alert. The idempotency key fully identifies an alert, and nodes may report different counts.
 pub(crate) const ALERT_DIGEST: [u8; 32] = [0; 32];
 
-/// A write as its caller asked for it.
+/// A write request as submitted by the caller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Draft {
-    /// The world.
+    /// The tenant.
     pub tenant: TenantId,
-    /// Who asks.
+    /// The caller.
     pub actor: Actor,
-    /// Why.
+    /// The caller's reason for the write.
     pub reason: Option<Reason>,
-    /// The caller's name for the write.
+    /// The key that makes retries safe.
     pub idempotency_key: Option<IdempotencyKey>,
-    /// What has to hold.
+    /// Conditions that must hold for the write to apply.
     pub preconditions: Vec<Precondition>,
-    /// When it is answered.
+    /// When the write is acknowledged.
     pub ack: Ack,
-    /// What to do.
+    /// The operation.
     pub action: Action,
 }
 
-/// What to do. It becomes a [`Command`] once the leader has added what is missing.
+/// The operation of a write. It becomes a [`Command`] once the leader has filled in the missing values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
-    /// Gives the cluster its identity, and lets in the node that does so.
+    /// Sets the cluster id and admits the first node.
     Initialise(ClusterId, NodeId),
-    /// Lets a node in.
+    /// Admits a node.
     AdmitNode(NodeId),
-    /// Uses up a node id.
+    /// Retires a node id permanently.
     RetireNode(NodeId),
     /// Raises the active version.
     RaiseVersion(u32),
-    /// Makes a tenant.
+    /// Creates a tenant.
     CreateTenant(TenantId),
     /// Deletes a tenant.
     DeleteTenant(TenantId),
-    /// Makes a role.
+    /// Creates a role.
     CreateRole {
         /// Its id.
         id: RoleId,
@@ -77,26 +77,26 @@ pub enum Action {
     UpdateRole {
         /// Its id.
         id: RoleId,
-        /// The permissions that it names from now on.
+        /// Its new permissions.
         permissions: BTreeSet<PermissionPattern>,
-        /// The roles that it inherits from now on.
+        /// Its new inherited roles.
         inherits: BTreeSet<RoleId>,
     },
     /// Deletes a role.
     DeleteRole(RoleId),
     /// Grants a role.
     CreateGrant {
-        /// Its id; `None` has the leader make one.
+        /// Its id; the leader generates one if `None`.
         id: Option<GrantId>,
-        /// Who.
+        /// The grantee.
         subject: Subject,
         /// The role.
         role: RoleId,
-        /// On what.
+        /// The object that the grant applies to.
         scope: Object,
-        /// From when.
+        /// The start time.
         start: Option<Timestamp>,
-        /// Until when.
+        /// The expiry.
         end: End,
     },
     /// Revokes grants.
@@ -109,64 +109,64 @@ pub enum Action {
     DeleteRelationships(RelationshipFilter),
     /// Changes how leases are granted.
     ConfigureLeases(ConfigureLeases),
-    /// Says that no lease is left of what was configured before.
+    /// Records that all leases of the previous configuration have ended.
     SettleLeases {
-        /// The entry that brought the configuration which was waited for.
+        /// The index of the entry that changed the configuration.
         changed_at: u64,
     },
-    /// Gives the tenant a schema.
+    /// Writes the tenant's schema.
     WriteSchema(String),
     /// Deletes relationships that match.
     DeleteTuples(DeleteTuples),
-    /// Does what another action does, and says something besides.
+    /// Wraps another action with metadata.
     Annotated(Context, Box<Action>),
-    /// Has another authority sign the certificates of nodes.
+    /// Installs a new CA for node certificates.
     InstallAuthority(Box<Authority>),
-    /// Has the signatures of an authority count no more.
+    /// Stops trusting a CA.
     DropAuthority(Fingerprint),
-    /// Makes a join token.
+    /// Creates a join token.
     CreateJoinToken(CreateJoinToken),
-    /// Has a join token let nobody in any more.
+    /// Revokes a join token.
     RevokeJoinToken(JoinTokenId),
-    /// Lets a node in by a token.
+    /// Admits a node with a join token.
     AdmitByToken(AdmitByToken),
-    /// Changes what a tenant may take.
+    /// Changes a tenant's quotas.
     ConfigureTenant(ConfigureTenant),
-    /// Has what a caller proved itself with before a time count no more.
+    /// Invalidates a caller's credentials issued before a given time.
     SetNotBefore(SetNotBefore),
-    /// Has a role asked for, agreed to, given, or given back.
+    /// Performs an elevation step, such as requesting, approving, granting or relinquishing a role.
     Elevate {
-        /// What to do.
+        /// The step.
         step: Box<Elevation>,
-        /// Whether what it makes has its id; otherwise the leader makes one.
+        /// Whether the created record already has an id; otherwise the leader generates one.
         is_named: bool,
     },
     /// Locks a subject or an object.
     CreateLock {
-        /// Its id; `None` has the leader make one.
+        /// Its id; the leader generates one if `None`.
         id: Option<LockId>,
-        /// Whom or what it is on.
+        /// The locked subject or object.
         target: LockTarget,
-        /// Until when.
+        /// The expiry.
         end: End,
     },
     /// Deletes a lock.
     DeleteLock(LockId),
-    /// Has somebody told over HTTP what changes.
+    /// Creates a webhook.
     CreateWebhook(Box<CreateWebhook>),
-    /// Has a webhook told of nothing more.
+    /// Deletes a webhook.
     DeleteWebhook(DeleteWebhook),
-    /// Has a webhook tell again what it has given up.
+    /// Redelivers a webhook's dead letters.
     RedeliverEvents(RedeliverEvents),
-    /// Has another key sign the heads of the change log.
+    /// Rotates the key that signs audit log heads.
     RotateSigningKey(RotateSigningKey),
-    /// Takes somebody out of what is kept of the past.
+    /// Erases a subject from the history.
     EraseSubject(EraseSubject),
-    /// Says that a rule has seen something.
+    /// Records an alert from a detection rule.
     RaiseAlert(Alert),
-    /// Keeps the head of another change log.
+    /// Records the head of another audit log.
     WitnessHead(WitnessHead),
-    /// Says how risky a subject is.
+    /// Sets a subject's risk score.
     SetRisk(SetRisk),
     /// Sets the regions in which the leader should be.
     SetLeaderPreference(SetLeaderPreference),
@@ -174,25 +174,25 @@ pub enum Action {
     ResetTime,
 }
 
-/// Whether an action adds to what is stored.
+/// Whether an action adds data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Adds {
-    /// It does nothing else: nobody is harmed where it is not visible yet.
+    /// It only adds, so delayed visibility is harmless.
     Only,
-    /// It does, and may take something away as well.
+    /// It adds, and may also revoke access.
     Also,
-    /// It does not, or has to be carried out however little room there is.
+    /// It does not add, or must be applied even when space is low.
     Not,
 }
 
 impl Draft {
-    /// The command, with everything that the leader decides.
+    /// Builds the command envelope with the values that the leader chooses.
     pub(crate) fn stamp(self, version: u32, clock: Clock, salt: [u8; 16], new_id: [u8; 16]) -> Envelope {
         let digest = self.digest();
         let idempotency = self.idempotency_key.map(|key| Idempotency { key, digest });
         let mut preconditions = self.preconditions;
         if self.ack == Ack::Quorum && version >= since::SCHEMAS {
-            // Whether an addition takes something away depends on the schema that it meets.
+            // Whether an addition revokes access depends on the schema at apply time.
             preconditions.push(Precondition::OnlyAdds);
         }
         Envelope {
@@ -208,7 +208,7 @@ impl Draft {
         }
     }
 
-    /// The version that the cluster has to have for it.
+    /// Returns the minimum cluster version that this write requires.
     pub(crate) fn since(&self) -> u32 {
         let is_qualified = |update: &Update| matches!(update, Update::CreateQualified(_) | Update::TouchQualified(_));
         let (of_metadata, action) = match &self.action {
@@ -258,12 +258,12 @@ impl Draft {
         of_action.max(of_metadata).max(of_preconditions).max(of_actor)
     }
 
-    /// What makes two requests the same: everything but the name of the call and who calls it, which are the key.
+    /// Hashes the request for idempotency. Excludes the idempotency key and the caller, which identify the record.
     fn digest(&self) -> [u8; 32] {
         if matches!(self.action, Action::RaiseAlert(_)) {
             return ALERT_DIGEST;
         }
-        // Where the rights of the caller, and what it holds, were looked at is no part of what it asks.
+        // The revisions at which the caller's rights and holdings were checked are not part of the request.
         let asked = |precondition: &&Precondition| {
             !matches!(precondition, Precondition::RightsSince(_) | Precondition::HoldingsSince(..))
         };
@@ -274,7 +274,7 @@ impl Draft {
 }
 
 impl Action {
-    /// Deletes every relationship that matches, or nothing, in the form that the oldest nodes can read.
+    /// Returns an all-or-nothing delete of the matching relationships, in the oldest encoding that can express it.
     pub fn delete(filter: TupleFilter) -> Self {
         match filter.simple() {
             Some(simple) => Self::DeleteRelationships(simple),
@@ -282,13 +282,13 @@ impl Action {
         }
     }
 
-    /// The same with something for those who watch.
+    /// Attaches metadata for watchers.
     #[must_use]
     pub fn annotated(self, metadata: Context) -> Self {
         if metadata.is_empty() { self } else { Self::Annotated(metadata, Box::new(self)) }
     }
 
-    /// Whether a grant may come of it that was not there.
+    /// Returns whether the action may create a grant.
     pub(crate) fn may_grant(&self) -> bool {
         match self {
             Self::CreateGrant { .. } => true,
@@ -299,14 +299,14 @@ impl Action {
         }
     }
 
-    /// Whether it adds to what is stored.
+    /// Returns whether the action adds data.
     pub(crate) fn adds(&self) -> Adds {
         match self {
             Self::CreateTenant(_) | Self::CreateRole { .. } | Self::CreateGrant { .. } | Self::CreateWebhook(_) => {
                 Adds::Only
             }
             Self::WriteRelationships(updates) => {
-                // What is touched may have held under less.
+                // A touch may add a caveat or expiry to an existing relationship.
                 let may_remove = |update: &Update| matches!(update, Update::Delete(_) | Update::TouchQualified(_));
                 let is_removal = |update: &Update| matches!(update, Update::Delete(_));
                 match (updates.iter().any(may_remove), updates.iter().all(is_removal)) {
@@ -316,10 +316,10 @@ impl Action {
                 }
             }
             Self::Elevate { step, .. } => elevates(step),
-            // A schema may be written that allows less, or more, and so may a condition.
+            // A schema or risk score change may allow either less or more.
             Self::WriteSchema(_) | Self::SetRisk(_) => Adds::Also,
             Self::Annotated(_, action) => action.adds(),
-            // A role may be updated to hold less.
+            // A role update may remove permissions.
             Self::UpdateRole { .. }
             | Self::Initialise(..)
             | Self::AdmitNode(_)
@@ -353,8 +353,8 @@ impl Action {
         }
     }
 
-    /// How it waits for its turn at the leader: a write of many relationships holds up others for longer, and what takes away
-    /// goes first.
+    /// Returns the write's weight and priority in the leader's fair queue: large writes weigh more, and revocations go
+    /// first.
     pub(crate) fn turn(&self) -> Turn {
         match self {
             Self::Annotated(_, action) => action.turn(),
@@ -429,7 +429,7 @@ impl Action {
     }
 }
 
-/// Whether a step of elevation adds to what is stored.
+/// Returns whether an elevation step adds data.
 fn elevates(step: &Elevation) -> Adds {
     match step {
         Elevation::Grant(_)
@@ -455,7 +455,7 @@ fn elevates(step: &Elevation) -> Adds {
     }
 }
 
-/// The id of a grant, a request or an access review from random bytes: a letter, `-` and 32 hexadecimal digits.
+/// Builds a grant, request or access review id from random bytes: a letter, `-` and 32 hexadecimal digits.
 fn made_id(letter: char, random: [u8; 16]) -> GrantId {
     let id = format!("{letter}-{:032x}", u128::from_be_bytes(random));
     GrantId::new(&id).expect("INVARIANT: the id matches the grammar")

@@ -1,4 +1,4 @@
-//! Lists of entitlements and requests, and what a request would come to.
+//! Reads of entitlements and access requests, and request previews.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,30 +15,30 @@ use crate::list::{Listed, Source};
 use crate::node::Node;
 use crate::view::ViewError;
 
-/// How somebody came to a grant.
+/// How a grant was obtained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// It was given without a request.
+    /// Granted directly, without a request.
     Given,
-    /// It was asked for.
+    /// Granted through an access request.
     AskedFor,
-    /// It was taken in an emergency, to be reviewed after its use.
+    /// Emergency access, which is reviewed after use.
     Emergency,
 }
 
-/// Something that one can have a part in without any right over its tenant.
+/// A record that a subject can be involved in without any right on its tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Concern<'a> {
-    /// An entitlement concerns those who may ask by it.
+    /// An entitlement involves the subjects eligible to request it.
     Entitlement(&'a EntitlementId),
-    /// A request, and the grant of the same id, concern who has it, who asked for it, and who has reviewed it.
+    /// A request and the grant with the same id involve the holder, the requester and those who reviewed it.
     Access(&'a GrantId),
 }
 
-/// Why it is not known what somebody is in.
+/// Why a subject's group memberships could not be resolved.
 #[derive(Debug, thiserror::Error)]
 pub enum MembershipError {
-    /// It is too much.
+    /// A limit was exceeded.
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// This node cannot read its state.
@@ -46,19 +46,19 @@ pub enum MembershipError {
     View(#[from] ViewError),
 }
 
-/// Somebody who may be asked about requests.
+/// A potential reviewer of access requests.
 pub struct Reviewer {
     tenant: TenantId,
     who: Subject,
-    /// Itself, and every group that it is in.
+    /// The reviewer and all its groups.
     groups: BTreeSet<Subject>,
     present: Present,
-    /// Many requests are made under the same few.
+    /// Cached, because many requests share a few entitlements.
     known: RefCell<BTreeMap<EntitlementId, Option<Entitlement>>>,
 }
 
 impl Node {
-    /// How somebody came to a grant, which never changes. Blocks on the disk.
+    /// Returns how a grant was obtained, which never changes. Blocks on disk I/O.
     pub fn origin(&self, tenant: &TenantId, grant: &GrantId) -> Result<Origin, ViewError> {
         let read = || {
             let present = self.reader.present()?;
@@ -72,7 +72,7 @@ impl Node {
         read().map_err(|error: StoreError| ViewError::failed(&error))
     }
 
-    /// Whether somebody has a part in something. Nobody has in what does not exist.
+    /// Returns whether `who` is involved in a record; false if the record does not exist.
     pub fn concerns(
         &self,
         source: &Source,
@@ -94,7 +94,7 @@ impl Node {
         }
     }
 
-    /// Whether a role counts only where it was asked for.
+    /// Returns whether a role applies only when obtained through a request.
     pub fn is_elevated_only(
         &self,
         source: &Source,
@@ -104,7 +104,7 @@ impl Node {
         source.read(|past| past.is_elevated_only(tenant, role), |present| present.is_elevated_only(tenant, role))
     }
 
-    /// Live grants that match and that nobody asked for.
+    /// Lists the live matching grants that were not obtained through a request.
     pub fn standing_grants(
         &self,
         source: &Source,
@@ -119,7 +119,7 @@ impl Node {
         )
     }
 
-    /// An external subject.
+    /// Returns an external subject.
     pub fn external(
         &self,
         source: &Source,
@@ -129,7 +129,7 @@ impl Node {
         source.read(|past| past.external(tenant, subject), |present| present.external(tenant, subject))
     }
 
-    /// External subjects.
+    /// Lists external subjects.
     pub fn externals(
         &self,
         source: &Source,
@@ -140,12 +140,12 @@ impl Node {
         source.read(|past| past.externals(tenant, after, most), |present| present.externals(tenant, after, most))
     }
 
-    /// The separations of duty of a tenant.
+    /// Lists a tenant's separation-of-duty rules.
     pub fn separations(&self, source: &Source, tenant: &TenantId) -> Result<Listed<Vec<Separation>>, ViewError> {
         source.read(|past| past.separations(tenant), |present| present.separations(tenant))
     }
 
-    /// An entitlement.
+    /// Returns an entitlement.
     pub fn entitlement(
         &self,
         source: &Source,
@@ -155,7 +155,7 @@ impl Node {
         source.read(|past| past.entitlement(tenant, id), |present| present.entitlement(tenant, id))
     }
 
-    /// Entitlements.
+    /// Lists entitlements.
     pub fn entitlements(
         &self,
         source: &Source,
@@ -166,7 +166,7 @@ impl Node {
         source.read(|past| past.entitlements(tenant, after, most), |present| present.entitlements(tenant, after, most))
     }
 
-    /// The entitlements that somebody may ask for. As of now, whatever was asked for.
+    /// Lists the entitlements that `who` may request. Always reads the latest state, even for a historical `source`.
     pub fn entitlements_of(
         &self,
         source: &Source,
@@ -181,7 +181,7 @@ impl Node {
         Ok(source.read(now, found)?)
     }
 
-    /// A request for access.
+    /// Returns an access request.
     pub fn access_request(
         &self,
         source: &Source,
@@ -191,7 +191,7 @@ impl Node {
         source.read(|past| past.access_request(tenant, id), |present| present.access_request(tenant, id))
     }
 
-    /// Requests that match, of which `is_wanted` is true, and that wait for a reviewer if one is given.
+    /// Lists the requests that match the filter and `is_wanted` and, if a reviewer is given, await its review.
     pub fn access_requests(
         &self,
         source: &Source,
@@ -210,7 +210,7 @@ impl Node {
         )
     }
 
-    /// Somebody who may be asked about requests, as of now.
+    /// Resolves `who` as a reviewer, using the latest state.
     pub fn reviewer(&self, tenant: &TenantId, who: &Subject) -> Result<Reviewer, MembershipError> {
         let groups = match who {
             Subject::Object(object) => self.memberships(tenant, object)?.iter().cloned().collect(),
@@ -220,7 +220,7 @@ impl Node {
         Ok(Reviewer { tenant: tenant.clone(), who: who.clone(), groups, present, known: RefCell::default() })
     }
 
-    /// What a grant is under beside its window, if anything.
+    /// Returns a grant's constraints other than its validity window, if any.
     pub fn terms(
         &self,
         source: &Source,
@@ -242,7 +242,7 @@ impl Node {
         Ok(terms?)
     }
 
-    /// What a request for access would come to now. Nothing is changed.
+    /// Evaluates an access request as a dry run.
     pub fn preview(
         &self,
         tenant: &TenantId,
@@ -258,21 +258,21 @@ impl Node {
 }
 
 impl Reviewer {
-    /// Whether a request waits for it.
+    /// Returns whether a request awaits this reviewer.
     fn is_asked(&self, request: &AccessRequest) -> bool {
         if has_part_in(request, &self.who) {
             return false;
         }
         let mut known = self.known.borrow_mut();
         let entitlement = known.entry(request.entitlement.clone()).or_insert_with(|| {
-            // What cannot be read is asked of nobody.
+            // An unreadable entitlement has no reviewers.
             self.present.entitlement(&self.tenant, &request.entitlement).ok().flatten()
         });
         entitlement.as_ref().is_some_and(|one| asked(request, one).any(|reviewer| self.groups.contains(reviewer)))
     }
 }
 
-/// Whether a request is somebody's own, or it has spoken about it.
+/// Returns whether `who` is the requester or beneficiary, or has reviewed the request.
 fn has_part_in(request: &AccessRequest, who: &Subject) -> bool {
     let is_own = request.requester() == who || Subject::Object(request.beneficiary.clone()) == *who;
     is_own || request.reviews.iter().any(|review| review.by.person() == who)

@@ -1,10 +1,10 @@
-//! Randomness: the one place that draws it.
+//! The node's only source of randomness.
 
 use rand::RngCore;
 
 /// A source of random bytes.
 pub trait Entropy: Send + Sync + 'static {
-    /// Sixteen bytes that nobody can guess.
+    /// Returns 16 unpredictable bytes.
     fn bytes(&self) -> [u8; 16];
 }
 

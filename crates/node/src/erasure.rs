@@ -1,4 +1,4 @@
-//! Erasing somebody: finding what has the name, a piece at a time, and leaving nothing of it on this node's disk.
+//! Subject erasure: finds the rows that name a subject, in batches, and purges the old data from this node's disk.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -14,44 +14,44 @@ use crate::node::Node;
 use crate::past::blocking;
 use crate::view::{Freshness, ViewError};
 
-/// How often a node looks whether something was erased that its files may still hold.
+/// How often a node checks for erased data that may remain in its files.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// How far an erasure has come. It goes through everything once to see whether the subject still has something, and then until
-/// nothing is found: what is written meanwhile may have the name, too.
+/// The progress of an erasure. The first scan checks that the subject is not in use. Further scans erase until one
+/// finds nothing, because concurrent writes may also name the subject.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Erasing {
-    /// Whether the first walk is over.
+    /// Whether the first scan is complete.
     erases: bool,
-    /// Whether this walk has found something.
+    /// Whether the current scan has found any row.
     has_found: bool,
-    /// Behind which row to go on.
+    /// The row after which the scan resumes.
     after: Option<Vec<u8>>,
 }
 
-/// Why somebody is not erased. Nothing more was changed.
+/// Why an erasure failed. Nothing further was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ErasureError {
-    /// It still has something.
-    #[error("`{0}` is not erased as long as it has something: {1}")]
+    /// The subject is still in use.
+    #[error("`{0}` cannot be erased while it is in use: {1}")]
     InUse(Object, InUse),
-    /// The state cannot be read as it is now.
+    /// The latest state cannot be read.
     #[error(transparent)]
     View(#[from] ViewError),
 }
 
 impl Erasing {
-    /// Reads what [`Erasing::to_bytes`] has written; nothing begins anew.
+    /// Decodes the output of [`Erasing::to_bytes`]. Empty input starts a new erasure.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         if bytes.is_empty() { Some(Self::default()) } else { codec::decode(bytes).ok() }
     }
 
-    /// What a caller gives back to go on.
+    /// Encodes the cursor that a caller sends back to continue.
     pub fn to_bytes(&self) -> Vec<u8> {
         codec::encode(self)
     }
 
-    /// What to do now that some rows were looked at, and how it goes on; it ends with the last command.
+    /// Returns the command for a scanned batch and the next state, which is `None` after the last command.
     fn then(self, subject: Object, found: NamedIn) -> (Option<EraseSubject>, Option<Self>) {
         let NamedIn { rows, next: after, .. } = found;
         let is_over = after.is_none();
@@ -66,8 +66,8 @@ impl Erasing {
 }
 
 impl Node {
-    /// Looks at some more of what is stored, and says what to write, and how to go on. Nothing is erased as long as the subject has
-    /// something. What it proved itself with before some time may count again only if `forgets_not_before`.
+    /// Scans the next batch and returns the command to write and the next state. Fails while the subject is in use. Its
+    /// not-before time is dropped, which makes older credentials valid again, only if `forgets_not_before` is set.
     pub async fn erase(
         &self,
         subject: Object,
@@ -87,7 +87,7 @@ impl Node {
     }
 }
 
-/// Has this node's files hold nothing of whoever was erased. Ends when the node is dropped.
+/// Purges erased subjects from this node's files until the node is dropped.
 pub(crate) async fn leave_nothing(node: Weak<Node>) {
     let mut looks = tokio::time::interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -97,24 +97,24 @@ pub(crate) async fn leave_nothing(node: Weak<Node>) {
         match node.reader.to_leave_nothing_of() {
             Ok(Some(erased)) => clean(&node, erased).await,
             Ok(None) => {}
-            Err(error) => tracing::error!(%error, "it cannot be read whether somebody was erased"),
+            Err(error) => tracing::error!(%error, "cannot read the erasure status"),
         }
     }
 }
 
-/// Rewrites tables that may hold what was replaced up to a revision, and lets go of the log up to there.
+/// Rewrites the tables that may hold data erased up to a revision, and purges the log up to it.
 async fn clean(node: &Arc<Node>, erased: Revision) {
     let reader = node.reader.clone();
     let cleaned = async {
         blocking(move || Ok(reader.rewrite_tables()?)).await.map_err(|error| error.to_string())?;
-        // A snapshot from before shares the old tables, and the log cannot go before there is a newer one.
+        // An earlier snapshot shares the old tables, and purging the log requires a newer snapshot.
         node.group.purge(erased.0).await.map_err(|error| error.to_string())?;
         let reader = node.reader.clone();
         blocking(move || Ok(reader.has_left_nothing_of(erased)?)).await.map_err(|error| error.to_string())
     };
     match cleaned.await {
-        Ok(()) => tracing::info!(%erased, "nothing is left on this disk of who was erased"),
-        Err(error) => tracing::warn!(%error, %erased, "old files may still name who was erased; this is tried again"),
+        Ok(()) => tracing::info!(%erased, "erased subjects have been purged from this node's disk"),
+        Err(error) => tracing::warn!(%error, %erased, "old files may still contain erased subjects; retrying"),
     }
 }
 
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_erasure_ends_once_a_walk_finds_nothing() {
+    fn an_erasure_ends_once_a_scan_finds_nothing() {
         let subject: Object = "user:alice".parse().unwrap();
         let found = |rows: usize, next: Option<u8>| NamedIn {
             rows: vec![vec![1]; rows],

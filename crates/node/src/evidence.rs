@@ -1,4 +1,4 @@
-//! The change log as evidence: leaves, heads and proofs, all of one moment.
+//! Reads of the audit log: leaves, heads and proofs from one snapshot.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::node::Node;
 use crate::view::ViewError;
 use crate::walled::Walled;
 
-/// The change log at one moment. Its methods block on the disk for a few reads.
+/// A snapshot of the audit log. Its methods block on a few disk reads.
 #[derive(Clone, Debug)]
 pub struct Evidence {
     rows: Walled<Present>,
@@ -18,10 +18,10 @@ pub struct Evidence {
     signing_keys: SigningKeys,
 }
 
-/// From where on leaves are read.
+/// The position from which leaves are read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Since {
-    /// From the leaf of this number.
+    /// From the leaf with this index.
     Index(u64),
     /// From the leaf of the change at this revision, or of the next one.
     Revision(Revision),
@@ -29,34 +29,34 @@ pub enum Since {
     Time(Timestamp),
 }
 
-/// Why there is no such evidence.
+/// Why an audit log read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EvidenceError {
     /// There is no such leaf.
     #[error("there is no leaf {index}: the tree has {size}, numbered from 0")]
     LeafMissing {
-        /// The leaf asked for.
+        /// The requested index.
         index: u64,
-        /// How many there are.
+        /// The tree size.
         size: u64,
     },
-    /// The tree never had so many leaves.
+    /// The requested size exceeds the tree size.
     #[error("the tree has {size} leaves, and never had {asked}: ask for no more than there are")]
     TreeSmaller {
-        /// The size asked for.
+        /// The requested size.
         asked: u64,
-        /// How many there are.
+        /// The tree size.
         size: u64,
     },
     /// The later tree is the smaller one.
     #[error("a tree of {from} leaves does not come before one of {to}: exchange the two")]
     Backwards {
-        /// The size that it had.
+        /// The earlier size.
         from: u64,
-        /// The size that it is said to have had later.
+        /// The later size.
         to: u64,
     },
-    /// It cannot be read.
+    /// The audit log cannot be read.
     #[error(transparent)]
     View(#[from] ViewError),
 }
@@ -68,25 +68,26 @@ impl From<StoreError> for EvidenceError {
 }
 
 impl Node {
-    /// The change log as it is here. As fresh as whatever was waited for before.
+    /// Returns a snapshot of the local audit log. The caller must wait for the freshness that it needs first.
     pub fn evidence(&self) -> Result<Evidence, EvidenceError> {
         let rows = self.reader.present()?;
         Ok(Evidence { size: rows.tree_size()?, signing_keys: rows.signing_keys()?, rows: rows.into() })
     }
 
-    /// The last heads of other change logs that were witnessed here. As fresh as whatever was waited for before.
+    /// Returns the latest witnessed heads of other audit logs. The caller must wait for the freshness that it needs
+    /// first.
     pub fn witnessed_heads(&self) -> Result<Vec<WitnessedHead>, EvidenceError> {
         Ok(self.reader.present()?.witnessed_heads()?)
     }
 }
 
 impl Evidence {
-    /// What heads are signed with.
+    /// Returns the keys that sign heads.
     pub fn signing_keys(&self) -> &SigningKeys {
         &self.signing_keys
     }
 
-    /// The size that was asked for, or the one that the tree has.
+    /// Returns the requested size, or the current tree size by default.
     pub fn size_of(&self, asked: Option<u64>) -> Result<u64, EvidenceError> {
         match asked {
             Some(asked) if asked > self.size => Err(EvidenceError::TreeSmaller { asked, size: self.size }),
@@ -100,7 +101,7 @@ impl Evidence {
         Ok(Head { size, root: tree::root(size, |place| self.rows.tree_hash(place))? })
     }
 
-    /// So many leaves from one on, as they were hashed.
+    /// Returns the hashed bytes of `count` leaves, starting at `from`.
     pub fn leaves(&self, from: u64, count: usize) -> Result<Vec<Vec<u8>>, EvidenceError> {
         let leaves = self.rows.leaves(from, count)?;
         if leaves.len() < count {
@@ -109,12 +110,12 @@ impl Evidence {
         Ok(leaves)
     }
 
-    /// A leaf as it was hashed.
+    /// Returns the hashed bytes of a leaf.
     pub fn leaf(&self, index: u64) -> Result<Vec<u8>, EvidenceError> {
         Ok(self.leaves(index, 1)?.remove(0))
     }
 
-    /// What opens the commitments of leaves, each once, but for those that were erased.
+    /// Returns the distinct openings of the leaves' commitments, except erased ones.
     pub fn openings(&self, from: u64, leaves: &[String]) -> Result<Vec<Opening<'static>>, EvidenceError> {
         let (mut seen, mut openings) = (BTreeSet::new(), Vec::new());
         for (leaf, text) in (from..).zip(leaves) {
@@ -127,12 +128,12 @@ impl Evidence {
         Ok(openings)
     }
 
-    /// When a leaf came.
+    /// Returns a leaf's timestamp.
     pub fn time(&self, index: u64) -> Result<Option<Timestamp>, EvidenceError> {
         Ok(read(&self.leaf(index)?).and_then(|leaf| leaf.time.parse().ok()))
     }
 
-    /// The number of the first leaf from somewhere on, which may be the next one to come.
+    /// Returns the index of the first leaf at or after `since`, which is the tree size if there is none yet.
     pub fn first(&self, since: Since) -> Result<u64, EvidenceError> {
         let is_before = |leaf: &Leaf| match since {
             Since::Index(index) => leaf.index < index,
@@ -144,7 +145,7 @@ impl Evidence {
         {
             return Err(EvidenceError::LeafMissing { index, size: self.size });
         }
-        // All three only rise from leaf to leaf.
+        // Index, revision and time are all monotonic across leaves.
         let (mut first, mut end) = (0, self.size);
         while first < end {
             let middle = first.midpoint(end);
@@ -157,7 +158,7 @@ impl Evidence {
         Ok(first)
     }
 
-    /// The hashes of the largest whole subtrees before a leaf.
+    /// Returns the hashes of the largest complete subtrees before a leaf.
     pub fn before(&self, index: u64) -> Result<Vec<Hash>, EvidenceError> {
         tree::largest(index).map(|place| Ok(self.rows.tree_hash(place)?)).collect()
     }
@@ -170,7 +171,7 @@ impl Evidence {
         Ok(tree::prove_inclusion(index, size, |place| self.rows.tree_hash(place))?)
     }
 
-    /// The proof that the tree has only grown between two sizes.
+    /// Returns the consistency proof between two tree sizes.
     pub fn consistency(&self, from: u64, to: u64) -> Result<Vec<Hash>, EvidenceError> {
         if self.size_of(Some(from))? > to {
             return Err(EvidenceError::Backwards { from, to });

@@ -1,4 +1,4 @@
-//! What permissions are made of.
+//! Permission expansion.
 
 use portcullis_eval::{self as eval, Budget, Expanded};
 use portcullis_model::{Object, PermissionName, TenantId};
@@ -30,7 +30,7 @@ impl Node {
         Ok((expanded, served))
     }
 
-    /// Whether what was expanded may still leave.
+    /// Returns whether an expansion may still be sent.
     pub fn still_expands(&self, served: &Served, tenant: &TenantId) -> bool {
         self.may_leave(served, tenant, |_| false)
     }

@@ -1,4 +1,5 @@
-//! Bytes that nodes send each other above consensus: nodes of different builds read them.
+//! Golden encoding tests for the messages between nodes above the consensus layer, which different builds must be able
+//! to read.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Handing leadership to another voter, so that writes wait neither for an election nor for a fence.
+//! Leadership transfer, which spares writes the wait for an election and for a fence.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,16 +16,17 @@ use crate::node::Node;
 use crate::placement::rank;
 use crate::quorum::is_quorum;
 
-/// How long a voter may take to lead before it is asked again.
+/// How long to wait for the target to take over before repeating the transfer.
 const TRANSFER_PAUSE: Duration = Duration::from_millis(250);
-/// How long leadership waits for a voter that may take it.
+/// How long a transfer waits for an electable voter.
 const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a leader that stops stays for the next one's fence to fall. Where another node is down, it does not.
+/// How long a stopping leader waits for its successor's fence to lift. It does not lift in time if another node is
+/// down.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Node {
-    /// Gives up the lease, and hands leadership to another voter, if this node leads and there is one. After a handover, for which
-    /// `timeout` is the time, it waits up to a second more until the next leader can acknowledge writes.
+    /// Releases the lease and, if this node leads, transfers leadership to another voter within `timeout`. Then waits
+    /// up to one more second until the new leader can acknowledge writes.
     pub fn drain(&self, timeout: Duration) -> BoxFuture<'_, ()> {
         async move {
             self.group.release_lease();
@@ -33,10 +34,10 @@ impl Node {
                 return;
             }
             if let Err(error) = self.transfer_leader(None, Instant::now() + timeout).await {
-                tracing::warn!(%error, "leadership was not handed over before stopping");
+                tracing::warn!(%error, "leadership transfer before shutdown failed");
                 return;
             }
-            // The next leader has to hear that this node holds no lease, or it waits until one would have run out (R8).
+            // The new leader must learn that this node holds no lease, or it waits for a full lease length (R8).
             let deadline = Instant::now() + FENCE_TIMEOUT;
             while !self.group.status().has_applied_term && Instant::now() < deadline {
                 tokio::time::sleep(LEADER_PAUSE).await;
@@ -45,8 +46,8 @@ impl Node {
         .boxed()
     }
 
-    /// Hands leadership to another voter, and returns who leads then. Asks again while nothing happens: a voter that was
-    /// restarted a moment ago takes no part in elections yet, and lets the request fall.
+    /// Transfers leadership to another voter and returns the new leader. Repeats the request until it takes effect,
+    /// because a voter that has just restarted does not take part in elections yet and ignores it.
     pub async fn transfer_leader(&self, to: Option<NodeId>, deadline: Instant) -> Result<NodeId, AdministerError> {
         let before = self.leader();
         let asked = self.administer(Change::TransferLeader { to }, deadline).await?;
@@ -55,12 +56,12 @@ impl Node {
             let leader = self.leader();
             match leader {
                 Some(leader) if leader == asked => return Ok(leader),
-                // Whoever it was handed to, the leader that is to go has gone.
+                // No target was specified, so any new leader is a success.
                 Some(leader) if to.is_none() && before.is_some_and(|before| before != leader) => return Ok(leader),
                 Some(_) | None => {}
             }
             if Instant::now() >= deadline {
-                return Err(AdministerError::Unknown(format!("node {asked} does not lead yet")));
+                return Err(AdministerError::Unknown(format!("node {asked} has not become the leader yet")));
             }
             if leader.is_some() && Instant::now() >= ask_again {
                 self.administer(Change::TransferLeader { to: Some(asked) }, deadline).await?;
@@ -79,7 +80,7 @@ impl Node {
             let mut followers = self.group.status().nodes;
             followers.retain(|node| node.role == NodeRole::Follower);
             if !followers.iter().any(|node| to.is_none_or(|to| to == node.id)) {
-                return Answer::Failed("there is no such voter to lead: see `cluster status`".to_owned());
+                return Answer::Failed("there is no such voter to transfer leadership to: see `cluster status`".to_owned());
             }
             match self.electable(followers, to).await {
                 Some(to) => {
@@ -90,7 +91,7 @@ impl Node {
                 }
                 None if Instant::now() >= deadline => {
                     return Answer::Failed(
-                        "no voter that could lead can be elected now: see `cluster status`".to_owned(),
+                        "no eligible voter can be elected now: see `cluster status`".to_owned(),
                     );
                 }
                 None => tokio::time::sleep(LEADER_PAUSE).await,
@@ -98,9 +99,9 @@ impl Node {
         }
     }
 
-    /// The follower that is wanted, or else the one that is furthest, if it and a majority with it take part in elections. Once
-    /// leadership is on its way no write is taken, so it is not sent where the election would be lost. A voter that is
-    /// being removed may vote, but is never chosen.
+    /// Returns the requested follower, or else the most up-to-date one, provided that it and a majority take part in
+    /// elections. Writes pause during a transfer, so none is started if the election would fail. A voter that is being
+    /// removed may vote, but is never chosen.
     async fn electable(&self, mut followers: Vec<NodeStatus>, wanted: Option<NodeId>) -> Option<NodeId> {
         // The preference only breaks ties, so a handover does not depend on reading it.
         let preference = self.reader.leader_preference().unwrap_or_default();
@@ -125,8 +126,8 @@ impl Node {
         None
     }
 
-    /// Asks a voter whether it takes part in elections: one that was started a moment ago does not. A node that does not know the
-    /// question is taken to.
+    /// Asks a voter whether it takes part in elections, which it does not just after starting. An older node that does
+    /// not know the message is assumed to.
     pub(crate) async fn may_lead(&self, voter: &NodeStatus) -> bool {
         let message = codec::encode(&Message::MayLead);
         let answer = self.group.call(voter.id, &voter.peer, message, self.config.timing.query_timeout()).await.ok();

@@ -1,8 +1,8 @@
-//! What a node watches around itself: its disk, its memory, and its clock.
+//! Health monitoring of the node's disk, memory and clock.
 //!
-//! A disk that is nearly full refuses what adds, so that revocations still succeed: some space is kept in reserve for
-//! them. One member whose disk is low is enough, because every entry is written by every member. A leader whose wall
-//! clock is far from those of most voters works by the confirmed time, and hands leadership to one of them.
+//! When a disk is nearly full, additions are refused, so that revocations can still use the reserved space. One low
+//! disk is enough, because every member writes every entry. A leader whose wall clock deviates from the majority uses
+//! the confirmed time and transfers leadership.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, Weak};
@@ -20,70 +20,73 @@ use crate::config::ClockSync;
 use crate::node::Node;
 use crate::recovery;
 
-/// How often a node looks around.
+/// Interval between health checks.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 const HOUR_MS: i64 = 60 * 60 * 1_000;
-/// What is left of a certificate when it should have been renewed: 14 days, and it is renewed a day before.
+/// The remaining certificate lifetime below which renewal is overdue: 14 days. Renewal starts a day earlier.
 const CERTIFICATE_LEFT_MS_MIN: i64 = 14 * 24 * HOUR_MS;
-/// How long a leader whose clock is wrong tries to hand over before it looks around again.
+/// Timeout for the leadership transfer of a leader whose clock is wrong.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Something that an operator should see to.
+/// A condition that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Alarm {
     /// The disk is nearly full.
     #[error("DISK_RESERVE: {free_bytes} bytes are free on the disk, and {reserve_bytes} are kept in reserve")]
     DiskReserve {
-        /// What is free.
+        /// Free space.
         free_bytes: u64,
-        /// What is kept for revocations.
+        /// Space reserved for revocations.
         reserve_bytes: u64,
     },
-    /// What checks read takes much memory.
-    #[error("MEMORY_BUDGET: what checks read takes about {used_bytes} bytes, and the budget is {budget_bytes}")]
+    /// The in-memory index exceeds its budget.
+    #[error("MEMORY_BUDGET: the in-memory index uses about {used_bytes} bytes, and the budget is {budget_bytes}")]
     MemoryBudget {
-        /// What it takes, as an estimate.
+        /// Estimated size.
         used_bytes: u64,
         /// The budget.
         budget_bytes: u64,
     },
     /// The wall clock disagrees with those of most voters.
-    #[error("CLOCK_DEVIATES: the clock is {by_ms} ms off those of most voters")]
+    #[error("CLOCK_DEVIATES: the clock is {by_ms} ms off the majority of voters")]
     ClockDeviates {
-        /// By how much, at the least; negative is behind.
+        /// The minimum deviation; negative if this clock is behind.
         by_ms: i64,
     },
-    /// Nothing keeps the wall clock right.
-    #[error("CLOCK_UNSYNCHRONISED: nothing keeps the clock of this machine right: run a time daemon")]
+    /// The wall clock is not synchronised.
+    #[error("CLOCK_UNSYNCHRONISED: this machine's clock is not synchronised: run a time daemon")]
     ClockUnsynchronised,
-    /// The wall clock may be more wrong than is assumed.
-    #[error("CLOCK_ERROR: the clock may be {error_ms} ms wrong, and `max-clock-error-ms` is {most_ms}")]
+    /// The wall clock's error may exceed the configured bound.
+    #[error("CLOCK_ERROR: the clock may be off by {error_ms} ms, and `max-clock-error-ms` is {most_ms}")]
     ClockError {
-        /// What the time daemon says of it.
+        /// The error reported by the time daemon.
         error_ms: u64,
-        /// What is assumed.
+        /// The configured bound.
         most_ms: u64,
     },
-    /// There was no room in memory for the relationships of some tenants.
+    /// The relationships of some tenants do not fit in memory.
     #[error(
-        "TENANTS_SPILLED: checks in {tenants} tenants read relationships from the disk, for which there was no room in memory"
+        "TENANTS_SPILLED: checks in {tenants} tenants read relationships from disk because they do not fit in \
+         memory"
     )]
     TenantsSpilled {
-        /// How many.
+        /// The number of spilled tenants.
         tenants: u64,
     },
-    /// The certificate is about to end, which means that it is not renewed.
+    /// The certificate is about to expire, so renewal is failing.
     #[error(
-        "CERTIFICATE_ENDS: the certificate of this node ends in {hours} hours and is not renewed: its log says why"
+        "CERTIFICATE_ENDS: this node's certificate expires in {hours} hours and has not been renewed: see the \
+         node's log for the cause"
     )]
     CertificateEnds {
-        /// When; negative since it has.
+        /// Hours until expiry; negative once expired.
         hours: i64,
     },
     /// No majority of voters confirms the time.
     #[error(
-        "TIME_UNCONFIRMED: the clocks leave the time in doubt by {by_ms} ms, so access that is limited in time may be denied: \
-         correct them, and do not restart the node before that. If they agree, their time is accepted after 60 s"
+        "TIME_UNCONFIRMED: the clocks disagree, leaving {by_ms} ms of uncertainty, so time-limited access may \
+         be denied: correct them before restarting the node. If they agree, their time is accepted after 60 \
+         s"
     )]
     TimeUnconfirmed {
         /// The difference between the earliest and the latest time that may be right.
@@ -91,11 +94,11 @@ pub enum Alarm {
     },
     /// The log has a later time than the clocks.
     #[error(
-        "TIME_AHEAD: the time of the log is {by_ms} ms ahead of the clocks, so access cannot be granted for a time: if the \
-         clocks are right, run `cluster reset-time`"
+        "TIME_AHEAD: the time of the log is {by_ms} ms ahead of the clocks, so time-limited access cannot be \
+         granted: if the clocks are right, run `cluster reset-time`"
     )]
     TimeAhead {
-        /// By how much.
+        /// The difference.
         by_ms: i64,
     },
 }
@@ -103,74 +106,74 @@ pub enum Alarm {
 /// A member whose disk is nearly full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LowDisk {
-    /// Who.
+    /// The member.
     pub node: NodeId,
-    /// What is free, in bytes.
+    /// Its free space, in bytes.
     pub free_bytes: u64,
-    /// What it keeps in reserve, in bytes.
+    /// Its reserved space, in bytes.
     pub reserve_bytes: u64,
 }
 
-/// What was seen last.
+/// The results of the last health check.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     seen: Mutex<Seen>,
-    /// When the node's certificate ends, where it has one.
+    /// When the node's certificate expires, if it has one.
     certificate_ends: Mutex<Option<Timestamp>>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Seen {
     free_bytes: Option<u64>,
-    /// A member whose disk is low, where this node leads.
+    /// A member that is low on disk space. Set only on the leader.
     low_disk: Option<LowDisk>,
-    /// What the machine says of its own clock.
+    /// The clock error reported by the OS.
     wall_error: WallError,
 }
 
 impl Health {
     fn seen(&self) -> Seen {
-        *self.seen.lock().expect("INVARIANT: nothing panics while holding what was seen")
+        *self.seen.lock().expect("INVARIANT: nothing panics while holding the health lock")
     }
 
     fn see(&self, seen: Seen) {
-        *self.seen.lock().expect("INVARIANT: nothing panics while holding what was seen") = seen;
+        *self.seen.lock().expect("INVARIANT: nothing panics while holding the health lock") = seen;
     }
 }
 
-/// Whether a certificate ends so soon that it should have been renewed.
+/// Returns an alarm if the certificate's renewal is overdue.
 fn certificate_alarm(ends: Timestamp, now: Timestamp) -> Option<Alarm> {
     let left_ms = ends.0.saturating_sub(now.0);
     (left_ms < CERTIFICATE_LEFT_MS_MIN).then_some(Alarm::CertificateEnds { hours: left_ms.div_euclid(HOUR_MS) })
 }
 
 impl Node {
-    /// What is free on the disk of the data folder, in bytes; `None` until it was looked at.
+    /// Returns the free space on the data folder's disk, in bytes; `None` until it has been measured.
     pub fn disk_free_bytes(&self) -> Option<u64> {
         self.health.seen().free_bytes
     }
 
-    /// About how many bytes of memory what checks read takes.
+    /// Returns the estimated size of the in-memory index, in bytes.
     pub fn resident_bytes(&self) -> u64 {
         self.reader.view().resident.bytes_estimate()
     }
 
-    /// How many tenants have their relationships on disk alone.
+    /// Returns the number of tenants whose relationships are only on disk.
     pub fn spilled_tenants(&self) -> u64 {
         self.reader.view().resident.spilled() as u64
     }
 
-    /// When the certificate of this node ends, if it has one.
+    /// Returns when this node's certificate expires, if it has one.
     pub fn certificate_ends(&self) -> Option<Timestamp> {
         *self.health.certificate_ends.lock().expect("INVARIANT: nothing panics while holding it")
     }
 
-    /// Says when the certificate of this node ends.
+    /// Records when this node's certificate expires.
     pub fn set_certificate_ends(&self, ends: Timestamp) {
         *self.health.certificate_ends.lock().expect("INVARIANT: nothing panics while holding it") = Some(ends);
     }
 
-    /// What an operator should see to on this node.
+    /// Returns this node's active alarms.
     pub fn alarms(&self) -> Vec<Alarm> {
         let (seen, reserve_bytes) = (self.health.seen(), self.config.disk_reserve_bytes);
         let disk = seen.free_bytes.filter(|free| *free < reserve_bytes);
@@ -190,7 +193,7 @@ impl Node {
         .collect()
     }
 
-    /// What is wrong with the clock by what its own machine says, if that is listened to.
+    /// Returns an alarm for the clock status that the OS reports, unless that is ignored.
     fn clock_alarm(&self) -> Option<Alarm> {
         match self.config.clock_sync {
             ClockSync::Ignore => None,
@@ -200,7 +203,7 @@ impl Node {
         }
     }
 
-    /// Why the node is not ready on account of its clock, where one that is kept right is required.
+    /// Returns why the clock makes the node not ready, if a synchronised clock is required.
     pub fn unready_clock(&self) -> Option<String> {
         if self.config.clock_sync != ClockSync::Require {
             return None;
@@ -208,19 +211,19 @@ impl Node {
         match (self.clock_alarm(), self.clock.wall_error()) {
             (Some(alarm), _) => Some(alarm.to_string()),
             (None, WallError::Unknown) => {
-                Some("CLOCK_UNKNOWN: this machine does not say whether anything keeps its clock right".to_owned())
+                Some("CLOCK_UNKNOWN: this machine does not report whether its clock is synchronised".to_owned())
             }
             (None, WallError::Kept(_) | WallError::Unsynchronised) => None,
         }
     }
 
-    /// A member whose disk is low, as far as this leader knows.
+    /// Returns a member that this leader knows to be low on disk space.
     pub(crate) fn low_disk(&self) -> Option<LowDisk> {
         self.health.seen().low_disk
     }
 }
 
-/// Looks around now and then. Ends when the node is dropped.
+/// Runs periodic health checks until the node is dropped.
 pub(crate) async fn look_around(node: Weak<Node>) {
     let mut looks = tokio::time::interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -234,10 +237,10 @@ pub(crate) async fn look_around(node: Weak<Node>) {
         node.uses.keep(node.wall().reading);
         recovery::go_on(&node).await;
         if let Some(alarm) = node.clock_alarm().filter(|alarm| before.as_ref() != Some(alarm)) {
-            tracing::warn!(%alarm, "the clock of this machine is not to be relied on");
+            tracing::warn!(%alarm, "this machine's clock is unreliable");
         }
         if let Some(by_ms) = node.clock_deviation_ms().filter(|_| node.group_status().leads) {
-            tracing::error!(by_ms, "the clock of this leader is wrong; it hands over leadership");
+            tracing::error!(by_ms, "the leader's clock is wrong; transferring leadership");
             hand_over(&node).await;
         }
     }
@@ -265,7 +268,7 @@ async fn look(node: &Arc<Node>) -> Seen {
     }
 }
 
-/// What is wrong with a clock of which the machine says this, if it may be `most_ms` wrong.
+/// Returns an alarm for a reported clock error, given the bound `most_ms`.
 fn clock_alarm(wall_error: WallError, most_ms: u64) -> Option<Alarm> {
     match wall_error {
         WallError::Unsynchronised => Some(Alarm::ClockUnsynchronised),
@@ -274,10 +277,10 @@ fn clock_alarm(wall_error: WallError, most_ms: u64) -> Option<Alarm> {
     }
 }
 
-/// What a member has said.
+/// A member's reported status.
 struct Heard {
     disk: Option<LowDisk>,
-    /// The newest version of commands that it carries out.
+    /// The newest command version that it supports.
     command_version: Option<u32>,
 }
 
@@ -294,7 +297,7 @@ async fn hear(node: &Arc<Node>, member: &NodeStatus) -> Heard {
 
 async fn hand_over(node: &Arc<Node>) {
     if let Err(error) = node.transfer_leader(None, Instant::now() + HAND_OVER_TIMEOUT).await {
-        tracing::warn!(%error, "leadership was not handed over");
+        tracing::warn!(%error, "leadership transfer failed");
     }
 }
 
@@ -302,7 +305,7 @@ fn free_bytes(path: &Path) -> Option<u64> {
     match statvfs(path) {
         Ok(disk) => Some(disk.blocks_available().saturating_mul(disk.fragment_size())),
         Err(error) => {
-            tracing::warn!(%error, folder = %path.display(), "how full the disk is cannot be seen");
+            tracing::warn!(%error, folder = %path.display(), "cannot read the free disk space");
             None
         }
     }
@@ -313,7 +316,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_that_is_not_renewed_is_an_alarm() {
+    fn an_overdue_certificate_renewal_raises_an_alarm() {
         let (now, day) = (Timestamp(1_000), 24 * HOUR_MS);
         let alarm = |left_ms: i64| certificate_alarm(Timestamp(now.0 + left_ms), now);
         assert_eq!(alarm(15 * day), None, "when it is renewed");
@@ -323,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_is_doubted_when_its_own_machine_doubts_it() {
+    fn a_clock_error_reported_by_the_os_raises_an_alarm() {
         assert_eq!(clock_alarm(WallError::Kept(250), 250), None);
         assert_eq!(clock_alarm(WallError::Kept(251), 250), Some(Alarm::ClockError { error_ms: 251, most_ms: 250 }));
         assert_eq!(clock_alarm(WallError::Unsynchronised, u64::MAX), Some(Alarm::ClockUnsynchronised));

@@ -7,7 +7,7 @@ use portcullis_model::ClusterId;
 /// Writes the identity to the node's disk.
 pub(crate) type Persist = Arc<dyn Fn(ClusterId) -> Result<(), String> + Send + Sync>;
 
-/// The cluster that the node belongs to: none at first, then one for ever.
+/// The node's cluster id. It is initially unset, and never changes once set.
 pub(crate) struct Identity {
     cluster: RwLock<Option<ClusterId>>,
     persist: Persist,
@@ -22,7 +22,7 @@ impl Identity {
         *self.cluster.read().expect("INVARIANT: nothing panics while holding the identity")
     }
 
-    /// Makes the node one of a cluster. It is on disk before anybody can see it.
+    /// Sets the cluster id, persisting it before it becomes visible.
     pub(crate) fn adopt(&self, cluster: ClusterId) -> Result<ClusterId, String> {
         let mut own = self.cluster.write().expect("INVARIANT: nothing panics while holding the identity");
         match *own {

@@ -1,4 +1,4 @@
-//! What nodes ask of each other above consensus.
+//! Messages between nodes above the consensus layer.
 
 use portcullis_consensus::{Proposed, Ticket};
 use portcullis_machine::command::AdmitByToken;
@@ -15,17 +15,17 @@ use crate::replication::ReplicationReport;
 /// A message from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Message {
-    /// Propose a write, if you lead. With a ticket, the node that sends it may answer it directly.
+    /// Asks the leader to propose a write. With a ticket, the sender may acknowledge the write directly.
     Write(Box<Draft>, Option<Ticket>),
-    /// Change the cluster, if you lead.
+    /// Asks the leader to change the cluster.
     Administer(Change),
-    /// How are you?
+    /// Requests the receiver's status.
     About,
-    /// May you lead now?
+    /// Asks whether the receiver takes part in elections.
     MayLead,
-    /// What do you and your callers prove yourselves with?
+    /// Requests the receiver's credential status.
     Proofs,
-    /// What is the hash of your state at a revision?
+    /// Requests the receiver's state hash at a revision.
     StateHash(Revision),
     /// Asks the leader for the progress of replication.
     Replication,
@@ -33,7 +33,7 @@ pub(crate) enum Message {
     CallBack,
 }
 
-/// A change of the cluster.
+/// A membership or leadership change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Change {
     Join {
@@ -58,7 +58,7 @@ pub(crate) enum Change {
     TransferLeader {
         to: Option<NodeId>,
     },
-    /// A join that may be asked for again.
+    /// A join with an idempotency key.
     JoinUnder {
         id: NodeId,
         peer: String,
@@ -67,7 +67,7 @@ pub(crate) enum Change {
         command_version: u32,
         key: IdempotencyKey,
     },
-    /// A join by a token, which may be asked for again under a key.
+    /// A join with a token and an optional idempotency key.
     JoinByToken {
         id: NodeId,
         peer: String,
@@ -79,44 +79,44 @@ pub(crate) enum Change {
     },
 }
 
-/// An answer to a message.
+/// A response to a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Answer {
-    /// The write was carried out or refused.
+    /// The write was applied or refused.
     Wrote(Proposed),
-    /// The cluster was changed; the node named leads.
+    /// The change succeeded. Carries the leader's id.
     Administered(NodeId),
-    /// This node.
+    /// This node's status.
     About(About),
-    /// Nothing was done: the disk of a member is nearly full, and the write would add.
+    /// Rejected: a member's disk is nearly full, and the write adds data.
     LowDisk(LowDisk),
-    /// Nothing was done: so many entries wait to become visible.
+    /// Rejected: too many entries are not yet visible. Carries their number.
     TooManyPending(u64),
-    /// Nothing was done: the leader's clock is wrong by so many milliseconds.
+    /// Rejected: the leader's clock is off by this many milliseconds.
     ClockDeviates(i64),
-    /// Nothing was done: this node does not lead.
+    /// Rejected: this node is not the leader.
     NotLeader,
-    /// Whether it was done is unknown.
+    /// The outcome is unknown.
     Unknown,
-    /// Nothing was done.
+    /// The request failed and had no effect.
     Failed(String),
     /// Whether this node takes part in elections.
     MayLead(bool),
-    /// What this node and its callers prove themselves with.
+    /// This node's credential status.
     Proofs(Proofs),
-    /// Nothing was done: the tenant has used up a quota, and the write would add.
+    /// Rejected: the tenant has exhausted a quota, and the write adds data.
     OverQuota(OverQuota),
-    /// Nothing was done: so many writes of the tenant are under way.
+    /// Rejected: the tenant has too many writes in flight.
     Crowded(TenantId),
-    /// The hash of this node's state, if it is still or already known.
+    /// This node's state hash, if it has one for that revision.
     StateHash(Option<[u8; 32]>),
     /// The progress of replication, if this node leads.
     Replication(Option<ReplicationReport>),
-    /// Whether the call that was asked for reached its target.
+    /// Whether the requested call-back reached its target.
     Reaches(bool),
 }
 
-/// What a node says of itself.
+/// A node's self-reported status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct About {
     pub(crate) cluster: Option<ClusterId>,
@@ -124,7 +124,7 @@ pub(crate) struct About {
     pub(crate) applied: Option<u64>,
     pub(crate) visible: u64,
     pub(crate) version: String,
-    /// The newest version of commands that it carries out.
+    /// The newest command version that it supports.
     pub(crate) command_version: u32,
     pub(crate) wall_ms: i64,
     pub(crate) disk_free_bytes: Option<u64>,

@@ -1,4 +1,4 @@
-//! Where long evaluations are made: on threads of their own, so that short calls do not wait behind them, by tenants in turn.
+//! The worker pool for expensive evaluations. It keeps them from delaying short calls, and schedules tenants fairly.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -11,20 +11,20 @@ use tokio::time::Instant;
 use crate::node::Node;
 use crate::turnstile::{Crowded, Places, Turn, Turnstile};
 
-/// So many checks are worth the way to another thread, which takes about as long as a few.
+/// The number of checks that justifies moving to another thread, which costs about as much as a few checks.
 const LONG: usize = 64;
 
 const ONE: Turn = Turn { places: 1, urgent: false };
 
-/// A place for long evaluations.
+/// A worker pool for expensive evaluations.
 pub(crate) struct Lane {
     turnstile: Arc<Turnstile>,
-    /// The threads; without, whoever asks does it.
+    /// The pool's runtime. Without one, work runs on the caller's task.
     threads: Option<Handle>,
 }
 
 impl Lane {
-    /// How many threads it needs: as many as there are processors for a tenant that is alone, and one for another.
+    /// Returns the thread count: one per CPU, which a single tenant may use, plus one for another tenant.
     fn threads() -> usize {
         available_parallelism().map_or(1, NonZeroUsize::get) + 1
     }
@@ -35,7 +35,7 @@ impl Lane {
         Self { turnstile: Turnstile::new(places), threads }
     }
 
-    /// Does some work for a tenant when it is its turn.
+    /// Runs work for a tenant once the fair queue admits it.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         tenant: &TenantId,
@@ -61,13 +61,12 @@ impl Lane {
 }
 
 impl Node {
-    /// How many threads are to make long evaluations.
+    /// Returns the number of threads that the worker pool needs.
     pub fn long_threads() -> usize {
         Lane::threads()
     }
 
-    /// Does work for a tenant that comes to so many checks: if they are many, when it is its turn, and where they hold up
-    /// nobody else.
+    /// Runs work that amounts to `checks` checks: inline if they are few, otherwise on the worker pool.
     pub async fn at_length<T: Send + 'static>(
         &self,
         tenant: &TenantId,

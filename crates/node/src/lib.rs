@@ -1,7 +1,7 @@
-//! One running node, without any transport: what a listener does for its callers, as plain async functions.
+//! A running node without any transport: the operations that listeners expose, as async functions.
 //!
-//! A node owns its folder, its member of the group, and its clocks. Checks and lists are answered from its own copy,
-//! after it was decided at which version they may be (`view.rs`). Writes go to the leader, wherever that is.
+//! A node owns its data folder, its Raft group member and its clocks. Checks and lists are served from the local
+//! replica, at a version that meets the requested freshness (`view.rs`). Writes are forwarded to the leader.
 
 mod access_reviews;
 mod accounts;

@@ -1,4 +1,4 @@
-//! Lists and single records.
+//! List and single-record reads.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -15,7 +15,7 @@ use crate::node::Node;
 use crate::view::{Freshness, ViewError};
 use crate::walled::Walled;
 
-/// What lists and records are read from: rows of one moment.
+/// A consistent snapshot from which lists and records are read.
 pub struct Source {
     revision: Revision,
     rows: Walled<Rows>,
@@ -26,17 +26,17 @@ enum Rows {
     Present(Present),
 }
 
-/// Something read from the store, and where.
+/// A read result and its revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed<T> {
-    /// What was read: everything up to `revision`, and nothing later.
+    /// The result, which reflects every change up to `revision` and none after it.
     pub found: T,
-    /// Where.
+    /// The revision of the read.
     pub revision: Revision,
 }
 
 impl Source {
-    /// Where it reads.
+    /// Returns the snapshot's revision.
     pub fn revision(&self) -> Revision {
         self.revision
     }
@@ -45,7 +45,7 @@ impl Source {
         Listed { found, revision: self.revision }
     }
 
-    /// Reads from whichever rows there are.
+    /// Calls `past` for a historical snapshot and `present` otherwise.
     pub(crate) fn read<T>(
         &self,
         past: impl FnOnce(&Past) -> Result<T, PastError>,
@@ -59,11 +59,11 @@ impl Source {
     }
 }
 
-/// Lists are read from the store after [`Node::source`] has waited for it to be as fresh as was asked for.
+/// Lists are read from the store after [`Node::source`] has waited for the requested freshness.
 impl Node {
-    /// Waits for what a list or a record may be read from.
+    /// Waits for the requested freshness and returns a snapshot to read from.
     pub fn source(&self, freshness: Freshness, deadline: Instant) -> BoxFuture<'_, Result<Source, ViewError>> {
-        // Boxed for the reason that `write` gives.
+        // Boxed for the same reason as `write`.
         self.fresh(freshness, deadline).boxed()
     }
 
@@ -90,12 +90,12 @@ impl Node {
         Ok(Source { revision: token.revision, rows: Rows::Past(self.past(token, deadline).await?).into() })
     }
 
-    /// A role.
+    /// Returns a role.
     pub fn role(&self, source: &Source, tenant: &TenantId, role: &RoleId) -> Result<Listed<Option<Role>>, ViewError> {
         source.read(|past| past.role(tenant, role), |present| present.role(tenant, role))
     }
 
-    /// A grant.
+    /// Returns a grant.
     pub fn grant(
         &self,
         source: &Source,
@@ -105,19 +105,19 @@ impl Node {
         source.read(|past| past.grant(tenant, grant), |present| present.grant(tenant, grant))
     }
 
-    /// How leases are granted, and to whom. As of now, whatever was asked for.
+    /// Returns the lease configuration. Always reads the latest state, even for a historical `source`.
     pub fn lease_configuration(&self, source: &Source) -> Result<Listed<Configuration>, ViewError> {
         let found = self.reader.leases().map_err(|error| ViewError::failed(&error))?;
         Ok(source.listed(found))
     }
 
-    /// A tenant. As of now, whatever was asked for.
+    /// Returns a tenant. Reads the latest state for a historical `source`.
     pub fn tenant(&self, source: &Source, tenant: &TenantId) -> Result<Listed<Option<Tenant>>, ViewError> {
         let found = |present: &Present| present.tenant(tenant);
         source.read(|_| self.reader.present().and_then(|present| found(&present)).map_err(PastError::from), found)
     }
 
-    /// Tenants. As of now, whatever was asked for: one that is gone has left nothing.
+    /// Lists tenants. Reads the latest state for a historical `source`, because deleted tenants leave no history.
     pub fn tenants(
         &self,
         source: &Source,
@@ -128,7 +128,7 @@ impl Node {
         source.read(|_| self.reader.present().and_then(|present| tenants(&present)).map_err(PastError::from), tenants)
     }
 
-    /// Roles.
+    /// Lists roles.
     pub fn roles(
         &self,
         source: &Source,
@@ -139,7 +139,7 @@ impl Node {
         source.read(|past| past.roles(tenant, after, most), |present| present.roles(tenant, after, most))
     }
 
-    /// Grants that match.
+    /// Lists matching grants.
     pub fn grants(
         &self,
         source: &Source,
@@ -154,12 +154,12 @@ impl Node {
         )
     }
 
-    /// A lock.
+    /// Returns a lock.
     pub fn lock(&self, source: &Source, tenant: &TenantId, lock: &LockId) -> Result<Listed<Option<Lock>>, ViewError> {
         source.read(|past| past.lock(tenant, lock), |present| present.lock(tenant, lock))
     }
 
-    /// Locks.
+    /// Lists locks.
     pub fn locks(
         &self,
         source: &Source,
@@ -170,7 +170,7 @@ impl Node {
         source.read(|past| past.locks(tenant, after, most), |present| present.locks(tenant, after, most))
     }
 
-    /// How risky a subject is held to be.
+    /// Returns a subject's risk score.
     pub fn risk(
         &self,
         source: &Source,
@@ -180,7 +180,7 @@ impl Node {
         source.read(|past| past.risk(tenant, subject), |present| present.risk(tenant, subject))
     }
 
-    /// Risk scores.
+    /// Lists risk scores.
     pub fn risks(
         &self,
         source: &Source,
@@ -196,12 +196,12 @@ impl Node {
         source.read(|past| past.schema(tenant), |present| present.schema(tenant))
     }
 
-    /// From where a page of relationships begins that follows one.
+    /// Returns the page cursor that resumes after a relationship.
     pub fn behind(relationship: &Relationship) -> Vec<u8> {
         place(relationship).into_bytes()
     }
 
-    /// Relationships that match, with what they hold under.
+    /// Lists matching relationships with their caveats and expiries.
     pub fn relationships(
         &self,
         source: &Source,

@@ -1,12 +1,11 @@
-//! Lookups: on which resources, and by whom.
+//! Resource and subject lookups.
 //!
-//! A lookup stands on one version from its first answer to its last, and on one time, so that what it says fits together. It
-//! is made piece by piece, as its caller takes what was found, and may be taken up again at that version, at any node, from a
-//! [`Cursor`].
+//! A lookup uses one version and one evaluation time throughout, so that its results are consistent. It runs in batches
+//! as the caller consumes results, and any node can resume it at that version from a [`Cursor`].
 //!
-//! Before a piece leaves, the lease must still hold, and nothing that came meanwhile may take anything of it away, as with
-//! checks. Where something did, the lookup ends; from its last cursor it says how things were at its version, and claims no
-//! more than that.
+//! As with checks, each batch is revalidated before it is sent: the lease must be valid, and no newer entry may revoke
+//! any result. Otherwise the lookup fails. Resuming from its last cursor is a historical read at its version, with no
+//! freshness guarantee.
 
 mod cursor;
 mod lookback;
@@ -35,70 +34,70 @@ pub use cursor::{Cursor, CursorError};
 pub use lookback::{Asked, Lookback, LookbackError, When};
 pub use spells::{Held, Point, Spell};
 
-/// How many candidates are checked between two looks at what may leave.
+/// The number of candidates checked between revalidations.
 const PIECE: usize = 256;
 
-/// What is looked up.
+/// A lookup query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sought {
-    /// On which resources of a type a subject has a permission.
+    /// The resources of a type on which a subject has a permission.
     Resources {
-        /// Who.
+        /// The subject.
         subject: Subject,
-        /// What.
+        /// The permission.
         permission: PermissionName,
         /// The type of the resources.
         object_type: TypeName,
-        /// What is known for the caveats on the way.
+        /// Values for caveat parameters.
         context: Context,
     },
-    /// Which subjects of a type have a permission on a resource.
+    /// The subjects of a type that have a permission on a resource.
     Subjects {
-        /// What.
+        /// The permission.
         permission: PermissionName,
-        /// With what.
+        /// The resource.
         resource: Object,
         /// The type of the subjects.
         subject_type: TypeName,
         /// For usersets, their relation.
         subject_relation: Option<RelationName>,
-        /// What is known for the caveats on the way.
+        /// Values for caveat parameters.
         context: Context,
     },
 }
 
-/// From where a lookup starts.
+/// Where a lookup starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Beginning {
-    /// At its first answer.
+    /// At the first result.
     First(Freshness),
-    /// Behind what a cursor says.
+    /// After a cursor.
     Behind(Cursor),
 }
 
-/// An answer.
+/// A lookup result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// Who, or with what.
+    /// The subject or resource.
     pub who: Who,
-    /// The parameters on which it depends; none if it holds without any.
+    /// The missing caveat parameters; empty if the result is unconditional.
     pub missing: BTreeSet<Arc<str>>,
 }
 
-/// Who was found.
+/// The subject or resource of a result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Who {
-    /// One of the type, by its id.
+    /// A single object, by id.
     One(ObjectKey),
-    /// All of the type that are not found by themselves, but for some.
+    /// A wildcard: every object of the type that is not returned individually, with exceptions.
     Anyone {
-        /// Those, in order: a few that depend on parameters, and were found by themselves, among them.
+        /// The exceptions, sorted. They include conditional subjects, which are also returned individually.
         excluded: Vec<(ObjectKey, BTreeSet<Arc<str>>)>,
     },
 }
 
 impl Who {
-    /// The id, of a single one.
+    /// Returns the id, unless this is a wildcard.
     pub fn one(&self) -> Option<&ObjectKey> {
         match self {
             Self::One(id) => Some(id),
@@ -107,7 +106,7 @@ impl Who {
     }
 }
 
-/// A lookup that is under way.
+/// A lookup in progress.
 pub struct Lookup {
     tenant: TenantId,
     sought: Arc<Sought>,
@@ -123,12 +122,12 @@ pub struct Lookup {
 }
 
 impl Lookup {
-    /// The version that it stands on.
+    /// Returns the version that the lookup reads.
     pub fn served(&self) -> &Served {
         &self.served
     }
 
-    /// The same for [`Node::check_may_leave`] alone: it finds nothing.
+    /// Returns an exhausted copy, for use with [`Node::check_may_leave`] only.
     pub fn found_already(&self) -> Self {
         Self {
             tenant: self.tenant.clone(),
@@ -146,7 +145,7 @@ impl Lookup {
 }
 
 impl Node {
-    /// Begins a lookup: waits for what it may stand on, and collects what may be an answer.
+    /// Starts a lookup: waits for a suitable version and collects the candidates.
     pub async fn lookup(
         &self,
         beginning: Beginning,
@@ -168,7 +167,7 @@ impl Node {
         let mut lookup = self.lookup_on((served, now), tenant, sought, deadline).await?;
         if let Some(after) = after {
             let next = lookup.candidates.ids.partition_point(|id| *id <= after);
-            // Whom a wildcard excludes is said at the end, and has to be known by then.
+            // The wildcard result comes last and lists its exclusions, so the skipped candidates must be checked too.
             while lookup.candidates.wildcard && lookup.next < next {
                 lookup.check_piece(next).await?;
             }
@@ -177,7 +176,7 @@ impl Node {
         Ok(lookup)
     }
 
-    /// Begins a lookup on a version and at a time.
+    /// Starts a lookup at a given version and time.
     async fn lookup_on(
         &self,
         (served, now): (Served, Clock),
@@ -205,8 +204,8 @@ impl Node {
         Ok(lookup)
     }
 
-    /// The next piece of what is found, in the order of the ids, the wildcard last; `None` at the end. May leave at once, and
-    /// not later.
+    /// Returns the next batch of results in id order, with the wildcard last; `None` at the end. The batch is valid
+    /// only if it is sent immediately.
     pub async fn found(&self, lookup: &mut Lookup) -> Result<Option<Vec<Found>>, DecideError> {
         let mut found = Vec::new();
         while found.is_empty() && lookup.next < lookup.candidates.ids.len() {
@@ -227,19 +226,19 @@ impl Node {
         Ok(Some(found))
     }
 
-    /// Looks again whether something that was found may leave, where it did not leave at once.
+    /// Revalidates results that were not sent immediately.
     pub fn check_may_leave(&self, lookup: &Lookup, found: &[Found]) -> Result<(), DecideError> {
         let holds = |ground: &Ground<'_>| self.still_finds(ground, lookup, found);
         if self.may_leave(&lookup.served, &lookup.tenant, holds) { Ok(()) } else { Err(CheckError::Overtaken.into()) }
     }
 
-    /// From where to go on behind an answer.
+    /// Returns the cursor that resumes after a result.
     pub fn cursor(&self, lookup: &Lookup, behind: &ObjectKey) -> Cursor {
         let token = Token { group: self.group_id(), revision: lookup.served.view.revision };
         Cursor { token, now: lookup.now, after: behind.clone() }
     }
 
-    /// Like [`Node::prove_fresh`], and knows what it takes into account where that was by the lease.
+    /// Like [`Node::prove_fresh`], but also records the read watermark if the read is served under the lease.
     pub(crate) async fn standing(
         &self,
         freshness: Freshness,
@@ -261,12 +260,12 @@ impl Node {
         }
     }
 
-    /// Whether checks on other ground say the same of what was found.
+    /// Returns whether the results still hold in another read context.
     fn still_finds(&self, ground: &Ground<'_>, lookup: &Lookup, found: &[Found]) -> bool {
         let Ok((stored, doubts)) = ground.tenant(&lookup.tenant) else { return false };
         let one = |found: &Found| match &found.who {
             Who::One(id) => Some(id.clone()),
-            // Whom it has to exclude may have changed.
+            // The wildcard's exclusions may have changed.
             Who::Anyone { .. } => None,
         };
         let Some(ids): Option<Vec<ObjectKey>> = found.iter().map(one).collect() else { return false };
@@ -283,7 +282,7 @@ impl Node {
 }
 
 impl Lookup {
-    /// Checks some candidates, up to `end` at most; returns those that are answers.
+    /// Checks the next batch of candidates, up to `end`, and returns the matches.
     async fn check_piece(&mut self, end: usize) -> Result<Vec<Found>, DecideError> {
         let end = (self.next + PIECE).min(end).min(self.candidates.ids.len());
         let (candidates, piece) = (Arc::clone(&self.candidates), self.next..end);
@@ -311,7 +310,7 @@ impl Lookup {
         Ok(found)
     }
 
-    /// Evaluates something where it holds up nobody else.
+    /// Runs an evaluation on the worker pool.
     async fn evaluate<T: Send + 'static>(
         &self,
         evaluate: impl FnOnce(&Sought, Stored<'_>, Clock, &Budget<'_>) -> Result<T, CheckError> + Send + 'static,
@@ -319,7 +318,7 @@ impl Lookup {
         let (view, tenant, sought) = (Arc::clone(&self.served.view), self.tenant.clone(), Arc::clone(&self.sought));
         let (now, deadline) = (self.now, self.deadline);
         let evaluate = async move {
-            let stored = view.tenant(&tenant).expect("INVARIANT: a lookup begins in a tenant that is there");
+            let stored = view.tenant(&tenant).expect("INVARIANT: a lookup starts in an existing tenant");
             evaluate(&sought, stored, now, &Budget::new(&|| Instant::now() >= deadline))
         };
         Ok(self.lane.run(&self.tenant, deadline, evaluate).await??)

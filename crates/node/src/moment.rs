@@ -1,10 +1,10 @@
-//! The revision of a moment: that of the last change that was made by then.
+//! Resolves a timestamp to the revision of the last change made at or before it.
 //!
-//! INVARIANT: for a moment there is one revision, the same at every node and at every time. A change that was made by then may
-//! still be under way, unseen, so a revision is named only once a change that was made after it is visible: times never decrease
-//! along the log, so nothing that is before the moment can come behind that. In a cluster that writes there is one at once, and
-//! no other node is asked. Where nothing has been written since, this node has the leader write down that time has passed, as a
-//! revocation of nothing; so that happens once for a moment, however often and wherever it is asked for.
+//! INVARIANT: a timestamp always maps to the same revision, on every node. An earlier change may still be in flight, so
+//! the revision is returned only once a later change is visible. Times never decrease along the log, so no earlier
+//! change can follow that one. In a cluster with ongoing writes, such a change already exists and no other node is
+//! contacted. Otherwise this node has the leader write a no-op (an empty revocation), which also serves all later reads
+//! of that timestamp on any node.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::past::blocking;
 use crate::view::ViewError;
 
 impl Node {
-    /// The token of the revision of a moment.
+    /// Returns the consistency token for a timestamp.
     pub(crate) async fn token_at(&self, time: Timestamp, deadline: Instant) -> Result<Token, ViewError> {
         let now = self.wall();
         if time > now.latest() {
@@ -46,7 +46,7 @@ impl Node {
         blocking(move || Ok(reader.moment(time, reader.view().revision)?)).await
     }
 
-    /// Returns once something is visible here that was written after a time.
+    /// Waits until a write made after `time` is visible on this node.
     async fn let_pass(&self, time: Timestamp, deadline: Instant) -> Result<(), ViewError> {
         // The leader's clock may be as far behind the true time as this one is ahead of it.
         let now = self.wall();

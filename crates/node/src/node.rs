@@ -40,33 +40,33 @@ pub struct Node {
     pub(crate) reader: Reader,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) entropy: Arc<dyn Entropy>,
-    /// When the copy was last known to hold everything acknowledged, and was published.
+    /// When the replica was last known to have published every acknowledged write.
     pub(crate) last_fresh: watch::Sender<Reading>,
     pub(crate) health: Health,
     pub(crate) time: Time,
-    /// Who is told of the points that this node passes.
+    /// Failpoints.
     pub(crate) points: Points,
-    /// Versions of the past.
+    /// The historical view cache.
     pub(crate) remade: Remade,
-    /// Who is told of changes.
+    /// The active watchers.
     pub(crate) watchers: Watchers,
-    /// Who is to become administrator.
+    /// A pending administrator recovery.
     pub(crate) recovery: Pending,
     /// When keys were last used.
     pub(crate) uses: Uses,
-    /// What tenants ask of this node.
+    /// Per-tenant usage counters.
     pub(crate) accounts: Accounts,
-    /// Where long evaluations are made.
+    /// The worker pool for expensive evaluations.
     pub(crate) lane: Arc<Lane>,
-    /// Who may propose writes, while this node leads.
+    /// The fair queue for write proposals, while this node leads.
     pub(crate) writers: Arc<Turnstile>,
     /// Bounds the bytes of writes that are not yet visible, while this node leads.
     pub(crate) write_budget: Arc<WriteBudget>,
     /// The replication alarms, while this node leads.
     pub(crate) replication_alarms: RaisedAlarms,
-    /// Rules that are broken to see whether it is noticed: none, outside of checks.
+    /// Injected faults (mutants). Empty outside tests.
     pub(crate) faults: Faults,
-    /// Why this node must not go on: its copy was found to be wrong, or it was removed.
+    /// The fatal error, set if the replica has diverged or the node was removed.
     pub(crate) astray: SetOnce<String>,
     /// Whether it was started to join an existing cluster, and so must not create one.
     pub(crate) must_join: AtomicBool,
@@ -76,10 +76,10 @@ pub struct Node {
     pub(crate) removal: tokio::sync::Mutex<()>,
 }
 
-/// A member, and what it says of itself.
+/// A member and its self-reported status.
 #[derive(Clone, Debug)]
 pub struct MemberStatus {
-    /// What this node knows of it.
+    /// This node's view of the member.
     pub node: NodeStatus,
     /// The last entry of its log, as far as is known.
     pub last_log: Option<u64>,
@@ -89,24 +89,24 @@ pub struct MemberStatus {
     pub visible: Option<u64>,
     /// The version of its binary; `None` if it did not answer.
     pub version: Option<String>,
-    /// What is free on its disk, in bytes.
+    /// Its free disk space, in bytes.
     pub disk_free_bytes: Option<u64>,
-    /// What an operator should see to.
+    /// Its active alarms.
     pub alarms: Vec<Alarm>,
     /// Its read lease; `None` if it did not answer.
     pub lease: Option<Lease>,
-    /// Until when its certificate is good, if it has one.
+    /// When its certificate expires, if it has one.
     pub certificate_ends: Option<Timestamp>,
     /// Why the process at its address refused the query, such as that it belongs to another cluster.
     pub refusal: Option<String>,
 }
 
-/// A node's read lease, as it says itself.
+/// A node's self-reported read lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     /// The epoch of a lease that can be used now.
     pub epoch: Option<u64>,
-    /// What is left of it.
+    /// The remaining lease time.
     pub left: Duration,
     /// Why the last request was refused, if none was granted since.
     pub refusal: Option<String>,
@@ -130,47 +130,47 @@ impl Node {
         self.identity.cluster()
     }
 
-    /// Makes the node one of a cluster, for ever. Only a node that belongs to none can.
+    /// Sets the node's cluster permanently. Fails if it already belongs to another.
     pub fn adopt(&self, cluster: ClusterId) -> Result<ClusterId, String> {
         self.identity.adopt(cluster)
     }
 
-    /// A name for a write whose caller gave none, so that it may be tried again.
+    /// Generates an idempotency key, so that a write submitted without one can be retried.
     pub fn new_key(&self) -> IdempotencyKey {
         let key = format!("{:032x}", u128::from_be_bytes(self.entropy.bytes()));
         IdempotencyKey::new(&key).expect("INVARIANT: the key matches the grammar")
     }
 
-    /// Random bytes that nobody can guess.
+    /// Returns unpredictable random bytes.
     pub fn secret<const BYTES: usize>(&self) -> [u8; BYTES] {
         let mut secret = [0; BYTES];
         secret.chunks_mut(16).for_each(|piece| piece.copy_from_slice(&self.entropy.bytes()[..piece.len()]));
         secret
     }
 
-    /// Whether a node id is used up.
+    /// Returns whether a node id is retired.
     pub fn is_retired(&self, node: NodeId) -> portcullis_machine::Read<bool> {
         self.reader.is_retired(node)
     }
 
-    /// Whether a node is talked to no more: its id is used up, and it does not vote. One whose removal was broken off still does,
-    /// and may be the only one that can be elected.
+    /// Returns whether a node is cut off: its id is retired and it is not a voter. A node whose removal was interrupted
+    /// still votes, and may be the only electable one.
     pub fn is_shut_out(&self, node: NodeId) -> portcullis_machine::Read<bool> {
         let votes = |member: &NodeStatus| member.id == node && member.role != NodeRole::Learner;
         Ok(self.is_retired(node)? && !self.group.status().nodes.iter().any(votes))
     }
 
-    /// Whether a node is out of the group, and that is committed.
+    /// Returns whether a node's removal from the group is committed.
     pub fn has_left(&self, node: NodeId) -> bool {
         self.group.has_left(node)
     }
 
-    /// Answers no more, for good. [`Self::failed`] says why, and the process should end.
+    /// Stops serving permanently. [`Self::failed`] returns the reason, and the process should exit.
     pub fn give_up(&self, why: String) {
         self.group.release_lease();
-        // The first reason stays.
+        // Keep the first reason.
         if self.astray.set(why).is_ok() {
-            tracing::error!(why = self.astray.get(), "this node answers no more");
+            tracing::error!(why = self.astray.get(), "this node has stopped serving");
         }
     }
 
@@ -200,12 +200,12 @@ impl Node {
         self.reader.view().revision
     }
 
-    /// The oldest revision that can still be read; 0 where that cannot be told.
+    /// Returns the oldest readable revision, or 0 if it cannot be determined.
     pub fn history_floor(&self) -> portcullis_model::Revision {
         self.reader.history_floor().unwrap_or_default()
     }
 
-    /// The group as this node sees it, with what every member says of itself. Not linearizable.
+    /// Returns this node's view of the group and each member's self-reported status. Not linearizable.
     pub async fn status(&self) -> (Status, Vec<MemberStatus>) {
         let status = self.group.status();
         let members = status.nodes.iter().map(async |node| {
@@ -217,7 +217,7 @@ impl Node {
         (status, members)
     }
 
-    /// Until when the certificate of a member is good, where nodes have any.
+    /// Returns when a member's certificate expires, if nodes use certificates.
     async fn certificate_ends_of(&self, node: &NodeStatus) -> Option<Timestamp> {
         let own = self.certificate_ends()?;
         if node.id == self.id() { Some(own) } else { self.ask_for_proofs(node).await?.certificate_ends }
@@ -269,7 +269,7 @@ impl Node {
         let answer = self.group.call(node.id, &node.peer, message, self.config.timing.query_timeout()).await?;
         match codec::decode(&answer) {
             Ok(Answer::About(about)) => Ok(about),
-            _ => Err(CallError::Confused("it is not a status".to_owned())),
+            _ => Err(CallError::Confused("the response is not a status".to_owned())),
         }
     }
 
@@ -301,7 +301,7 @@ impl Node {
         self.group.answer(from, message, &application).await
     }
 
-    /// Takes a note from another node of the cluster.
+    /// Handles a one-way message from another node of the cluster.
     pub fn receive(&self, from: NodeId, note: &[u8]) -> Result<(), AnswerError> {
         self.replication_alarms.links.record_call(from);
         self.group.receive(from, note)
@@ -326,7 +326,7 @@ impl Node {
         }
     }
 
-    /// Waits until the node has failed for good, and says why. The process should then end.
+    /// Waits for a fatal error and returns its reason. The process should then exit.
     pub async fn failed(&self) -> String {
         tokio::select! {
             why = self.group.failed() => why,

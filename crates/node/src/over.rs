@@ -1,7 +1,7 @@
-//! Evaluating over a tenant, wherever its relationships are.
+//! Evaluation over a tenant, whether it is in memory or spilled to disk.
 
-/// Evaluates over a tenant with what is in doubt in it, if anything is: gives what `$value` gives for whichever snapshot
-/// that is, of which there are four types. The answer of a tenant that could not be read is worth nothing, and dropped.
+/// Evaluates `$value` over a tenant and its pending-write overlay, if any, with `$snapshot` bound to one of the four
+/// snapshot types. If reading a spilled tenant fails, the result is discarded and an error is returned.
 macro_rules! over {
     ($stored:expr, $doubts:expr, |$snapshot:ident| $value:expr) => {{
         use portcullis_storage::resident::Numbered as _;
@@ -22,7 +22,7 @@ macro_rules! over {
     }};
 }
 
-/// The same, over rows of one type.
+/// Like `over!`, for one type of rows.
 macro_rules! with_doubts {
     ($rows:expr, $doubts:expr, |$snapshot:ident| $value:expr) => {
         match $doubts {

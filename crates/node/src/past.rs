@@ -1,10 +1,10 @@
-//! Answers about the past: as of a revision that history still reaches back to.
+//! Historical reads, at any revision that is still retained.
 //!
-//! A check at a recent revision is answered from a version in memory. For an older one what checks read of the tenant is made
-//! again from the history, one at a time, and the last few are kept, since whoever asks about a moment asks more than once.
+//! A check at a recent revision uses a version in memory. For an older one, the tenant's index is rebuilt from the
+//! history, one rebuild at a time. The last few are cached, because callers tend to query the same revision repeatedly.
 //!
-//! INVARIANT: whether a revision can be read, and what is read there, is the same on every node: it follows from where history
-//! begins and from whether the tenant exists, never from what this node happens to have in memory.
+//! INVARIANT: whether a revision is readable, and its contents, are the same on every node. They depend on where
+//! history begins and on whether the tenant exists, never on what this node has in memory.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,18 +20,18 @@ use crate::decide::DecideError;
 use crate::node::Node;
 use crate::view::{Served, ServedBy, ViewError};
 
-/// How many versions that were made again are kept.
+/// The number of rebuilt versions that are cached.
 const KEPT_MAX: usize = 4;
 
-/// Versions that were made again, the last one last.
+/// The cache of rebuilt historical versions, most recently built last.
 #[derive(Default)]
 pub(crate) struct Remade {
     versions: Mutex<VecDeque<(TenantId, Arc<View>)>>,
 }
 
 impl Node {
-    /// The version at exactly a token. Time is what the leader's clock said then: a grant that may have been over by it does
-    /// not count.
+    /// Returns the version at a token, evaluated at the leader's timestamp for it. A grant that may have expired by
+    /// then does not apply.
     pub(crate) async fn exactly(
         &self,
         token: Token,
@@ -41,7 +41,7 @@ impl Node {
         self.at_revision(token, None, tenant, deadline).await
     }
 
-    /// The version at exactly a moment. Time is that moment.
+    /// Returns the version at a timestamp, evaluated at that time.
     pub(crate) async fn exactly_at(
         &self,
         time: Timestamp,
@@ -52,7 +52,7 @@ impl Node {
         self.at_revision(token, Some(time), tenant, deadline).await
     }
 
-    /// The version at exactly a token. Without a time, that of its last change counts.
+    /// Returns the version at a token. `time` defaults to that of its last change.
     async fn at_revision(
         &self,
         token: Token,
@@ -108,8 +108,8 @@ impl Node {
     }
 }
 
-/// Reads from the disk, on a thread where that holds up nobody else. A runtime of one thread does it at once: a simulation knows when
-/// things happen only if no other thread has a part in them.
+/// Runs a disk read on a blocking thread. A single-threaded runtime runs it inline, because other threads would make
+/// the simulation nondeterministic.
 pub(crate) async fn blocking<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, PastError> + Send + 'static,
 ) -> Result<T, ViewError> {
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_is_stopping_says_so() {
+    fn a_read_during_shutdown_returns_stopping() {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
         let handle = runtime.handle().clone();
         drop(runtime);

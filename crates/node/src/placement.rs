@@ -1,8 +1,8 @@
-//! Where the leader is, and which nodes may vote.
+//! Leader placement and learner promotion checks.
 //!
-//! The leader preference is a replicated list of regions. A leader outside the best region probes the voters of better regions,
-//! and hands over to the best one that has stayed healthy. A handover pauses writes, so it waits longer each time that
-//! leadership has come back from the same voter.
+//! The leader preference is a replicated list of regions. A leader outside the best region probes the voters of better
+//! regions, and hands over to the best one that has stayed healthy. A handover pauses writes, so it waits longer each
+//! time that leadership has come back from the same voter.
 
 mod policy;
 
@@ -53,8 +53,8 @@ impl Node {
         self.write(self.own_draft(Action::ConfigureLeases(change)), deadline).await.map(|_| ())
     }
 
-    /// Waits briefly until a learner answers and has the log as it is now, and otherwise says why it must not vote: commits would
-    /// wait for it. What is no learner of this leader passes, and is left to the membership change.
+    /// Waits briefly for a learner to respond and catch up, and otherwise returns why it must not vote: commits would
+    /// wait for it. A node that is not a learner of this leader passes, and is left to the membership change.
     pub(crate) async fn check_promotable(&self, id: NodeId) -> Result<(), String> {
         let (deadline, needed) = (Instant::now() + CATCH_UP_TIMEOUT, self.group.status().last_log);
         let mut has_answered = false;
@@ -103,7 +103,7 @@ pub(crate) async fn follow_leader_preference(node: Weak<Node>) {
         probes.tick().await;
         let Some(node) = node.upgrade() else { return };
         let status = node.group.status();
-        // A state that cannot be read stops the node elsewhere.
+        // An unreadable state stops the node elsewhere.
         let Ok(preference) = node.reader.leader_preference() else { continue };
         let needed = std::mem::replace(&mut previous_last_log, status.last_log);
         let rank_of = |member: &NodeStatus| rank(&preference, member.peer.region.as_ref());

@@ -1,8 +1,6 @@
-//! What a node can say of what it and its callers prove themselves with: until when its certificate is good, and when each API key
-//! was last used here.
+//! A node's credential status: when its certificate expires, and when each API key was last used on it.
 //!
-//! That a key was used is no change of the state: it is noted where it happens, kept in a file of the node, and put together when
-//! somebody asks.
+//! Key usage is not replicated state. Each node records it in a local file, and the records are merged on request.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -24,22 +22,22 @@ use crate::recovery::Recovery;
 
 /// The file in a node's data folder.
 const FILE: &str = "key-uses";
-/// How exactly it is known when a key was used, and how often the file is written at most, in milliseconds.
+/// The resolution of last-use times, and the minimum interval between file writes, in milliseconds.
 const MINUTE_MS: i64 = 60_000;
-/// For how many keys it is known.
+/// The maximum number of keys tracked.
 const KEYS_MAX: usize = 100_000;
 
 thread_local! {
-    /// The key that was noted last on this thread, and when: most calls of a thread are of few callers.
+    /// The last key and minute recorded on this thread. Most of a thread's calls come from a few callers.
     static LAST: Cell<Option<(KeyId, i64)>> = const { Cell::new(None) };
 }
 
-/// What a node says.
+/// A node's credential status.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Proofs {
     pub(crate) certificate_ends: Option<Timestamp>,
     pub(crate) key_uses: Vec<(KeyId, Timestamp)>,
-    /// Whom it was started with to make administrator.
+    /// The administrator recovery that it was started with.
     pub(crate) recovery: Option<Recovery>,
 }
 
@@ -48,13 +46,13 @@ pub(crate) struct Proofs {
 pub(crate) struct Uses {
     path: PathBuf,
     by_key: RwLock<HashMap<KeyId, AtomicI64, FixedState>>,
-    /// When the file was written, and the newest use of then.
+    /// When the file was last written.
     written_ms: AtomicI64,
     newest_ms: AtomicI64,
 }
 
 impl Uses {
-    /// Reads what the file of a data folder says. One that cannot be read is reported and ignored.
+    /// Loads the file from a data folder. An unreadable file is logged and ignored.
     pub(crate) fn read(data_dir: &Path) -> Self {
         let path = data_dir.join(FILE);
         let known: Result<Vec<(KeyId, Timestamp)>, String> = match fs::read(&path) {
@@ -70,7 +68,7 @@ impl Uses {
         Self { path, by_key: RwLock::new(by_key), ..Self::default() }
     }
 
-    /// Notes that a key was used, to the minute.
+    /// Records the use of a key, to the minute.
     pub(crate) fn note(&self, key: KeyId, now: Timestamp) {
         let minute = now.0 - now.0.rem_euclid(MINUTE_MS);
         if LAST.replace(Some((key, minute))) == Some((key, minute)) {
@@ -94,7 +92,7 @@ impl Uses {
         known
     }
 
-    /// Writes the file, if a key was used since and a minute is over.
+    /// Writes the file if a key was used since the last write and a minute has passed.
     pub(crate) fn keep(&self, now: Timestamp) {
         let (written, newest) = (self.written_ms.load(Ordering::Relaxed), self.newest_ms.load(Ordering::Relaxed));
         if newest == 0 || newest <= written - MINUTE_MS || now.0 < written + MINUTE_MS {
@@ -105,18 +103,18 @@ impl Uses {
         let kept =
             fs::write(&unfinished, codec::encode(&self.known())).and_then(|()| fs::rename(&unfinished, &self.path));
         if let Err(error) = kept {
-            tracing::warn!(%error, file = %self.path.display(), "when keys were last used is not kept");
+            tracing::warn!(%error, file = %self.path.display(), "cannot save when API keys were last used");
         }
     }
 }
 
 impl Node {
-    /// What this node says.
+    /// Returns this node's credential status.
     pub(crate) fn proofs(&self) -> Proofs {
         Proofs { certificate_ends: self.certificate_ends(), key_uses: self.uses.known(), recovery: self.recovery.get() }
     }
 
-    /// What another node says; `None` if it does not.
+    /// Fetches another node's credential status; `None` if it does not respond.
     pub(crate) async fn ask_for_proofs(&self, node: &NodeStatus) -> Option<Proofs> {
         let answer = self
             .group
@@ -149,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_use_is_known_to_the_minute_and_outlives_the_process() {
+    fn the_last_use_is_recorded_to_the_minute_and_survives_a_restart() {
         let folder = tempfile::tempdir().unwrap();
         let (one, other) = (KeyId::from_bytes([1; 10]), KeyId::from_bytes([2; 10]));
         let uses = Uses::read(folder.path());

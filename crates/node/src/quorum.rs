@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::administer::LEADER_PAUSE;
 use crate::node::Node;
 
-/// How long voters are asked again before they are taken to be unavailable.
+/// How long voters are probed before they are considered unavailable.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Voters = BTreeSet<NodeId>;

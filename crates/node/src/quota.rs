@@ -1,8 +1,8 @@
-//! Quotas: what a tenant may take, and who refuses it more.
+//! Tenant quota enforcement.
 //!
-//! Rates and watchers are counted by each node for itself. What a tenant stores is counted by the leader, before a write is
-//! proposed: as of the last command that was applied, so writes that are under way together may exceed a quota by as much as
-//! they add. What takes away is never refused.
+//! Each node enforces rate and watcher quotas locally. The leader enforces storage quotas before proposing a write, as
+//! of the last applied command, so concurrent writes may exceed a quota by the amount that they add. Revocations and
+//! deletions are never refused.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,17 +19,17 @@ use crate::accounts::Account;
 use crate::draft::{Action, Adds, Draft};
 use crate::node::Node;
 
-/// A tenant has used up one of its quotas. Nothing was done.
+/// A tenant has exhausted a quota. The request had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("tenant `{tenant}` has used up its quota of {most} {}: {}", self.what(), self.remedy())]
 pub struct OverQuota {
-    /// Who.
+    /// The tenant.
     pub tenant: TenantId,
-    /// Which.
+    /// The exhausted quota.
     pub quota: Quota,
-    /// What it is.
+    /// Its limit.
     pub most: u64,
-    /// After how long the same may be possible, where waiting helps.
+    /// How long to wait before retrying, if waiting helps.
     pub wait: Option<Duration>,
 }
 
@@ -47,43 +47,43 @@ impl OverQuota {
 
     fn remedy(&self) -> &'static str {
         match self.quota {
-            Quota::Grants => "revoke some, or have the quota raised with `tenant quota`",
-            Quota::Relationships => "delete some, or have the quota raised with `tenant quota`",
-            Quota::StorageBytes => "delete or revoke something, or have the quota raised with `tenant quota`",
+            Quota::Grants => "revoke some, or raise the quota with `tenant quota`",
+            Quota::Relationships => "delete some, or raise the quota with `tenant quota`",
+            Quota::StorageBytes => "delete or revoke something, or raise the quota with `tenant quota`",
             Quota::WritesPerSecond | Quota::ChecksPerSecond => {
-                "wait as long as the error says, or have the quota raised with `tenant quota`"
+                "retry after the indicated delay, or raise the quota with `tenant quota`"
             }
-            Quota::Watchers => "end one, watch at another node, or have the quota raised with `tenant quota`",
+            Quota::Watchers => "close one, watch on another node, or raise the quota with `tenant quota`",
         }
     }
 }
 
-/// What a tenant asks of this node.
+/// The load that a request places on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Load {
-    /// So many checks.
+    /// A number of checks.
     Checks(u64),
-    /// A write, and whether it adds to what is stored.
+    /// A write, and whether it adds data.
     Write(Adds),
 }
 
-/// What a tenant has stored, and what it has asked of this node since that started.
+/// A tenant's storage usage, and its request counts since this node started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Measured {
-    /// What it may take.
+    /// Its quotas.
     pub quotas: Quotas,
-    /// What it has stored.
+    /// Its storage usage.
     pub stored: Usage,
-    /// Checks that this node was asked for.
+    /// Checks received by this node.
     pub checks: u64,
-    /// Writes that this node was asked for.
+    /// Writes received by this node.
     pub writes: u64,
-    /// Who watches it at this node now.
+    /// Its current watchers on this node.
     pub watchers: u64,
 }
 
 impl Node {
-    /// Counts what a tenant asks of this node, and refuses it if that is more than it may have.
+    /// Counts a request against the tenant's rate quota, and refuses it if the quota is exhausted.
     pub(crate) fn charge(&self, tenant: &TenantId, load: Load) -> Result<(), OverQuota> {
         let view = self.reader.view();
         let quotas = view.resident.quotas(tenant);
@@ -92,7 +92,7 @@ impl Node {
             None if view.resident.tenant(tenant).is_some() => {
                 self.charge_to(tenant, &self.accounts.open(tenant), quotas, load)
             }
-            // Whoever looks for it will say that it does not exist.
+            // The request itself will report the missing tenant.
             None => Ok(()),
         }
     }
@@ -120,7 +120,7 @@ impl Node {
         Ok(())
     }
 
-    /// Counts a watcher of a tenant, for as long as the answer is there.
+    /// Counts a watcher against the tenant's quota until the returned guard is dropped.
     pub(crate) fn admit_watcher(&self, tenant: &TenantId) -> Result<Option<Watching>, OverQuota> {
         let view = self.reader.view();
         if view.resident.tenant(tenant).is_none() {
@@ -135,7 +135,7 @@ impl Node {
         }
     }
 
-    /// What a tenant has stored as far as this node knows, and what it has asked of this node; `None` if it does not exist.
+    /// Returns a tenant's usage as known to this node; `None` if the tenant does not exist.
     pub fn measured(&self, tenant: &TenantId) -> Option<Measured> {
         let view = self.reader.view();
         let index = view.resident.tenant(tenant)?;
@@ -147,20 +147,20 @@ impl Node {
         Some(Measured { quotas, stored: index.usage(), checks, writes, watchers })
     }
 
-    /// The same of all tenants, in no order.
+    /// Returns the usage of all tenants, unordered.
     pub fn all_measured(&self) -> Vec<(TenantId, Measured)> {
         let view = self.reader.view();
         view.resident.tenants().filter_map(|tenant| Some((tenant.clone(), self.measured(tenant)?))).collect()
     }
 
-    /// The quota that a write would exceed, if there is one. For the leader.
+    /// Returns the quota that a write would exceed, if any. Called on the leader.
     pub(crate) fn over_quota(&self, draft: &Draft) -> Read<Option<OverQuota>> {
         let view = self.reader.view();
         let (quotas, index) = (view.resident.quotas(&draft.tenant), view.resident.tenant(&draft.tenant));
         let Some((quotas, index)) = quotas.zip(index) else { return Ok(None) };
         let exceeded = self.exceeded(&draft.tenant, quotas, index.usage(), &draft.action)?;
         let Some((quota, most)) = exceeded else { return Ok(None) };
-        // What was carried out before is told again, whatever there is room for now.
+        // A retry of an applied write gets its stored outcome, regardless of the quota.
         if let Some(key) = draft.idempotency_key.clone() {
             let key = MemoryKey { tenant: draft.tenant.clone(), caller: draft.actor.caller.clone(), key };
             if self.reader.remembered(&key)?.is_some() {
@@ -201,9 +201,9 @@ impl Node {
     }
 }
 
-/// How many relationships there would be that are not stored, and how many no longer that are.
+/// Returns how many relationships the updates would add and remove.
 fn turnover(updates: &[Update], is_stored: impl Fn(&Relationship) -> Read<bool>) -> Read<(u64, u64)> {
-    // Of several updates of the same the last one counts.
+    // The last update of a relationship wins.
     let stay: BTreeMap<&Relationship, bool> =
         updates.iter().map(|update| (update.relationship(), !matches!(update, Update::Delete(_)))).collect();
     let (mut new, mut gone) = (0, 0);
@@ -217,7 +217,7 @@ fn turnover(updates: &[Update], is_stored: impl Fn(&Relationship) -> Read<bool>)
     Ok((new, gone))
 }
 
-/// Somebody who watches a tenant.
+/// A guard that counts one watcher of a tenant.
 pub(crate) struct Watching {
     account: Arc<Account>,
 }
@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_relationships_only_what_is_new_counts() {
+    fn turnover_counts_only_added_and_removed_relationships() {
         let relationship = |user: &str| format!("group:g#member@user:{user}").parse::<Relationship>().unwrap();
         let [a, b, c] = ["a", "b", "c"].map(relationship);
         let turnover = |updates: &[Update]| turnover(updates, |asked| Ok(*asked == a)).unwrap();
@@ -245,9 +245,10 @@ mod tests {
     }
 
     #[test]
-    fn an_error_says_which_quota_and_what_helps() {
+    fn the_error_names_the_quota_and_the_remedy() {
         let over = OverQuota { tenant: "acme".parse().unwrap(), quota: Quota::Grants, most: 100, wait: None };
-        let expected = "tenant `acme` has used up its quota of 100 grants: revoke some, or have the quota raised with `tenant quota`";
+        let expected = "tenant `acme` has used up its quota of 100 grants: revoke some, or raise the quota with `tenant \
+         quota`";
         assert_eq!(over.to_string(), expected);
     }
 }

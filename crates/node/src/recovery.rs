@@ -1,8 +1,8 @@
-//! Giving a cluster an administrator whose own is lost.
+//! Recovers administrator access to a cluster.
 //!
-//! Whoever can write to the data folders of the nodes that vote may, and nobody else: each has to hold the same file when it is started.
-//! Once most voters say that they do, the leader grants `admin` and the key that the file names, which is in the record of changes
-//! like any other grant; and the files go.
+//! Recovery requires write access to the voters' data folders: each must be started with the same file. Once a majority
+//! reports it, the leader grants `admin` and the API key that the file names, and the files are deleted. The grants
+//! appear in the audit log like any other.
 
 use std::fs;
 use std::io::{self, Write};
@@ -24,25 +24,25 @@ use crate::node::Node;
 
 /// The file in the data folder of each node.
 const FILE: &str = "recovery.json";
-/// How long a write may take before it is tried at the next look.
+/// Timeout for a recovery write, which is retried at the next health check.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Who is to administer a cluster.
+/// A request to recover an administrator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
-    /// Who.
+    /// The new administrator.
     pub admin: Object,
-    /// The object that stands for its API key.
+    /// The object that represents its API key.
     pub key: Object,
 }
 
-/// What a node was started with, until it is done.
+/// The recovery request that the node was started with, until it completes.
 #[derive(Debug, Default)]
 pub(crate) struct Pending(Mutex<Option<Recovery>>);
 
 impl Recovery {
-    /// Has the node of a data folder ask for it when it is started. The file gets the folder's owner, so that the node can read
-    /// one that root wrote.
+    /// Writes the request to a data folder, for the node's next start. The file gets the folder's owner, so that the
+    /// node can read one that root wrote.
     pub fn write(&self, data_dir: &Path) -> io::Result<()> {
         let (path, folder) = (data_dir.join(FILE), fs::metadata(data_dir)?);
         // Always a new file: root must not follow a link that the folder's owner has put there.
@@ -60,7 +60,7 @@ impl Recovery {
 }
 
 impl Pending {
-    /// Reads what the file of a data folder says. One that is none is said to be, and does nothing.
+    /// Loads the request from a data folder. An invalid file is logged and ignored.
     pub(crate) fn read(data_dir: &Path) -> Self {
         let text = match fs::read_to_string(data_dir.join(FILE)) {
             Ok(text) => text,
@@ -69,14 +69,15 @@ impl Pending {
                 tracing::error!(
                     %error,
                     file = FILE,
-                    "cannot read the file, so no administrator is recovered: give it to the node's user, and restart"
+                    "cannot read the recovery file, so no administrator is recovered: make the node's user \
+                     its owner, and restart"
                 );
                 return Self::default();
             }
         };
         let recovery = serde_json::from_str(&text);
         if let Err(error) = &recovery {
-            tracing::error!(%error, file = FILE, "no administrator is recovered by this file: write it again");
+            tracing::error!(%error, file = FILE, "the recovery file is invalid, so no administrator is recovered: write it again");
         }
         Self(Mutex::new(recovery.ok()))
     }
@@ -88,12 +89,12 @@ impl Pending {
     fn is_done(&self, data_dir: &Path) {
         *self.0.lock().expect("INVARIANT: nothing panics while holding it") = None;
         if let Err(error) = fs::remove_file(data_dir.join(FILE)) {
-            tracing::warn!(%error, file = FILE, "an administrator was recovered, and the file that asked for it stays: remove it");
+            tracing::warn!(%error, file = FILE, "an administrator was recovered, but the recovery file could not be deleted: remove it");
         }
     }
 }
 
-/// Goes on with what the node was started with, if there is anything.
+/// Advances the pending recovery, if any.
 pub(crate) async fn go_on(node: &Arc<Node>) {
     let Some(recovery) = node.recovery.get() else { return };
     let status = node.group_status();
@@ -108,7 +109,7 @@ pub(crate) async fn go_on(node: &Arc<Node>) {
     let others = voters.iter().filter(|member| member.id != node.id()).map(|member| node.ask_for_proofs(member));
     let agree =
         join_all(others).await.into_iter().flatten().filter(|proofs| proofs.recovery.as_ref() == Some(&recovery));
-    // This node is one of them.
+    // Add one for this node.
     if (agree.count() + 1) * 2 > voters.len() {
         make(node, &recovery).await;
     }
@@ -130,17 +131,17 @@ async fn make(node: &Arc<Node>, recovery: &Recovery) {
         start: None,
         end: End::Never,
     };
-    // The key comes last: by it the nodes see that all is done.
+    // The key's grant comes last, because nodes use it to detect completion.
     for action in [administrator(recovery.admin.clone()), key] {
         let reason = Reason::new("recovered by the data folders of most voters").ok();
         let draft = Draft { reason, ..node.own_draft(action) };
         if let Err(error) = node.write(draft, Instant::now() + WRITE_TIMEOUT).await {
-            return tracing::warn!(%error, "no administrator was recovered yet");
+            return tracing::warn!(%error, "administrator recovery failed; retrying");
         }
     }
 }
 
-/// The id of the grant that the first secret of a key is.
+/// Returns the id of the grant that represents a key's first secret.
 fn key_id(key: &Object) -> Option<portcullis_model::GrantId> {
     let (id, _) = key.key.as_str().split_once('.')?;
     format!("{}.{id}.1", key.object_type).parse().ok()

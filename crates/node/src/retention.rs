@@ -1,4 +1,4 @@
-//! Letting go of history: whoever leads proposes where it begins, from the change records themselves.
+//! History compaction: the leader proposes a new start of history, based on the change records.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -12,13 +12,13 @@ use portcullis_storage::state::Ripe;
 use crate::node::Node;
 use crate::timekeeper::propose;
 
-/// How often the leader looks for history that is too old.
+/// How often the leader checks for expired history.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// How many entries of which nothing would go are left before history is said to begin behind them, so that the next
-/// command has no long way to look through.
+/// How many entries with nothing to compact may accumulate before the start of history advances anyway. This bounds the
+/// scan of the next compaction.
 const IDLE_ENTRIES_MAX: u64 = 1_000;
 
-/// Lets go of history while this node leads. Ends when the node is dropped.
+/// Compacts history while this node leads. Ends when the node is dropped.
 pub(crate) async fn keep_history_short(node: Weak<Node>) {
     let mut looks = tokio::time::interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -42,7 +42,7 @@ pub(crate) async fn keep_history_short(node: Weak<Node>) {
     }
 }
 
-/// What is too old, behind where history begins and what was seen before, if this node leads.
+/// Returns the expired history after both the start of history and `seen`, if this node leads.
 fn ripe(node: &Arc<Node>, seen: Revision) -> Option<Ripe> {
     let leads = node.leader() == Some(node.id());
     if !leads || node.reader.active_version().ok()? < since::HISTORY_COMPACTION {

@@ -1,8 +1,9 @@
-//! What callers may do. It is decided in the tenant `system`, as freshly as everything else: once a key or a right was revoked,
-//! no node goes by it.
+//! Authorization of callers. Rights are checked in the `system` tenant with the same freshness as any other check: once
+//! a key or right is revoked, no node honours it.
 //!
-//! A right over a tenant is a permission on the object that stands for it, or on the one that stands for `system`, which
-//! counts for all tenants. Who acts for somebody else has the rights of that one, and needs only the right to do so.
+//! A right over a tenant is a permission on that tenant's object, or on the object for `system`, which applies to all
+//! tenants. A caller acting on behalf of another subject has that subject's rights, and needs only the right to act for
+//! it.
 
 mod suspension;
 
@@ -29,56 +30,56 @@ use crate::walled::Walled;
 use crate::write::WriteError;
 
 thread_local! {
-    /// Apart from that of checks, which may be in use around it.
+    /// Separate from the scratch memory of checks, which may already be borrowed.
     static SCRATCH: RefCell<Scratch> = RefCell::default();
 }
 
-/// The end of what does not end by itself.
+/// The expiry of an authorization that never expires.
 const NEVER: Timestamp = Timestamp(i64::MAX);
-/// The end of what may end at any time.
+/// The expiry of an authorization that may end at any time.
 const ANY_TIME: Timestamp = Timestamp(i64::MIN);
 
-/// What a caller has shown.
+/// A caller's credential.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Claim {
-    /// Something that proves who it is.
+    /// A verified credential that identifies the caller.
     Proven {
-        /// Who.
+        /// The caller.
         subject: Object,
-        /// Groups that whoever vouches for the caller counts it to.
+        /// The groups that the issuer asserts for the caller.
         groups: Vec<Object>,
-        /// What it was.
+        /// The kind of credential.
         verified: Verified,
-        /// When that was issued, if it says so.
+        /// When it was issued, if stated.
         issued: Option<Timestamp>,
-        /// From when on it counts no more, if it says so.
+        /// When it expires, if stated.
         expires: Option<Timestamp>,
-        /// What else it proves, for conditions.
+        /// Its other verified attributes, for conditions.
         context: Context,
     },
-    /// A key, by the object that stands for it. Whose it is, and whether it counts, is part of the state.
+    /// An API key and the object that represents it. Its owner and validity are part of the state.
     Key(KeyId, Object),
 }
 
-/// What somebody asks to do.
+/// An authorization request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// What it has shown.
+    /// The caller's credential.
     pub claim: Claim,
-    /// For whom it acts, if not for itself.
+    /// The subject on whose behalf the caller acts, if any.
     pub on_behalf_of: Option<Object>,
-    /// The rights that are needed: all of them.
+    /// The required rights. The caller needs all of them.
     pub needs: &'static [Right],
-    /// Over which tenant.
+    /// The tenant that the rights apply to.
     pub tenant: TenantId,
 }
 
-/// A caller that was let in.
+/// An authorized caller.
 #[derive(Clone, Debug)]
 pub struct Admission {
-    /// Who acts.
+    /// The acting identity.
     pub actor: Actor,
-    /// What was asked, and where it was decided; `None` at a listener without authentication.
+    /// The request and the version that authorized it; `None` on a listener without authentication.
     decided: Option<Walled<Decided>>,
 }
 
@@ -89,62 +90,64 @@ struct Decided {
     until: Timestamp,
 }
 
-/// What was found about a caller, for when it asks for the same again. It holds no state.
+/// A cached authorization, for repeats of the same request. It holds no reference to the state.
 #[derive(Clone, Debug)]
 pub struct Remembered {
     actor: Actor,
     request: Arc<Request>,
-    /// What it takes into account.
+    /// Its read watermark.
     counted: Counted,
-    /// Before then it does not end by itself.
+    /// It does not expire before this time.
     until: Timestamp,
 }
 
-/// What somebody holds of what a role would give.
+/// Whether a subject holds everything that a role would grant.
 #[derive(Clone, Debug)]
 pub enum Holding {
-    /// All of it. A write that goes by that requires that nobody has lost anything in the tenant since; in `system` that is part of
-    /// [`Admission::precondition`].
+    /// It does. A write that relies on this requires that no access in the tenant has been lost since. In `system`,
+    /// [`Admission::precondition`] covers that.
     All(Option<Precondition>),
-    /// Less.
+    /// It does not.
     Less,
-    /// The role does not exist as of this revision. Nobody holds what it may give once it does.
+    /// The role does not exist at this revision. No subject is assumed to hold what it may grant later.
     NoRole(Revision),
 }
 
-/// Why a caller is not let in.
+/// Why a caller is not authorized.
 #[derive(Debug, thiserror::Error)]
 pub enum RightsError {
-    /// The key is none, or counts no more.
-    #[error("the API key `{0}` is none of this cluster, was revoked, or has expired: make another with `key create`")]
+    /// The API key is unknown, revoked or expired.
+    #[error("the API key `{0}` is unknown to this cluster, was revoked, or has expired: create another with `key \
+     create`")]
     KeyUnknown(KeyId),
-    /// What the caller proves itself with is too old.
-    #[error("what `{0}` proves itself with was issued before a time from which on it has to be newer: sign in again")]
+    /// The credential was issued before the subject's not-before time.
+    #[error("the credential for `{0}` was issued before the subject's not-before time: sign in again")]
     Outdated(Object),
-    /// What the caller proves itself with has ended since it began.
-    #[error("what `{0}` proves itself with has expired: sign in again")]
+    /// The credential has expired since it was verified.
+    #[error("the credential for `{0}` has expired: sign in again")]
     Expired(Object),
     /// A right is missing.
     #[error("{who} may not `{}` in tenant `{tenant}`: grant it a role that names `tenant#{}` on `tenant:{tenant}` in tenant `system`", .right.as_str(), .right.as_str())]
     Missing {
-        /// Who lacks it.
+        /// The subject that lacks it.
         who: Object,
-        /// What.
+        /// The missing right.
         right: Right,
-        /// Over which tenant.
+        /// The tenant.
         tenant: TenantId,
     },
-    /// The key was made for less.
-    #[error("the API key `{id}` may not be used to `{}`: use one that was made for it", .right.as_str())]
+    /// The API key's scope does not include the right.
+    #[error("the API key `{id}` may not be used to `{}`: use a key whose scope includes that right", .right.as_str())]
     KeyNarrow {
         /// The key.
         id: KeyId,
-        /// What for.
+        /// The required right.
         right: Right,
     },
-    /// A lock keeps the caller out, or everybody from the tenant.
+    /// A lock blocks the caller, or all access to the tenant.
     #[error(
-        "{0} may not call: a lock in tenant `system` is on it, on a group of it, or on `tenant:{1}`; see `lock list --tenant system`"
+        "{0} may not call: a lock in tenant `system` applies to it, one of its groups, or `tenant:{1}`; see \
+         `lock list --tenant system`"
     )]
     Locked(Object, TenantId),
     /// A lock in the tenant suspends the caller's administrative rights over it.
@@ -152,12 +155,12 @@ pub enum RightsError {
         "the rights of `{0}` over tenant `{1}` are suspended by a lock there: ask another administrator to remove it"
     )]
     Suspended(Object, TenantId),
-    /// It cannot be decided here and now.
+    /// The authorization check could not be completed.
     #[error(transparent)]
     Undecided(#[from] DecideError),
 }
 
-/// What was found out about a request.
+/// The result of evaluating an authorization request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Finding {
     Allowed(Actor),
@@ -170,30 +173,30 @@ enum Finding {
 }
 
 impl Admission {
-    /// Lets in whoever says who it is, at a listener without authentication.
+    /// Accepts the caller's stated identity, on a listener without authentication.
     pub fn assumed(caller: Subject) -> Self {
         Self { actor: Actor { caller, on_behalf_of: None, verified: Verified::Assumed }, decided: None }
     }
 
-    /// What was found, for [`Node::admit_remembered`]; `None` where it is decided each time. That a token still counts is for whoever
-    /// verifies it to say: its issuer may have taken back a key.
+    /// Returns a cache entry for [`Node::admit_remembered`], or `None` if the result cannot be cached. The token
+    /// verifier must still check that a token is valid, because its issuer may have revoked a key.
     pub fn remembered(&self) -> Option<Remembered> {
         let Decided { request, served, until } = &**self.decided.as_ref()?;
         let counted = served.counted.filter(|_| *until > ANY_TIME)?;
         Some(Remembered { actor: self.actor.clone(), request: Arc::clone(request), counted, until: *until })
     }
 
-    /// What has to hold for a write of the caller: that nobody has lost a right since this one's were looked at.
+    /// Returns the precondition for the caller's writes: no caller has lost a right since this one was authorized.
     pub fn precondition(&self) -> Option<Precondition> {
         self.decided.as_ref().map(|decided| Precondition::RightsSince(decided.served.view.revision))
     }
 
-    /// Whether the caller has proven who it is.
+    /// Returns whether the caller is authenticated.
     pub fn is_proven(&self) -> bool {
         self.decided.is_some()
     }
 
-    /// What the caller has proved to be so, beside who it is.
+    /// Returns the verified attributes of the caller's credential.
     pub fn identity(&self) -> Context {
         match self.claim() {
             Some(Claim::Proven { context, .. }) => context.clone(),
@@ -201,7 +204,7 @@ impl Admission {
         }
     }
 
-    /// The tenant over which it was let in; `None` at a listener without authentication.
+    /// Returns the tenant that the caller was authorized for; `None` on a listener without authentication.
     pub fn tenant(&self) -> Option<&TenantId> {
         self.decided.as_ref().map(|decided| &decided.request.tenant)
     }
@@ -214,21 +217,21 @@ impl Admission {
         }
     }
 
-    /// What the caller has shown; `None` at a listener without authentication.
+    /// Returns the caller's credential; `None` on a listener without authentication.
     pub fn claim(&self) -> Option<&Claim> {
         self.decided.as_ref().map(|decided| &decided.request.claim)
     }
 }
 
 impl Node {
-    /// Lets a caller in if it has the rights that it needs.
+    /// Authorizes a caller that has the required rights.
     pub fn admit(&self, request: Request, deadline: Instant) -> BoxFuture<'_, Result<Admission, RightsError>> {
-        // Boxed for the reason that `write` gives.
+        // Boxed for the same reason as `write`.
         self.let_in(request, deadline).boxed()
     }
 
-    /// Lets a caller in for the same as before; `None` if it has to be decided, since something that came meanwhile may have
-    /// taken it away, or it ends by itself.
+    /// Reuses a cached authorization. Returns `None` if it must be re-evaluated because it may have been revoked or has
+    /// expired.
     pub fn admit_remembered(&self, remembered: &Remembered) -> Option<Admission> {
         let Remembered { actor, request, counted, until } = remembered;
         let (began, _) = self.group.begin_read().ok()?;

@@ -1,4 +1,4 @@
-//! From where to go on with a lookup.
+//! Lookup cursors.
 
 use std::fmt::Write;
 
@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 
 use super::Sought;
 
-/// A place in what a lookup finds, at the version and the time that it stood on.
+/// A position in a lookup's results, with the lookup's version and evaluation time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cursor {
     pub(super) token: Token,
@@ -15,28 +15,28 @@ pub struct Cursor {
     pub(super) after: ObjectKey,
 }
 
-/// Why a text is no cursor of a lookup.
+/// Why a string is not a valid lookup cursor.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CursorError {
-    /// It is none.
-    #[error("`{0}` is not a cursor: give that of an earlier answer, unchanged")]
+    /// It cannot be parsed.
+    #[error("`{0}` is not a cursor: pass the cursor from an earlier response unchanged")]
     Malformed(String),
-    /// It is one of something else.
+    /// It belongs to another lookup.
     #[error(
-        "`{0}` is a cursor of another lookup, or was changed: give it with the tenant, the question and the context that it \
-         was handed out for"
+        "`{0}` is a cursor of another lookup, or was modified: use it with the same tenant, query and context \
+         as the request that returned it"
     )]
     OfAnother(String),
 }
 
-/// The first byte of a cursor; another layout takes another byte.
+/// The format version, which is the first byte of a cursor.
 const VERSION: u8 = 1;
 /// Version, group, revision, reading and error of the clock.
 const HEAD_BYTES: usize = 1 + 4 + 8 + 8 + 8;
 const SUM_BYTES: usize = 8;
 
 impl Cursor {
-    /// As callers see it. It says for which question it was handed out, so that another one is not answered from it.
+    /// Encodes the cursor for callers, with a checksum that binds it to its query.
     pub fn to_text(&self, tenant: &TenantId, sought: &Sought) -> String {
         let mut bytes = vec![VERSION];
         bytes.extend(self.token.group.0.to_be_bytes());
@@ -52,7 +52,7 @@ impl Cursor {
         text
     }
 
-    /// Reads what [`Cursor::to_text`] wrote for the same question.
+    /// Parses the output of [`Cursor::to_text`] for the same query.
     pub fn parse(text: &str, tenant: &TenantId, sought: &Sought) -> Result<Self, CursorError> {
         let malformed = || CursorError::Malformed(text.to_owned());
         if !text.is_ascii() || !text.len().is_multiple_of(2) {
@@ -83,8 +83,8 @@ impl Cursor {
     }
 }
 
-/// What binds a cursor to its question. It keeps mistakes apart, and no secrets: whatever a cursor may say can be asked for by
-/// a token as well.
+/// Computes the checksum that binds a cursor to its query. It catches mistakes and is not a security measure: a
+/// consistency token can read anything that a cursor can.
 fn sum(said: &[u8], tenant: &TenantId, sought: &Sought) -> [u8; SUM_BYTES] {
     let question = match sought {
         Sought::Resources { subject, permission, object_type, context } => {
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn cursors_are_frozen_and_belong_to_their_question() {
+    fn cursors_have_a_stable_encoding_and_are_bound_to_their_query() {
         let cursor = Cursor {
             token: Token { group: GroupId(1), revision: Revision(7) },
             now: Clock { reading: Timestamp(-2), error_ms: 250 },
@@ -134,7 +134,7 @@ mod tests {
         {
             assert_eq!(Cursor::parse(text, tenant, sought), Err(CursorError::OfAnother(text.clone())));
         }
-        // No byte of it can be another.
+        // Changing any byte invalidates the cursor.
         for at in (0..text.len()).step_by(2) {
             for other in ["00", "01", "7f", "ff"] {
                 let forged = format!("{}{other}{}", &text[..at], &text[at + 2..]);

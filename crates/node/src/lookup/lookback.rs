@@ -1,11 +1,11 @@
-//! Who could do something with a resource at any time between two moments, from when to when, and by which path.
+//! Historical subject lookups: who had a permission on a resource between two times, during which intervals, and by
+//! which path.
 //!
-//! What a lookup finds can differ only where a change touches something that it may depend on, and where something that it may
-//! depend on ends by itself. So it is made at the first moment and again at each of these, on a version that follows from the
-//! one before and from the change records, and at no moment between them.
+//! A lookup's result can change only when data that it may depend on is modified or expires. The lookup therefore runs
+//! at the start time and again at each such event, on a version derived from the previous one and the change records.
 //!
-//! INVARIANT: what is said of a moment is what a check as of that moment says. Where that cannot be found out, there is an error,
-//! never a part of the answer that looks like the whole.
+//! INVARIANT: the result for any time matches a check as of that time. If it cannot be determined, the lookup fails
+//! rather than return a partial result that looks complete.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -30,66 +30,66 @@ use crate::quota::Load;
 use crate::view::{Freshness, Served, ServedBy, ViewError};
 use crate::watch::concerned;
 
-/// How much of the change records is read in one go.
+/// Limits on one read of change records.
 const PIECE: Most = Most { records: 1_000, bytes: 1_024 * 1_024 };
-/// How many spells are told in one go: each may come with a long path.
+/// The maximum number of access intervals per batch, since each may carry a long path.
 const SPELLS: usize = 16;
 
-/// What is asked.
+/// A historical lookup query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Asked {
-    /// What.
+    /// The permission.
     pub permission: PermissionName,
-    /// With what.
+    /// The resource.
     pub resource: Object,
-    /// The type of the subjects, and for usersets their relation; every type of objects without.
+    /// The subject type, with the relation for usersets. `None` means all object types.
     pub kind: Option<(TypeName, Option<RelationName>)>,
-    /// What is known for the caveats on the way.
+    /// Values for caveat parameters.
     pub context: Context,
 }
 
-/// A moment, as it is asked for.
+/// A requested point in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum When {
     /// The present.
     Now,
-    /// That of a change.
+    /// The time of a revision.
     Revision(Token),
-    /// Any other.
+    /// A timestamp.
     Time(Timestamp),
 }
 
-/// Why it is not known who could.
+/// Why a historical lookup failed.
 #[derive(Debug, thiserror::Error)]
 pub enum LookbackError {
-    /// One of the lookups has no answer.
+    /// One of its lookups failed.
     #[error(transparent)]
     Decide(#[from] DecideError),
-    /// The last moment lies before the first.
-    #[error("the last moment, {until}, lies before the first, {since}: exchange the two")]
+    /// The end is before the start.
+    #[error("the end time, {until}, is before the start time, {since}: swap them")]
     Backwards {
-        /// The first moment.
+        /// The start time.
         since: Timestamp,
-        /// The last.
+        /// The end time.
         until: Timestamp,
     },
     /// The interval begins before the tenant was last deleted.
-    #[error("tenant `{tenant}` was deleted at {deleted}, with its history: begin at a later moment")]
+    #[error("tenant `{tenant}` was deleted at {deleted}, with its history: use a later start time")]
     TenantDeleted {
         /// The tenant.
         tenant: TenantId,
         /// When it was last deleted.
         deleted: Timestamp,
     },
-    /// Too much has happened in between.
+    /// The interval contains too many relevant changes.
     #[error(
-        "more than {most} changes between the two moments may matter to the answer: ask for less at a time, from the first \
-         moment until {reached}, and go on from there"
+        "more than {most} changes in the interval may affect the result: query from the start time until \
+         {reached}, then continue from there"
     )]
     TooLong {
         /// The limit.
         most: usize,
-        /// Until when it was possible.
+        /// The latest end time within the limit.
         reached: Timestamp,
     },
 }
@@ -106,33 +106,33 @@ impl From<CheckError> for LookbackError {
     }
 }
 
-/// A lookup over a stretch of the past that is under way.
+/// A historical lookup in progress.
 pub struct Lookback {
     tenant: TenantId,
     asked: Asked,
     view: Arc<View>,
     now: Clock,
     basis: Basis,
-    /// The last moment.
+    /// The end of the interval.
     end: Point,
-    /// The last change that was gone by, whether it mattered or not: on every node the same.
+    /// The last change processed, relevant or not, so that it is the same on every node.
     passed: Revision,
-    /// Changes that were read and not looked at yet.
+    /// Changes that were read but not yet processed.
     changes: VecDeque<Change>,
-    /// Where those that were read end.
+    /// The revision up to which changes were read.
     reached: Revision,
     looks: usize,
     spells: Spells,
-    /// What has ended and was not told yet.
+    /// Access intervals that have ended and were not yet returned.
     ended: VecDeque<Spell>,
-    /// Set as long as nothing knew the permission.
+    /// Set while the permission has been undefined at every point so far.
     unknown: Option<CheckError>,
     is_done: bool,
     deadline: Instant,
 }
 
 impl Node {
-    /// Begins to look up who could between two moments, or at the last alone.
+    /// Starts a historical lookup over an interval, or only at `until` if there is no start.
     pub async fn look_back(
         &self,
         tenant: &TenantId,
@@ -171,7 +171,7 @@ impl Node {
         Ok(lookback)
     }
 
-    /// Some of the spells, in the order in which they ended; `None` at the end.
+    /// Returns the next access intervals, ordered by their end; `None` when done.
     pub async fn spells(&self, lookback: &mut Lookback) -> Result<Option<Vec<Spell>>, LookbackError> {
         while lookback.ended.is_empty() && !lookback.is_done {
             if let Some(point) = self.next_point(lookback).await? {
@@ -190,7 +190,7 @@ impl Node {
         Ok((!told.is_empty()).then_some(told))
     }
 
-    /// The version and the time of the first moment. Before the tenant was made nobody could do anything in it.
+    /// Returns the version and time of the start, or of the tenant's creation if that is later.
     async fn beginning(
         &self,
         since: When,
@@ -201,7 +201,7 @@ impl Node {
             Err(DecideError::Check(missing @ CheckError::TenantMissing(_))) => {
                 let (reader, of) = (self.reader.clone(), tenant.clone());
                 let made = blocking(move || Ok(reader.present()?.tenant(&of)?)).await?;
-                // The newest rows may hold one that is not visible yet.
+                // The latest rows may contain a tenant that is not visible yet.
                 let made = made.filter(|made| made.created <= self.visible()).ok_or(missing)?;
                 let revision = Token { group: self.group_id(), revision: made.created };
                 let first = match since {
@@ -240,7 +240,7 @@ impl Node {
         Ok(deleted)
     }
 
-    /// The version and the time of a moment.
+    /// Resolves `when` to a version and a time.
     async fn at(&self, when: When, tenant: &TenantId, deadline: Instant) -> Result<(Arc<View>, Clock), DecideError> {
         let served = match when {
             When::Now => self.standing(Freshness::Linearizable, tenant, deadline).await?,
@@ -250,7 +250,7 @@ impl Node {
         Ok((served.view, served.then.unwrap_or_else(|| self.wall())))
     }
 
-    /// The same without the version, which may take long to make.
+    /// Like `at`, but does not build the version, which can be slow.
     async fn point(&self, when: When, tenant: &TenantId, deadline: Instant) -> Result<Point, DecideError> {
         let (token, time) = match when {
             When::Now => {
@@ -266,7 +266,7 @@ impl Node {
         Ok(Point { revision: token.revision, time: time.unwrap_or(stamp) })
     }
 
-    /// Goes on to the next moment from which on the answer may be another, if there is one.
+    /// Advances to the next point at which the result may change, if any.
     async fn next_point(&self, lookback: &mut Lookback) -> Result<Option<Point>, LookbackError> {
         loop {
             if lookback.changes.is_empty() && lookback.reached < lookback.end.revision {
@@ -283,7 +283,7 @@ impl Node {
             }
             let next = lookback.changes.front().map(|change| change.at);
             let ends = lookback.basis.next_end(lookback.now.reading);
-            // What ends when a change is made has ended for that change.
+            // An expiry at the same time as a change takes effect with that change.
             if let Some(time) = ends.filter(|end| next.map_or(*end <= lookback.end.time, |next| *end < next)) {
                 lookback.now = exactly(time);
                 return Ok(Some(Point { revision: lookback.passed, time }));
@@ -297,7 +297,7 @@ impl Node {
         }
     }
 
-    /// Goes on to the version behind a change; returns whether the answer may be another there.
+    /// Advances to the version after a change, and returns whether the result may differ there.
     async fn follow(&self, lookback: &mut Lookback, change: &Change) -> Result<bool, LookbackError> {
         let Lookback { tenant, view, basis, deadline, .. } = lookback;
         let effects = || change.effects.iter().filter(|effect| concerned(effect) == Some(tenant));
@@ -310,7 +310,7 @@ impl Node {
         let matters = effects().any(|effect| matters(basis, effect));
         match view.after(tenant, effects(), change.revision) {
             Some(next) => *view = Arc::new(next),
-            // Made anew from the disk, but only where somebody will look at it.
+            // Rebuild from disk, but only if the version will be evaluated.
             None if matters => {
                 let token = Token { group: self.group_id(), revision: change.revision };
                 *view = self.exactly(token, tenant, *deadline).await?.view;
@@ -320,16 +320,16 @@ impl Node {
         Ok(matters)
     }
 
-    /// Looks who can, from a moment on.
+    /// Evaluates the lookup at a point and updates the access intervals.
     async fn look(&self, lookback: &mut Lookback, at: Option<Point>) -> Result<(), LookbackError> {
         if lookback.looks == limit::LOOKS_MAX {
-            // Up to here, and not including this moment, everything was looked at.
+            // Every point before this one has been evaluated.
             let reached = lookback.now.reading.minus_ms(1);
             return Err(LookbackError::TooLong { most: limit::LOOKS_MAX, reached });
         }
         lookback.looks += 1;
         let holders = match self.holders(lookback).await {
-            // Before something names it, nobody has it.
+            // No subject has a permission before it is defined.
             Err(DecideError::Check(unknown @ CheckError::PermissionUnknown { .. })) => {
                 if lookback.looks == 1 {
                     lookback.unknown = Some(unknown);
@@ -345,7 +345,7 @@ impl Node {
         Ok(())
     }
 
-    /// Who can, and how, on the version and at the time at hand.
+    /// Returns the subjects with access, and their paths, at the current version and time.
     async fn holders(&self, lookback: &mut Lookback) -> Result<BTreeMap<Subject, Held>, DecideError> {
         let Lookback { tenant, asked, view, now, deadline, .. } = lookback;
         let (now, deadline) = (*now, *deadline);
@@ -392,7 +392,7 @@ fn exactly(time: Timestamp) -> Clock {
     Clock { reading: time, error_ms: 0 }
 }
 
-/// Whether an answer with this basis may be another after an effect.
+/// Returns whether an effect may change a result that has this basis.
 fn matters(basis: &Basis, effect: &Effect) -> bool {
     match effect {
         Effect::PutRelationship { relationship, .. } | Effect::DeleteRelationship { relationship, .. } => {
@@ -432,7 +432,7 @@ fn matters(basis: &Basis, effect: &Effect) -> bool {
     }
 }
 
-/// Somebody who was found, without the path.
+/// Converts a lookup result to a subject and its access, without the path.
 fn held(found: Found, subject_type: &TypeName, relation: Option<&RelationName>) -> (Subject, Held) {
     let subject = |key| {
         let object = Object { object_type: subject_type.clone(), key };
@@ -451,7 +451,7 @@ fn held(found: Found, subject_type: &TypeName, relation: Option<&RelationName>) 
     }
 }
 
-/// Why each of some subjects can.
+/// Explains the access of each subject.
 fn explain(
     sought: &Sought,
     stored: Stored<'_>,

@@ -1,53 +1,53 @@
-//! From who could do something at one moment after the other to who could from when to when.
+//! Turns successive lookup results into access intervals.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use portcullis_model::{Revision, Subject, Timestamp};
 
-/// A moment of the past: a change, or the end of something by itself behind that change.
+/// A point in history: a change, or an expiry after that change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Point {
-    /// The last change that counts.
+    /// The last change included.
     pub revision: Revision,
-    /// The time that counts.
+    /// The evaluation time.
     pub time: Timestamp,
 }
 
-/// How a subject could.
+/// How a subject had access.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Held {
-    /// The parameters on which it depended; none if it held without any.
+    /// The missing caveat parameters; empty if access was unconditional.
     pub missing: BTreeSet<Arc<str>>,
-    /// For a wildcard, whom it did not stand for, in order, and on what that depended.
+    /// For a wildcard, the excluded subjects with their missing parameters, sorted.
     pub excluded: Vec<(Subject, BTreeSet<Arc<str>>)>,
-    /// The path, as an explanation has it.
+    /// The path, as explanation steps.
     pub steps: Vec<String>,
     /// Whether steps were left out.
     pub truncated: bool,
 }
 
-/// An unbroken time in which a subject could, by one path.
+/// A continuous interval in which a subject had access by one path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Spell {
-    /// Who.
+    /// The subject.
     pub subject: Subject,
-    /// How.
+    /// Its path and conditions.
     pub held: Held,
-    /// From when on; `None` if it could before the first moment that was asked about, or at it.
+    /// The start; `None` if access already existed at the start of the query.
     pub since: Option<Point>,
-    /// From when on no longer so; `None` if it still could at the last moment.
+    /// The exclusive end; `None` if access still existed at the end of the query.
     pub until: Option<Point>,
 }
 
-/// The spells that have not ended yet.
+/// The access intervals that are still open.
 #[derive(Debug, Default)]
 pub(super) struct Spells {
     open: BTreeMap<Subject, (Option<Point>, Held)>,
 }
 
 impl Spells {
-    /// Takes who can from a moment on, or from before the first one, and returns what ended there.
+    /// Records the subjects with access from `at` (`None` for the start), and returns the intervals that ended there.
     pub(super) fn turn(&mut self, at: Option<Point>, mut now: BTreeMap<Subject, Held>) -> Vec<Spell> {
         let mut ended = Vec::new();
         for (subject, (since, held)) in std::mem::take(&mut self.open) {
@@ -62,7 +62,7 @@ impl Spells {
         ended
     }
 
-    /// What had not ended at the last moment.
+    /// Returns the intervals that are still open at the end.
     pub(super) fn finish(&mut self) -> Vec<Spell> {
         let open = std::mem::take(&mut self.open);
         open.into_iter().map(|(subject, (since, held))| Spell { subject, held, since, until: None }).collect()
@@ -73,7 +73,7 @@ impl Spells {
 mod tests {
     use super::*;
 
-    /// Who could at each moment, as `user:alice=path`, and what comes of it, as `user:alice 1-3 path`.
+    /// Maps the holders at each point, as `user:alice=path`, to intervals, as `user:alice 1-3 path`.
     fn spells(moments: &[&str]) -> Vec<String> {
         let at = |nth: usize| {
             let nth = u64::try_from(nth).unwrap();
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_spell_lasts_as_long_as_nothing_about_it_changes() {
+    fn an_interval_lasts_while_subject_and_path_are_unchanged() {
         let found = spells(&["user:a=x user:b=x", "user:a=x", "user:a=x user:b=y", "user:a=y user:b=y", "user:b=y"]);
         assert_eq!(found, ["user:b -1 x", "user:a -3 x", "user:a 3-4 y", "user:b 2- y"]);
         assert_eq!(spells(&["", "user:a=x", ""]), ["user:a 1-2 x"]);

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 /// How long a voter has to be healthy without interruption before the first handover to it.
 const HEALTHY_MIN: Duration = Duration::from_secs(5);
-/// The most that this grows to, by doubling with each handover.
+/// The cap on the required healthy time, which doubles with each handover.
 const HEALTHY_MAX: Duration = Duration::from_mins(5);
 /// How long a handover counts against its target.
 const HANDOVER_MEMORY: Duration = Duration::from_mins(15);
@@ -34,7 +34,7 @@ pub(super) struct Policy {
 }
 
 impl Policy {
-    /// Takes the result of one round of probes, which is empty at a node that does not lead. Returns whom to hand over to.
+    /// Records one round of probes, which is empty on a non-leader. Returns the voter to hand over to, if any.
     pub(super) fn observe(&mut self, now: Instant, preference: &[Region], healthy: &[Candidate]) -> Option<NodeId> {
         if self.preference != preference {
             *self = Self { preference: preference.to_vec(), ..Self::default() };
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_keeps_failing_probes_never_gets_it() {
+    fn a_voter_that_keeps_failing_probes_never_gets_leadership() {
         assert_eq!(handovers(600, |second| if second % 5 == 0 { vec![] } else { vec![FIRST] }), []);
         assert_eq!(handovers(6, |second| if second % 5 == 0 { vec![SECOND] } else { vec![FIRST, SECOND] }), [(5, 2)]);
     }

@@ -42,7 +42,7 @@ struct Shared {
 }
 
 impl Links {
-    /// Records a call or a note from another node.
+    /// Records a call or a one-way message from another node.
     pub(crate) fn record_call(&self, from: NodeId) {
         self.lock().callers.insert(from);
     }
@@ -75,10 +75,11 @@ pub(crate) async fn monitor_links(node: Weak<Node>) {
         if now >= next_attempt && should_hand_over(status.me, &status.voters, &links) {
             tracing::warn!(
                 address = node.config.peer,
-                "ONE_WAY_LINK: this leader reaches the other voters, but they cannot connect to its peer address; it hands over"
+                "ONE_WAY_LINK: this leader reaches the other voters, but they cannot connect to its peer \
+                 address; transferring leadership"
             );
             if let Answer::Failed(why) = node.transfer_as_leader(None).await {
-                tracing::warn!(why, "leadership was not handed over");
+                tracing::warn!(why, "leadership transfer failed");
             }
             next_attempt = Instant::now() + HAND_OVER_EVERY;
         }
@@ -160,7 +161,8 @@ impl Link {
     }
 }
 
-/// Whether the voters that can call the leader are no majority, and the others could elect a leader without its vote.
+/// Returns whether the voters that can call the leader are not a majority, and the others could elect a leader without
+/// its vote.
 fn should_hand_over(me: NodeId, voters: &[BTreeSet<NodeId>], links: &BTreeMap<NodeId, Link>) -> bool {
     let answering = || links.iter().filter(|(_, link)| link.unanswered_since.is_none());
     let connected = answering().filter(|(_, link)| !link.is_cut_inbound()).map(|(id, _)| *id).chain([me]).collect();

@@ -18,7 +18,7 @@ const CATCH_UP_PERIOD: Duration = Duration::from_secs(20);
 #[derive(Debug, Default)]
 pub(super) struct Monitor {
     term: u64,
-    /// The commit index while later entries wait, and since when it has stood there.
+    /// The commit index while later entries are waiting, and when it last advanced.
     stuck: Option<(u64, Instant)>,
     peers: BTreeMap<NodeId, Peer>,
 }
@@ -110,13 +110,14 @@ impl Peer {
             );
             return Some(alarm(progress.id, "LOG_REVERTED", problem));
         }
-        let problem = format!("{behind} entries behind and not gaining: check the node's link and disk, or write less");
+        let problem = format!("{behind} entries behind and not catching up: check the node's link and disk, or reduce the write \
+         rate");
         self.is_lagging.then(|| alarm(progress.id, "FOLLOWER_LAGGING", problem))
     }
 
     fn distance_alarm(&mut self, now: Instant, timing: Timing, progress: &PeerProgress) -> Option<ReplicationAlarm> {
         let most = timing.round_trip_max();
-        // A round trip right at the limit must not raise and clear the alarm in turn.
+        // Hysteresis keeps the alarm from flapping when the round trip is near the limit.
         let threshold = if self.too_far_since.is_some() { most * 9 / 10 } else { most };
         let round_trip = progress.round_trip.filter(|round_trip| *round_trip > threshold);
         self.too_far_since = round_trip.map(|_| self.too_far_since.unwrap_or(now));
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_lags_unless_it_gains_or_receives_a_snapshot() {
+    fn a_follower_lags_unless_it_catches_up_or_receives_a_snapshot() {
         let follower = |progress: fn(u64) -> (u64, u64)| {
             check(|second, replication| {
                 let peer = &mut replication.peers[1];
