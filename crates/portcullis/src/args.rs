@@ -27,10 +27,10 @@ pub(crate) struct Cli {
     pub command: Command,
 }
 
-/// Options of every client command.
+/// Options shared by all client commands.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Global {
-    /// Nodes to call, nearest first.
+    /// Node addresses, nearest first.
     #[arg(
         long,
         global = true,
@@ -40,23 +40,23 @@ pub(crate) struct Global {
         default_value = "127.0.0.1:8620"
     )]
     pub endpoint: Vec<String>,
-    /// The tenant.
+    /// Tenant to operate on.
     #[arg(long, global = true, env = "PORTCULLIS_TENANT", value_name = "TENANT", default_value = "default")]
     pub tenant: String,
-    /// Table for people, JSON for programs, CSV for spreadsheets.
+    /// Output format.
     #[arg(long, short, global = true, value_name = "FORMAT", default_value = "table")]
     pub output: Output,
-    /// How long a command may take.
+    /// Timeout for the command.
     #[arg(long, global = true, value_name = "DURATION", default_value = "5s", value_parser = duration)]
     pub timeout: Duration,
-    /// Talk to nodes over TLS, and only to those that an authority in this file has signed for: PEM, such as `tls/ca.crt` in a
-    /// node's data folder.
+    /// CA certificates (PEM) for verifying nodes, such as `tls/ca.crt` in a node's data folder. Enables TLS.
     #[arg(long, global = true, value_name = "FILE", env = "PORTCULLIS_CA_FILE")]
     pub ca_file: Option<PathBuf>,
-    /// The API key to call with, in a file: a command line can be read by others. `PORTCULLIS_API_KEY` holds the key itself.
+    /// File containing the API key, which other users could read on a command line. Alternatively, set
+    /// `PORTCULLIS_API_KEY` to the key itself.
     #[arg(long, global = true, value_name = "FILE", env = "PORTCULLIS_API_KEY_FILE")]
     pub api_key_file: Option<PathBuf>,
-    /// The certificate to connect with, in PEM.
+    /// Client certificate (PEM).
     #[arg(
         long,
         global = true,
@@ -65,7 +65,7 @@ pub(crate) struct Global {
         requires = "certificate_key_file"
     )]
     pub certificate_file: Option<PathBuf>,
-    /// Its private key, in PEM.
+    /// Private key of the client certificate (PEM).
     #[arg(
         long,
         global = true,
@@ -74,7 +74,7 @@ pub(crate) struct Global {
         requires = "certificate_file"
     )]
     pub certificate_key_file: Option<PathBuf>,
-    /// Whom the command runs as, on a listener without authentication; elsewhere for whom it acts.
+    /// Subject to act on behalf of or, on a listener without authentication, to run as.
     #[arg(long = "as", global = true, value_name = "SUBJECT", env = "PORTCULLIS_AS")]
     pub run_as: Option<Subject>,
 }
@@ -82,42 +82,42 @@ pub(crate) struct Global {
 /// How results are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {
-    /// For people.
+    /// Human-readable text.
     Table,
-    /// One JSON document, or one a line for lists.
+    /// One JSON document, or one per line for lists.
     Json,
-    /// Lists with commas between their columns. What is no list is printed as for people.
+    /// Comma-separated values for lists; other results are printed as with `table`.
     Csv,
 }
 
-/// Options of every command that changes something.
+/// Options shared by all write commands.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Write {
-    /// Why; kept in the change record.
+    /// Reason for the change, stored in the change record.
     #[arg(long, value_name = "TEXT")]
     pub reason: Option<String>,
-    /// Name the write, so that sending it again does not do it again.
+    /// Key that identifies the write, so that a retry is not applied twice.
     #[arg(long, value_name = "KEY")]
     pub idempotency_key: Option<String>,
-    /// What those who watch are told of it.
+    /// Metadata delivered to watchers with the change.
     #[arg(long, value_name = "JSON")]
     pub metadata: Option<String>,
-    /// When to return.
+    /// Acknowledgement level to wait for.
     #[arg(long, value_name = "WHEN", default_value = "everywhere")]
     pub ack: Ack,
 }
 
-/// What a write has reached when its command returns.
+/// The acknowledgement level of a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Ack {
-    /// No node can show the state before it.
+    /// No node can still serve the state from before the write.
     #[default]
     Everywhere,
-    /// A majority has it; nodes may still deny what it allows. Only for writes that only add.
+    /// A majority has stored the write; nodes may still deny the access that it adds. Only for additive writes.
     Quorum,
 }
 
-/// What to do.
+/// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Start a temporary cluster and show that revocations take effect on every node, even while nodes fail.
@@ -135,115 +135,116 @@ pub(crate) enum Command {
     /// Manage roles.
     #[command(subcommand)]
     Role(role::Command),
-    /// Grant a role to a subject on an object and everything below it; prints the grant's id.
+    /// Grant a role to a subject on an object and its descendants, and print the grant's id.
     Grant(Grant),
     /// List and show grants.
     #[command(subcommand)]
     Grants(grants::Command),
-    /// Say who may ask for a role, for how long, and who has to agree.
+    /// Manage entitlements: who may request a role, for how long, and who must approve.
     #[command(subcommand)]
     Entitlement(entitlement::Command),
-    /// Separation of duty: roles of which nobody has too many.
+    /// Manage separation-of-duty rules, which limit the roles that a subject may hold together.
     #[command(subcommand)]
     Sod(sod::Command),
-    /// Subjects from outside: who answers for them, and when their contracts end.
+    /// Manage external subjects, their sponsors and their contract end dates.
     #[command(subcommand)]
     External(external::Command),
-    /// Ask for a role by an entitlement.
+    /// Request a role under an entitlement, and manage access requests.
     #[command(subcommand)]
     Request(request::Command),
-    /// Agree to a request, or refuse it.
+    /// Approve or deny an access request.
     #[command(subcommand)]
     Review(request::Review),
-    /// Have a grant that was asked for last longer, from now on.
+    /// Extend a requested grant, measured from the current time.
     Renew(held::Renew),
-    /// Say that the holder of a grant is still there.
+    /// Send a keepalive for a grant that you hold.
     Keepalive(held::Held),
-    /// Give a grant back.
+    /// Relinquish a grant that you hold.
     Relinquish(held::Held),
-    /// Use a grant once; the last use ends it.
+    /// Consume one use of a grant; the grant ends after its last use.
     Consume(held::Held),
-    /// Have people say from time to time which grants are still needed.
+    /// Manage periodic reviews of whether grants are still needed.
     #[command(subcommand)]
     AccessReview(access_review::Command),
-    /// Revoke grants, by their ids or by what they match; returns once no node can still say yes.
+    /// Revoke grants by id or by filter; returns once no node can still allow the access.
     Revoke(Revoke),
-    /// Lock subjects and objects out: a lock beats every grant and every relationship, until it ends or is removed.
+    /// Manage locks on subjects and objects; a lock overrides all grants and relationships until it expires or is
+    /// removed.
     #[command(subcommand)]
     Lock(lock::Command),
-    /// Say how risky subjects are, for conditions that ask for `subject_risk`.
+    /// Manage subjects' risk scores, which conditions read as `subject_risk`.
     #[command(subcommand)]
     Risk(risk::Command),
-    /// Manage the schema: types of objects, their relations, and the permissions that are computed from them.
+    /// Manage the schema: object types, relations and permissions.
     #[command(subcommand)]
     Schema(schema::Command),
-    /// Manage relationships: who stands in which relation to what.
+    /// Manage relationships between subjects and objects.
     #[command(subcommand)]
     Relationship(relationship::Command),
-    /// May a subject do something with an object? Exit status 0 allow, 1 deny, 2 error, 3 conditional.
+    /// Check whether a subject has a permission on an object. Exit status: 0 allow, 1 deny, 2 error, 3 conditional.
     Check(Check),
-    /// Look up what is allowed.
+    /// Look up permitted resources, subjects or permissions.
     #[command(subcommand)]
     Lookup(Lookup),
-    /// Who could do something, when, and by which path.
+    /// Show who had a permission, when, and by which path.
     Who(who::Who),
-    /// Reports for those who answer for access: what is had all the time, what was asked for, what nobody uses, what was left behind.
+    /// Report on standing, requested, unused and orphaned access.
     #[command(subcommand)]
     Report(report::Command),
-    /// Print changes as they are committed: relationships, grants, roles, locks and the schema. Ctrl-C ends it.
+    /// Stream committed changes to relationships, grants, roles, locks and the schema; Ctrl-C stops it.
     Watch(Watch),
-    /// Who did what, and proof that nobody changed the answer.
+    /// Query, export and verify the audit log.
     #[command(subcommand)]
     Audit(audit::Command),
-    /// Manage webhooks: HTTP endpoints that are told what changes.
+    /// Manage webhooks, which deliver change events to HTTP endpoints.
     #[command(subcommand)]
     Webhook(webhook::Command),
-    /// Run validation files, with schema, relationships, assertions and expected relations; no server is needed.
+    /// Run validation files (schema, relationships, assertions and expected relations) without a server.
     Validate {
-        /// The files, in the form that SpiceDB's tools use.
+        /// Validation files, in SpiceDB's format.
         #[arg(required = true)]
         files: Vec<PathBuf>,
     },
-    /// Measure a running cluster, beside a reference in the same run.
+    /// Benchmark a running cluster against a baseline measured in the same run.
     Bench(bench::Flags),
-    /// Serve a service that does nothing; `bench` compares with it.
+    /// Serve a no-op service, which `bench` uses as its baseline.
     #[command(hide = true)]
     EmptyService,
-    /// Print the effective settings of `serve`, and where each comes from.
+    /// Print the effective settings of `serve` and the source of each.
     Config(settings::Flags),
-    /// Print a script that completes commands in a shell: `portcullis completion bash > /etc/bash_completion.d/portcullis`.
+    /// Print a shell completion script: `portcullis completion bash > /etc/bash_completion.d/portcullis`.
     Completion {
-        /// The shell.
+        /// Shell to generate the script for.
         shell: clap_complete::Shell,
     },
     /// Write a man page for every command.
     Man {
-        /// The folder for the pages, such as `~/.local/share/man/man1`; it is created if necessary.
+        /// Output folder, such as `~/.local/share/man/man1`; created if necessary.
         #[arg(value_name = "DIR")]
         folder: PathBuf,
     },
     /// Print the version, the commit and the supported cluster versions.
     Version,
-    /// Manage API keys, by which callers prove who they are.
+    /// Manage API keys.
     #[command(subcommand)]
     Key(key::Command),
-    /// Have certificates and tokens of a caller count no more that were issued before a time.
+    /// Invalidate a caller's certificates and tokens issued before a given time.
     #[command(subcommand)]
     NotBefore(key::NotBefore),
-    /// Print who calls, how that is known, and what it may do with the tenant.
+    /// Print the caller's identity, authentication method and permissions on the tenant.
     Whoami,
 }
 
 /// `portcullis grant`.
 #[derive(Args, Debug)]
 pub(crate) struct Grant {
-    /// Who: `user:alice`, `group:eng#member`, `user:*`.
+    /// Subject that receives the role, such as `user:alice`, `group:eng#member` or `user:*`.
     pub subject: Subject,
-    /// The role.
+    /// Role to grant.
     pub role: RoleId,
-    /// On what: `folder:q3`.
+    /// Object to grant the role on, such as `folder:q3`.
     pub scope: Object,
-    /// End after this long.
+    /// Duration of the grant.
     #[arg(
         long = "for",
         value_name = "DURATION",
@@ -252,19 +253,19 @@ pub(crate) struct Grant {
         conflicts_with = "until"
     )]
     pub duration: Option<Duration>,
-    /// End at this time.
+    /// Expiry time.
     #[arg(long, value_name = "TIME")]
     pub until: Option<Timestamp>,
-    /// Begin at this time.
+    /// Start time.
     #[arg(long, value_name = "TIME")]
     pub from: Option<Timestamp>,
-    /// The grant's id, instead of one that is made.
+    /// Id of the grant; generated by default.
     #[arg(long, value_name = "ID")]
     pub id: Option<String>,
-    /// The session that it belongs to.
+    /// Session that the grant belongs to.
     #[arg(long)]
     pub session: Option<Label>,
-    /// What else it is grouped by; may be given many times.
+    /// Tag for grouping grants; repeatable.
     #[arg(long = "tag", value_name = "TAG")]
     pub tags: Vec<Label>,
     #[command(flatten)]
@@ -274,22 +275,22 @@ pub(crate) struct Grant {
 /// `portcullis revoke`.
 #[derive(Args, Debug)]
 pub(crate) struct Revoke {
-    /// The grants.
+    /// Ids of the grants to revoke.
     #[arg(value_name = "GRANT_ID", required_unless_present_any = ["subject", "role", "scope", "session", "tag"])]
     pub ids: Vec<String>,
-    /// Every grant of this subject.
+    /// Subject to match.
     #[arg(long, conflicts_with = "ids")]
     pub subject: Option<Subject>,
-    /// Every grant of this role.
+    /// Role to match.
     #[arg(long, conflicts_with = "ids")]
     pub role: Option<RoleId>,
-    /// Every grant on this object.
+    /// Scope to match.
     #[arg(long, conflicts_with = "ids")]
     pub scope: Option<Object>,
-    /// Every grant of this session.
+    /// Session to match.
     #[arg(long, conflicts_with = "ids")]
     pub session: Option<Label>,
-    /// Every grant under this tag.
+    /// Tag to match.
     #[arg(long, conflicts_with = "ids")]
     pub tag: Option<Label>,
     #[command(flatten)]
@@ -299,40 +300,40 @@ pub(crate) struct Revoke {
 /// `portcullis check`.
 #[derive(Args, Debug)]
 pub(crate) struct Check {
-    /// Who: `user:alice`.
+    /// Subject, such as `user:alice`.
     pub subject: Subject,
-    /// What: `view`.
+    /// Permission, such as `view`.
     pub permission: String,
-    /// With what: `document:plan`.
+    /// Resource, such as `document:plan`.
     pub resource: Object,
-    /// What is known for the caveats on the way: `{"ip": "10.0.0.1"}`.
+    /// Caveat context, such as `{"ip": "10.0.0.1"}`.
     #[arg(long, value_name = "JSON")]
     pub context: Option<String>,
     #[command(flatten)]
     pub consistency: Consistency,
-    /// Say why.
+    /// Explanation of the decision in the output.
     #[arg(long)]
     pub explain: bool,
 }
 
-/// How fresh an answer has to be.
+/// The consistency options of a read.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Consistency {
-    /// How fresh the answer has to be.
+    /// Consistency mode.
     #[arg(id = "consistency", long, value_name = "MODE", default_value = "linearizable")]
     pub mode: Mode,
-    /// The token of `at-least-as-fresh`.
+    /// Consistency token for `at-least-as-fresh`.
     #[arg(long, value_name = "TOKEN", required_if_eq("consistency", "at-least-as-fresh"))]
     pub token: Option<String>,
-    /// Answer as of this moment, while it is kept: a revision, a token, or a time such as `2026-12-01T09:00:00Z`.
+    /// Point in retained history to read at: a revision, a consistency token, or a time such as `2026-12-01T09:00:00Z`.
     #[arg(long, value_name = "REVISION|TIME", conflicts_with_all = ["consistency", "token"])]
     pub at: Option<String>,
 }
 
-/// As of when a list or a record is shown.
+/// The point in history at which a list or a record is read.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct AsOf {
-    /// As of this moment, while it is kept: a revision, a token, or a time such as `2026-12-01T09:00:00Z`.
+    /// Point in retained history to read at: a revision, a consistency token, or a time such as `2026-12-01T09:00:00Z`.
     #[arg(long, value_name = "REVISION|TIME")]
     pub at: Option<String>,
 }
@@ -340,17 +341,17 @@ pub(crate) struct AsOf {
 /// A consistency mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Mode {
-    /// As everything that was acknowledged anywhere.
+    /// Reflects every write acknowledged by any node.
     #[default]
     #[value(alias = "linearizable")]
     Linearizable,
-    /// The same, and a decision that is being changed at this very moment is a denial at once.
+    /// Like `linearizable`, but denies immediately if a pending write could change the decision.
     #[value(alias = "fail_closed")]
     FailClosed,
-    /// At least as fresh as a token.
+    /// At least as fresh as the given consistency token.
     #[value(alias = "at_least_as_fresh")]
     AtLeastAsFresh,
-    /// Whatever the node has, with its age.
+    /// The node's local state, reported with its age.
     #[value(alias = "minimize_latency")]
     MinimizeLatency,
 }
@@ -358,36 +359,36 @@ pub(crate) enum Mode {
 /// `portcullis lookup`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Lookup {
-    /// On which objects of a type does a subject have a permission?
+    /// List the objects of a type on which a subject has a permission.
     Resources {
-        /// Who.
+        /// Subject, such as `user:alice`.
         subject: Subject,
-        /// What.
+        /// Permission, such as `view`.
         permission: String,
-        /// The type of the objects.
+        /// Type of the objects to list.
         #[arg(value_name = "TYPE")]
         object_type: TypeName,
         #[command(flatten)]
         part: Part,
     },
-    /// Which subjects of a type have a permission on an object?
+    /// List the subjects of a type that have a permission on an object.
     Subjects {
-        /// What.
+        /// Permission, such as `view`.
         permission: String,
-        /// With what.
+        /// Resource, such as `document:plan`.
         resource: Object,
-        /// The type of the subjects: `user`, or `group#member` for usersets.
+        /// Type of the subjects to list: `user`, or `group#member` for usersets.
         subject_type: String,
         #[command(flatten)]
         part: Part,
     },
-    /// What may a subject do with an object?
+    /// List a subject's permissions on an object.
     Permissions {
-        /// Who.
+        /// Subject, such as `user:alice`.
         subject: Subject,
-        /// With what.
+        /// Resource, such as `document:plan`.
         resource: Object,
-        /// What is known for the caveats on the way: `{"ip": "10.0.0.1"}`.
+        /// Caveat context, such as `{"ip": "10.0.0.1"}`.
         #[arg(long, value_name = "JSON")]
         context: Option<String>,
         #[command(flatten)]
@@ -395,16 +396,16 @@ pub(crate) enum Lookup {
     },
 }
 
-/// Which part of what a lookup finds.
+/// The context, pagination and consistency options of a lookup.
 #[derive(Args, Debug)]
 pub(crate) struct Part {
-    /// What is known for the caveats on the way: `{"ip": "10.0.0.1"}`.
+    /// Caveat context, such as `{"ip": "10.0.0.1"}`.
     #[arg(long, value_name = "JSON")]
     pub context: Option<String>,
-    /// Print so many at most, and the cursor behind them on standard error.
+    /// Maximum number of results; the cursor for the next page is printed to standard error.
     #[arg(long, value_name = "N")]
     pub limit: Option<std::num::NonZeroU32>,
-    /// Go on behind a cursor, as of its revision.
+    /// Cursor to resume after; the lookup continues at the cursor's revision.
     #[arg(long, value_name = "CURSOR")]
     pub cursor: Option<String>,
     #[command(flatten)]
@@ -414,46 +415,46 @@ pub(crate) struct Part {
 /// `portcullis watch`.
 #[derive(Args, Debug)]
 pub(crate) struct Watch {
-    /// Begin behind this revision, while it is kept: a token or a number. Without it the watch begins now.
+    /// Retained revision or consistency token to start after; by default the watch starts at the current revision.
     #[arg(long, value_name = "TOKEN")]
     pub since: Option<String>,
-    /// Of relationships and grants only those on objects of this type; may be given many times.
+    /// Object type to filter relationship and grant changes by; repeatable.
     #[arg(long = "type", value_name = "TYPE")]
     pub types: Vec<TypeName>,
-    /// Only this kind of changes; may be given many times.
+    /// Kind of change to include; repeatable.
     #[arg(long = "kind", value_name = "KIND")]
     pub kinds: Vec<ChangeKind>,
-    /// Of relationships only those that match, `type[:id][#relation][@subject]`; may be given many times.
+    /// Filter for relationship changes, as `type[:id][#relation][@subject]`; repeatable.
     #[arg(long = "relationship", value_name = "FILTER", value_parser = filter)]
     pub relationships: Vec<TupleFilter>,
 }
 
-/// What a change is about.
+/// A kind of change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ChangeKind {
-    /// Relationships that exist, or no longer.
+    /// Relationships written or deleted.
     Relationship,
-    /// Grants that were made, have begun, ended or were revoked.
+    /// Grants created, started, ended or revoked.
     Grant,
-    /// Roles that were made, changed or deleted.
+    /// Roles created, updated or deleted.
     Role,
-    /// A schema that was written.
+    /// Schema writes.
     Schema,
-    /// Requests for access that were made, reviewed, or ended.
+    /// Access requests created, reviewed or ended.
     Request,
-    /// Locks that were made, removed, or have ended.
+    /// Locks created, removed or expired.
     Lock,
-    /// Risk scores that were set or removed.
+    /// Risk scores set or removed.
     RiskScore,
 }
 
-/// What a role holds.
+/// The permissions and inherited roles of a role.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RoleContents {
-    /// A permission, `document#view` or `document#*`; may be given many times.
+    /// Permission, such as `document#view` or `document#*`; repeatable.
     #[arg(long = "permission", value_name = "TYPE#PERMISSION", num_args = 1..)]
     pub permissions: Vec<PermissionPattern>,
-    /// A role whose permissions it has too; may be given many times.
+    /// Role to inherit permissions from; repeatable.
     #[arg(long, value_name = "ROLE", num_args = 1..)]
     pub inherits: Vec<RoleId>,
 }
@@ -461,17 +462,17 @@ pub(crate) struct RoleContents {
 /// Parses a duration such as `90s`, `2h`, `7d`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let duration = humantime::parse_duration(text)
-        .map_err(|_| format!("`{text}` is not a duration: give one such as `90s`, `2h` or `7d`"))?;
+        .map_err(|_| format!("`{text}` is not a duration: use a value such as `90s`, `2h` or `7d`"))?;
     if text.split(|letter: char| !letter.is_alphabetic()).any(|unit| unit == "M") {
         return Err(format!("`{text}` is ambiguous: write `m` for minutes, or `months`"));
     }
     if duration < Duration::from_millis(1) {
-        return Err(format!("`{text}` is not above zero: give at least `1ms`"));
+        return Err(format!("`{text}` is too short: the minimum is `1ms`"));
     }
     Ok(duration)
 }
 
-/// Parses a relationship with what it holds under.
+/// Parses a relationship, including its caveat and expiry.
 pub(crate) fn tuple(text: &str) -> Result<Tuple, String> {
     text.parse().map_err(|error: TupleError| match std::error::Error::source(&error) {
         Some(source) => format!("{error}: {source}"),

@@ -1,4 +1,4 @@
-//! Whom a node believes, as `serve` is told.
+//! Configures caller authentication from the settings of `serve`.
 
 use std::path::Path;
 
@@ -7,19 +7,20 @@ use portcullis_server::{Callers, Trusted};
 
 use crate::settings::Settings;
 
-/// How callers are told apart.
+/// Returns the authentication configuration.
 pub(crate) fn get(settings: &Settings) -> anyhow::Result<Callers> {
     let file = settings.callers_file.value.as_deref();
     if !settings.tls.value || settings.insecure.value {
         if file.is_some() {
             bail!(
-                "callers-file: without `--tls`, or with `--insecure`, nobody has to prove who it is: leave it out, or change that"
+                "callers-file: callers are not authenticated without `--tls` or with `--insecure`: remove the \
+                 setting, or enable authentication"
             );
         }
         return Ok(Callers::believed());
     }
     if settings.authzed_key.value.is_some() {
-        bail!("authzed-key: each caller proves by a key of its own who it is (`key create`): leave it out");
+        bail!("authzed-key: each caller authenticates with its own API key (`key create`): remove the setting");
     }
     let trusted = file.map(read).transpose()?.unwrap_or_default();
     Callers::authenticated(&trusted).context("callers-file")
@@ -27,6 +28,6 @@ pub(crate) fn get(settings: &Settings) -> anyhow::Result<Callers> {
 
 fn read(path: &Path) -> anyhow::Result<Trusted> {
     let text = std::fs::read_to_string(path);
-    let text = text.with_context(|| format!("callers-file: `{}` cannot be read", path.display()))?;
+    let text = text.with_context(|| format!("callers-file: cannot read `{}`", path.display()))?;
     toml::from_str(&text).with_context(|| format!("callers-file: `{}`", path.display()))
 }

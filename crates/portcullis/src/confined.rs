@@ -1,4 +1,4 @@
-//! What a node knows stays with its user: nobody else of the machine reads its files or its memory.
+//! Process hardening: keeps other users of the machine from reading a node's files and memory.
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
@@ -9,40 +9,40 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::geteuid;
 
-/// What the group and others may not do with files that are made here: anything.
+/// The umask, which removes all group and other permissions.
 const OTHERS: Mode = Mode::S_IRWXG.union(Mode::S_IRWXO);
-/// Who may write beside the owner.
+/// The write bits for group and others.
 const WRITTEN_BY_OTHERS: u32 = 0o022;
-/// Who may read beside the owner.
+/// The read and execute bits for group and others.
 const READ_BY_OTHERS: u32 = 0o055;
 
-/// Has everything that this process and its children make be their user's alone, databases included.
+/// Makes all files created by this process and its children, including databases, private to their user.
 pub(crate) fn confine_files() {
     umask(OTHERS);
 }
 
 /// Keeps the memory of this process out of core dumps.
 pub(crate) fn leave_no_dumps() -> anyhow::Result<()> {
-    setrlimit(Resource::RLIMIT_CORE, 0, 0).context("core dumps cannot be turned off")
+    setrlimit(Resource::RLIMIT_CORE, 0, 0).context("cannot disable core dumps")
 }
 
-/// Keeps the keys that this process is about to hold from other processes of its user, and out of core dumps also where these
-/// are piped to a program, for which the limit does not count.
+/// Protects the keys in this process's memory from other processes of the same user, and from core dumps that are piped
+/// to a program, which ignore the size limit.
 pub(crate) fn confine_memory() -> anyhow::Result<()> {
-    prctl::set_dumpable(false).context("the memory of the node cannot be kept from other processes")
+    prctl::set_dumpable(false).context("cannot protect the node's memory from other processes")
 }
 
-/// Lets this process open as many files as the system allows it: each connection is one, and so is each table of a database.
+/// Raises the open-file limit to the hard limit. Each connection and each database table uses a descriptor.
 pub(crate) fn open_many_files() -> anyhow::Result<()> {
     let (soft, hard) =
-        getrlimit(Resource::RLIMIT_NOFILE).context("the system does not tell how many files may be open")?;
+        getrlimit(Resource::RLIMIT_NOFILE).context("cannot read the open-file limit")?;
     if soft < hard {
-        setrlimit(Resource::RLIMIT_NOFILE, hard, hard).context("the node may not open more files")?;
+        setrlimit(Resource::RLIMIT_NOFILE, hard, hard).context("cannot raise the open-file limit")?;
     }
     Ok(())
 }
 
-/// Refuses a data folder that somebody else can write to, and warns of one that others can read. There may be none yet.
+/// Refuses a data folder that other users can write to, and warns if they can read it. The folder need not exist yet.
 pub(crate) fn check_folder(folder: &Path) -> anyhow::Result<()> {
     let Ok(found) = std::fs::metadata(folder) else { return Ok(()) };
     let (path, mode, me) = (folder.display(), found.permissions().mode(), geteuid().as_raw());
@@ -54,12 +54,12 @@ pub(crate) fn check_folder(folder: &Path) -> anyhow::Result<()> {
     }
     if mode & WRITTEN_BY_OTHERS != 0 {
         bail!(
-            "others can write to the data folder `{path}`, and so could give the node another's keys and grants: \
-             `chmod 700 {path}`, after a look at what is in it"
+            "others can write to the data folder `{path}`, and could replace the node's keys and grants: \
+             inspect its contents, then run `chmod 700 {path}`"
         );
     }
     if mode & READ_BY_OTHERS != 0 {
-        tracing::warn!(folder = %path, "others can read the data folder, and so all grants: `chmod 700` it");
+        tracing::warn!(folder = %path, "others can read the data folder, including all grants: run `chmod 700` on it");
     }
     Ok(())
 }

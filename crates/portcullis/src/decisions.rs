@@ -1,4 +1,4 @@
-//! The decision log of a node, as it is set.
+//! Configures and starts a node's decision log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use crate::settings::Settings;
 
 const MIB: u64 = 1_024 * 1_024;
 const DAY_S: u64 = 24 * 60 * 60;
-/// What a segment takes while it is written, and what is left of the one before.
+/// Space for the segment that is being written, plus the remainder of the previous one.
 const MIB_MIN: u64 = 32;
-/// What turns the log off.
+/// The setting that disables the log.
 const OFF: &str = "off";
 
-/// How the log is kept, if it is.
+/// Returns the log's options, or `None` if it is disabled.
 pub(crate) fn options(settings: &Settings, config: &Config) -> anyhow::Result<Option<Options>> {
     let (rules, days) = (&settings.decision_log.value, settings.decision_log_days.value);
     let mib = settings.decision_log_mib.value;
@@ -24,10 +24,10 @@ pub(crate) fn options(settings: &Settings, config: &Config) -> anyhow::Result<Op
         return Ok(None);
     }
     if days == 0 {
-        bail!("decision-log-days: `0` is not possible: give at least 1, or `--decision-log off`");
+        bail!("decision-log-days: `0` is not allowed: use at least 1, or `--decision-log off`");
     }
     if mib < MIB_MIN {
-        bail!("decision-log-mib: `{mib}` is not enough: give at least {MIB_MIN}, or `--decision-log off`");
+        bail!("decision-log-mib: `{mib}` is too small: use at least {MIB_MIN}, or `--decision-log off`");
     }
     Ok(Some(Options {
         folder: config.data_dir.join(folder::NAME),
@@ -52,5 +52,5 @@ pub(crate) fn start(options: Option<Options>, node: &Arc<Node>) -> anyhow::Resul
         }),
         Box::new(move || clock.upgrade()?.confirmed_time()),
     );
-    log.context("the decision log does not start")
+    log.context("cannot start the decision log")
 }

@@ -38,13 +38,13 @@ use dataset::Dataset;
 /// `portcullis demo`.
 #[derive(Args, Debug)]
 pub(crate) struct Flags {
-    /// How many grants to create.
+    /// Number of grants to create.
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1_000..=1_000_000))]
     grants: u32,
-    /// How many of them to revoke.
+    /// Number of grants to revoke.
     #[arg(long, value_name = "N", default_value_t = 60, value_parser = clap::value_parser!(u32).range(10..=1_000))]
     revocations: u32,
-    /// The simulated regions, in which at least three nodes are placed in turn. Within one region there is no delay.
+    /// Simulated regions, across which at least three nodes are placed round-robin. There is no delay within a region.
     #[arg(long, value_name = "REGION,…", value_delimiter = ',', default_value = "us-east,eu-west,ap-southeast")]
     regions: Vec<Region>,
     /// Leave the cluster running at the end, until Ctrl-C.

@@ -1,7 +1,7 @@
-//! Logs: for people on a terminal, as JSON elsewhere.
+//! Logging: human-readable on a terminal, JSON otherwise.
 //!
-//! One thread writes to standard error. Tasks only queue their lines, so a reader that is slow, stuck or gone never blocks or fails
-//! them. Lines that do not fit in the queue or cannot be written are dropped and counted.
+//! One thread writes to standard error. Tasks only queue their lines, so a reader that is slow, stuck or gone never
+//! blocks or fails them. Lines that do not fit in the queue or cannot be written are dropped and counted.
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::OnceLock;
@@ -13,12 +13,12 @@ use anyhow::Context;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
-/// What openraft may say beside ours. As errors of `openraft::raft` it logs what it returns to us, and we handle; of a node
-/// that is down its heartbeats speak ten times a second, and replication once.
+/// The log filter for openraft. `openraft::raft` logs as errors the results that it returns and that the node handles.
+/// For a peer that is down, heartbeats log ten times a second, and replication once.
 const OPENRAFT: &str = "openraft=warn,openraft::raft=off,openraft::core::heartbeat=error";
-/// How much output may wait for the reader.
+/// Maximum bytes of queued output.
 const QUEUED_BYTES_MAX: usize = 4 * 1_024 * 1_024;
-/// How long a process that exits waits for the reader.
+/// Time that an exiting process waits for queued output to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 static QUEUE: OnceLock<Sender<Item>> = OnceLock::new();
@@ -58,7 +58,7 @@ fn check_level(level: &str) -> anyhow::Result<()> {
         |directive: &str| directive.rsplit('=').next().is_some_and(|last| last.trim().parse::<LevelFilter>().is_ok());
     anyhow::ensure!(
         !level.trim().is_empty() && level.split(',').all(is_level),
-        "`log-level` is `{level}`: give error, warn, info, debug or trace"
+        "`log-level` is `{level}`: use error, warn, info, debug or trace"
     );
     Ok(())
 }

@@ -28,15 +28,15 @@ use tokio::runtime::Runtime;
 
 use crate::args::{Cli, Command, Global};
 
-/// A node makes and drops many small values on many threads, which the system's allocator is slow at.
+/// A node allocates and frees many small values on many threads, which is slow with the system allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// How much other threads come before those that make long evaluations: they get nine times as much, if they want it.
+/// Niceness of the threads for long evaluations. Under contention, other threads get nine times as much CPU time.
 const LONG_NICENESS: i32 = 10;
 
 fn main() -> ExitCode {
-    // Before the arguments are parsed, because errors repeat what was given.
+    // Checked before parsing, because parse errors echo the arguments.
     if let Some(misplaced) = std::env::args_os().find_map(|argument| secret::misplaced(argument.to_str()?)) {
         eprintln!("error: {misplaced}");
         return ExitCode::from(output::FAILED);
@@ -73,24 +73,24 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
 
 fn runtime(name: &str) -> anyhow::Result<Runtime> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name(name).build();
-    runtime.context("the runtime does not start")
+    runtime.context("cannot start the runtime")
 }
 
-/// Threads that make long evaluations. Where there are not enough processors for all threads, they come last.
+/// Creates the runtime for long evaluations, whose threads have the lowest priority under CPU contention.
 fn long_runtime() -> anyhow::Result<Runtime> {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     runtime.enable_all().thread_name("long").worker_threads(Node::long_threads());
-    // On Linux the priority is that of the thread. Without it, long evaluations take more of the time of short ones.
+    // On Linux, priority is per thread. If it cannot be set, long evaluations take more CPU time from short ones.
     let niceness = rustix::process::getpriority_process(None).unwrap_or_default() + LONG_NICENESS;
     runtime.on_thread_start(move || {
         let _ = rustix::process::setpriority_process(None, niceness);
     });
-    runtime.build().context("the runtime for long evaluations does not start")
+    runtime.build().context("cannot start the runtime for long evaluations")
 }
 
 async fn do_command(global: Global, command: Command) -> anyhow::Result<ExitCode> {
     match command {
-        Command::Serve(_) => unreachable!("INVARIANT: it has runtimes of its own"),
+        Command::Serve(_) => unreachable!("INVARIANT: `serve` has its own runtimes"),
         Command::Demo(flags) => demo::run(&flags).await,
         Command::Dev(flags) => dev::run(&global, &flags).await,
         Command::Config(flags) => settings::print(flags, global.output),

@@ -1,4 +1,4 @@
-//! What commands print, and what they exit with.
+//! Output formats and exit statuses.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -14,20 +14,20 @@ use crate::args::Output;
 pub(crate) const FAILED: u8 = 2;
 /// The exit status of a check that was denied.
 pub(crate) const DENIED: u8 = 1;
-/// The exit status of a check that depends on parameters.
+/// The exit status of a check with a conditional decision.
 pub(crate) const CONDITIONAL: u8 = 3;
 
-/// Prints a line, or ends the command. A reader that wants no more, such as `head`, is no reason to complain.
+/// Prints a line, or exits if that fails. A closed pipe, as with `head`, exits without an error message.
 pub(crate) fn line(text: impl Display) {
     if let Err(error) = writeln!(io::stdout(), "{text}") {
         if error.kind() != io::ErrorKind::BrokenPipe {
-            eprintln!("error: standard output cannot be written: {error}");
+            eprintln!("error: cannot write to standard output: {error}");
         }
         std::process::exit(FAILED.into());
     }
 }
 
-/// Prints a message as JSON, or ends the command where it has no form in JSON.
+/// Prints a message as JSON, or exits if it cannot be encoded.
 fn json<M: Document>(message: &M) {
     match to_json(message) {
         Ok(json) => line(json),
@@ -38,7 +38,7 @@ fn json<M: Document>(message: &M) {
     }
 }
 
-/// Prints one message: as JSON, or as the lines that `people` makes of it.
+/// Prints one message, as JSON or as the text that `people` returns.
 pub(crate) fn one<M: Document>(output: Output, message: &M, people: impl FnOnce(&M) -> String) {
     match output {
         Output::Json => json(message),
@@ -47,7 +47,7 @@ pub(crate) fn one<M: Document>(output: Output, message: &M, people: impl FnOnce(
     }
 }
 
-/// Prints a list: a JSON document a line, a table, or CSV.
+/// Prints a list as one JSON document per line, a table, or CSV.
 pub(crate) fn many<M: Document>(output: Output, messages: &[M], header: &[&str], row: impl FnMut(&M) -> Vec<String>) {
     match output {
         Output::Json => messages.iter().for_each(json),
@@ -55,8 +55,7 @@ pub(crate) fn many<M: Document>(output: Output, messages: &[M], header: &[&str],
     }
 }
 
-/// Prints a list of what was put together here: each row is a JSON document with the columns as its fields, or one of a table or of
-/// CSV.
+/// Prints rows assembled on the client, as JSON documents keyed by column, a table, or CSV.
 pub(crate) fn rows(output: Output, header: &[&str], rows: &[Vec<String>]) {
     match output {
         Output::Json => {
@@ -93,11 +92,12 @@ fn records<Row: IntoIterator<Item: AsRef<str>>>(rows: impl IntoIterator<Item = R
         let cells = row.into_iter().map(|cell| inert(cell.as_ref()));
         writer.write_record(cells).expect("INVARIANT: rows are as long as their header");
     }
-    let written = writer.into_inner().expect("INVARIANT: memory takes what is written to it");
-    String::from_utf8(written).expect("INVARIANT: what was text is text")
+    let written = writer.into_inner().expect("INVARIANT: writing to memory cannot fail");
+    String::from_utf8(written).expect("INVARIANT: the cells are UTF-8")
 }
 
-/// A cell that no spreadsheet takes for a formula: reasons are written by whoever asks for something, and read by whoever judges it.
+/// Escapes a cell that a spreadsheet would evaluate as a formula. Reasons are written by requesters and opened by
+/// reviewers.
 fn inert(cell: &str) -> String {
     let is_formula = cell.len() > 1 && cell.starts_with(['=', '+', '-', '@', '\t', '\r']);
     if is_formula { format!("'{cell}") } else { cell.to_owned() }
@@ -106,7 +106,7 @@ fn inert(cell: &str) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn csv_is_quoted_where_it_has_to_be_and_holds_no_formulas() {
+    fn csv_is_quoted_and_formulas_are_escaped() {
         let row = |cells: [&str; 2]| cells.map(str::to_owned).to_vec();
         let rows = [row(["user:alice", "a, \"b\""]), row(["-", "=1+1"]), row(["", "two\nlines"])];
         let expected = "last used,reason\nuser:alice,\"a, \"\"b\"\"\"\n-,'=1+1\n,\"two\nlines\"\n";

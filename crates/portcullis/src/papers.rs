@@ -1,5 +1,5 @@
-//! What a node of a cluster with TLS proves itself with: found in its data folder, made for a new cluster, or given to it by the
-//! cluster that it joins.
+//! Obtains the node credentials for a TLS cluster: reads them from the data folder, creates them for a new cluster, or
+//! receives them by joining.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -14,22 +14,23 @@ use portcullis_server::renew;
 
 use crate::settings::Settings;
 
-/// How long one attempt to join may take.
+/// Timeout of one join attempt.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The papers of the node; `None` where nodes prove nothing to each other.
+/// Returns the node credentials, or `None` without TLS.
 pub(crate) async fn get(settings: &Settings, config: &Config) -> anyhow::Result<Option<Papers>> {
     let data_dir = &config.data_dir;
     if !settings.tls.value {
         if Papers::are_in(data_dir) {
-            bail!("the node in `{}` is one of a cluster with TLS: start it with `--tls`", data_dir.display());
+            bail!("the node in `{}` belongs to a cluster with TLS: start it with `--tls`", data_dir.display());
         }
         return Ok(None);
     }
     if let Some(papers) = Papers::read(data_dir)? {
         if papers.name.node != config.id {
             bail!(
-                "the certificate in `{}` is of node {}, and this is node {}: give the node its own data folder",
+                "the certificate in `{}` belongs to node {}, but this is node {}: give the node its own data \
+                 folder",
                 data_dir.display(),
                 papers.name.node,
                 config.id
@@ -42,8 +43,8 @@ pub(crate) async fn get(settings: &Settings, config: &Config) -> anyhow::Result<
     }
     if data_dir.join("log").exists() {
         bail!(
-            "the node in `{}` is one of a cluster without TLS: start it without `--tls`, or let it join a cluster with TLS \
-             under an id that was never used, with an empty data folder",
+            "the node in `{}` belongs to a cluster without TLS: start it without `--tls`, or join a TLS \
+             cluster with an unused id and an empty data folder",
             data_dir.display()
         );
     }
@@ -56,12 +57,12 @@ pub(crate) async fn get(settings: &Settings, config: &Config) -> anyhow::Result<
             let cluster = ClusterId(rand::random());
             let own = settings.authority_file.value.as_deref().map(|path| {
                 std::fs::read_to_string(path)
-                    .with_context(|| format!("authority-file: `{}` cannot be read", path.display()))
+                    .with_context(|| format!("authority-file: cannot read `{}`", path.display()))
             });
             let own = own.transpose()?;
             let papers = Papers::found(cluster, config.id, &hosts(config), own.as_deref(), SystemTime::now());
-            let papers = papers.context("no authority is founded")?;
-            tracing::info!(%cluster, "there is an authority for a cluster that is yet to be initialised");
+            let papers = papers.context("cannot create the certificate authority")?;
+            tracing::info!(%cluster, "created the certificate authority for a new cluster, which is not yet initialised");
             papers
         }
         endpoints => join(settings.join_token_file.value.as_deref(), config, endpoints).await?,
@@ -87,15 +88,15 @@ pub(crate) fn hosts(config: &Config) -> Vec<String> {
     renew::hosts([config.peer.as_str(), &config.client])
 }
 
-/// Asks the cluster to let this node in by a token, until it does.
+/// Retries the join request, with a join token, until the cluster admits this node.
 async fn join(token_file: Option<&Path>, config: &Config, endpoints: &[String]) -> anyhow::Result<Papers> {
     let path = token_file.ok_or_else(|| {
         anyhow!(
-            "there is no join token: make one with `cluster join-token create`, put it into a file, and give the node \
+            "there is no join token: create one with `cluster join-token create`, save it to a file, and pass \
              `--join-token-file FILE`"
         )
     })?;
-    let text = std::fs::read_to_string(path).with_context(|| format!("`{}` cannot be read", path.display()))?;
+    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read `{}`", path.display()))?;
     let secret: JoinSecret = text.trim().parse().with_context(|| format!("`{}`", path.display()))?;
     let applicant = Applicant::of(&config.data_dir)?;
     let trust = Some(Trust::Fingerprint(secret.authority()));
@@ -107,7 +108,7 @@ async fn join(token_file: Option<&Path>, config: &Config, endpoints: &[String]) 
         client: config.client.clone(),
         region: config.region.as_ref().map(ToString::to_string).unwrap_or_default(),
         command_version: VERSION_SUPPORTED,
-        // The same after a restart: who asks again with the same token and the same private key is the same node.
+        // Stable across restarts: a repeated request with the same token and private key comes from the same node.
         idempotency_key: format!("join-{}-{}", secret.id(), config.id),
         token: secret.reveal(),
         certificate_request: applicant.request.clone(),
@@ -116,9 +117,9 @@ async fn join(token_file: Option<&Path>, config: &Config, endpoints: &[String]) 
         match client.join(request.clone()).await {
             Ok(answer) => return admitted(applicant, answer, config).context("the cluster's answer"),
             Err(error) if error.kind() == portcullis_client::Kind::Unavailable => {
-                tracing::warn!(%error, "the cluster cannot be joined yet");
+                tracing::warn!(%error, "cannot join the cluster yet");
             }
-            Err(error) => return Err(error).context("the cluster does not let this node in"),
+            Err(error) => return Err(error).context("the cluster refused to admit this node"),
         }
     }
 }
@@ -131,7 +132,7 @@ fn admitted(applicant: Applicant, answer: v1::JoinResponse, config: &Config) -> 
         anyhow::Ok(Authority { fingerprint, certificate, cross_certificate, sealed_key: Vec::new() })
     };
     let authorities: Vec<Authority> = answer.authorities.into_iter().map(authority).collect::<Result<_, _>>()?;
-    let key = ClusterKey::from_bytes(&answer.cluster_key).ok_or_else(|| anyhow!("the cluster key is none"))?;
+    let key = ClusterKey::from_bytes(&answer.cluster_key).ok_or_else(|| anyhow!("the cluster key is invalid"))?;
     let name = NodeName { cluster, node: config.id };
     tracing::info!(%cluster, "let in");
     Ok(applicant.admitted(name, answer.certificate, &authorities, key))

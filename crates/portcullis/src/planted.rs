@@ -1,21 +1,22 @@
-//! A rule that a node breaks on purpose, so that the harness can show that it notices.
+//! Mutants: protocol rules that a node breaks on purpose, to show that the test harness detects the violation.
 //!
-//! Only a build with the feature `planted-faults` can break one, and no build without debug assertions has that. Every other
-//! build refuses to start when it is told to, so that nobody takes a sound node for a broken one.
+//! Only a build with the `planted-faults` feature supports them, and that feature requires debug assertions. Any other
+//! build refuses to start if a mutant is requested, so that a correct node is never mistaken for a mutated one.
 
 use portcullis_lease::Faults;
 
-/// The environment variable that names the rule. It is no setting: no build for users knows a value of it. With [`GATELESS`] behind
-/// the name, leases are granted to whoever makes no progress, too, as the model does: some rules matter only then.
+/// The environment variable that names the mutant. It is not a setting, because release builds accept no value for it.
+/// With the suffix [`GATELESS`], leases are also granted to nodes that make no progress, as in the model; some rules
+/// matter only then.
 const VARIABLE: &str = "PORTCULLIS_PLANTED_FAULT";
 
-/// The rules that this node breaks: one if the environment names it, else none.
+/// Returns the mutant named by the environment, if any.
 pub(crate) fn faults() -> anyhow::Result<Faults> {
     let Some(name) = std::env::var_os(VARIABLE) else { return Ok(Faults::default()) };
     named(&name.to_string_lossy())
 }
 
-/// What is said behind the name of a rule.
+/// An optional suffix of a mutant's name.
 #[cfg(feature = "planted-faults")]
 const GATELESS: &str = " without gates";
 

@@ -1,4 +1,4 @@
-//! What is not shown: secret settings, and secrets that were given where they do not belong.
+//! Redacts secret settings, and detects secrets passed on the command line.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -8,32 +8,33 @@ use portcullis_identity::api_key::ApiKey;
 use portcullis_pki::JoinSecret;
 use serde::{Deserialize, Serialize, Serializer};
 
-/// What is shown in place of a secret.
+/// The placeholder for a secret.
 const SHOWN: &str = "(set)";
 
-/// A text that is neither printed nor logged.
+/// A string that is never printed or logged.
 #[derive(Clone, Deserialize)]
 pub(crate) struct Secret(String);
 
-/// What to say of an argument that is an API key or a join token, without repeating it.
+/// Returns an error message if the argument is an API key or a join token, without echoing it.
 pub(crate) fn misplaced(argument: &str) -> Option<String> {
     let value = argument.split_once('=').map_or(argument, |(_, value)| value);
     let (what, remedy) = if let Ok(key) = ApiKey::parse(value) {
         (
             "an API key",
-            format!("name its file by `--api-key-file`; to rotate or revoke it, give its id, `{}`", key.id()),
+            format!("pass it in a file with `--api-key-file`; to rotate or revoke it, give its id, `{}`", key.id()),
         )
     } else {
         value.parse::<JoinSecret>().ok()?;
         let remedy =
-            "name its file by `--join-token-file`; to revoke it, give the id that `cluster join-token list` shows";
+            "pass it in a file with `--join-token-file`; to revoke it, give the id that `cluster join-token \
+             list` shows";
         ("a join token", remedy.to_owned())
     };
     Some(format!("{what} was given on the command line, which other users of this machine can see: {remedy}"))
 }
 
 impl Secret {
-    /// The text itself, for whoever has to compare with it.
+    /// Returns the secret itself, for comparison.
     pub(crate) fn reveal(&self) -> &str {
         &self.0
     }

@@ -27,15 +27,15 @@ use crate::settings::{self, Flags, Settings};
 use crate::{callers, confined, decisions, failpoints, logging, output, papers, planted};
 
 const MIB: u64 = 1_024 * 1_024;
-/// How long one attempt to join may take.
+/// Timeout of one join attempt.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long to wait before a node that belongs to no cluster yet is asked again.
+/// Delay before querying a node again that belongs to no cluster yet.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
-/// How long a leader waits for another to take over before it stops.
+/// Time that a stopping leader waits for another node to take over.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Runs a node until it is told to stop, or fails.
-/// Clients are served by a runtime of their own, `clients`, and what takes long is done by `long`.
+/// Runs a node until it receives a stop signal or fails. Clients are served on the `clients` runtime, and long
+/// evaluations run on `long`.
 pub(crate) async fn run(flags: Flags, clients: &Handle, long: &Handle) -> anyhow::Result<ExitCode> {
     let settings = Settings::read(flags)?;
     logging::start(&settings.log_level.value)?;
@@ -52,8 +52,9 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
     confine(&settings)?;
     warn_of_unused(&settings);
     let (callers, webhooks) = (callers::get(&settings)?, webhooks(&settings)?);
-    // This measures the processor's clock for up to 0.2 s. A node that had asked for its lease already would hold up writes meanwhile.
-    let metrics = PrometheusBuilder::new().install_recorder().context("metrics do not start")?;
+    // This calibrates the CPU clock for up to 0.2 s. A node that had already requested its lease would block writes for
+    // that time.
+    let metrics = PrometheusBuilder::new().install_recorder().context("cannot start the metrics recorder")?;
     logging::export_dropped_lines();
     let listeners = open_listeners(&settings).await?;
     let config = config(&settings, &listeners)?;
@@ -68,10 +69,11 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
     let faults = planted::faults()?;
     let points = failpoints::points()?;
     let seams = Seams { faults, points, long: Some(long.clone()), ..Seams::system(Arc::clone(&transport) as Arc<_>) };
-    // From here on it may have a lease, which writes would wait out if a signal ended the process.
+    // From here on the node may hold a lease, and writes would have to wait for its expiry if a signal killed the
+    // process.
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let node = Node::start(config.clone(), seams).await.context("the node does not start")?;
+    let node = Node::start(config.clone(), seams).await.context("cannot start the node")?;
     let folder_lost = folder::watch(&config.data_dir)?;
     transport.identify(&node);
     let unverified = address::compare(&node, &config, &transport).await;
@@ -108,7 +110,7 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
         _ = terminate.recv() => ExitCode::SUCCESS,
         _ = interrupt.recv() => ExitCode::SUCCESS,
         why = failed => {
-            tracing::error!(%why, "this node cannot go on");
+            tracing::error!(%why, "this node cannot continue");
             fatal::exit_after_timeout();
             ExitCode::from(output::FAILED)
         }
@@ -122,7 +124,7 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
     Ok(code)
 }
 
-/// Keeps others of the machine away from what the node is about to know.
+/// Protects the node's files and memory from other users of the machine.
 fn confine(settings: &Settings) -> anyhow::Result<()> {
     confined::confine_files();
     confined::leave_no_dumps()?;
@@ -146,11 +148,11 @@ fn warn_of_unused(settings: &Settings) {
     }
 }
 
-/// How webhooks are told.
+/// Builds the webhook delivery configuration.
 fn webhooks(settings: &Settings) -> anyhow::Result<Webhooks> {
     let ranges: Result<Vec<Range>, _> = settings.webhook_allow.value.iter().map(|range| range.parse()).collect();
     if settings.webhook_attempts.value == 0 {
-        bail!("webhook-attempts: `0` is not possible: every event is told, or tried to; give at least 1");
+        bail!("webhook-attempts: `0` is not allowed, because every event gets a delivery attempt: use at least 1");
     }
     Ok(Webhooks::new(Allowed::new(ranges.context("webhook-allow")?), settings.webhook_attempts.value))
 }
@@ -166,20 +168,21 @@ async fn open_listeners(settings: &Settings) -> anyhow::Result<Listeners> {
 }
 
 fn config(settings: &Settings, listeners: &Listeners) -> anyhow::Result<Config> {
-    let id = settings.node_id.value.ok_or_else(|| anyhow!("there is no node id: give one with `--node-id N`"))?;
+    let id = settings.node_id.value.ok_or_else(|| anyhow!("there is no node id: set one with `--node-id N`"))?;
     if id == 0 {
-        bail!("`0` is not a node id: give one above 0");
+        bail!("`0` is not a node id: use one above 0");
     }
     if settings.history_retention_s.value == 0 {
         bail!(
-            "history-retention-s: `0` is not possible: a revision is of use for a moment after it was handed out; give at least 1"
+            "history-retention-s: `0` is not allowed, because a revision must stay readable briefly after it \
+             is returned: use at least 1"
         );
     }
     if settings.watcher_patience_s.value == 0 {
-        bail!("watcher-patience-s: `0` is not possible: no watcher takes a change at once; give at least 1");
+        bail!("watcher-patience-s: `0` is not allowed, because no watcher reads a change instantly: use at least 1");
     }
     let data_dir = settings.data_dir.value.clone();
-    let data_dir = data_dir.ok_or_else(|| anyhow!("there is no data folder: give one with `--data-dir DIR`"))?;
+    let data_dir = data_dir.ok_or_else(|| anyhow!("there is no data folder: set one with `--data-dir DIR`"))?;
     let (client, peer) = listeners.addresses()?;
     let advertise = |address: SocketAddr| match &settings.advertise.value {
         Some(host) => format!("{host}:{}", address.port()),
@@ -229,7 +232,7 @@ fn prepare_join(node: &Node, config: &Config, endpoints: &[String], papers: Opti
     Ok(())
 }
 
-/// Asks the cluster to let this node in, until it does. Returns only an error.
+/// Retries the join request until the cluster admits this node. Returns only on error.
 async fn join(node: &Arc<Node>, config: &Config, endpoints: &[String], papers: Option<&Papers>) -> anyhow::Result<()> {
     if endpoints.is_empty() {
         return std::future::pending().await;
@@ -270,20 +273,20 @@ async fn join(node: &Arc<Node>, config: &Config, endpoints: &[String], papers: O
                 return std::future::pending().await;
             }
             Err(error) if error.kind() == portcullis_client::Kind::Unavailable => {
-                tracing::warn!(%error, "the cluster cannot be joined yet");
+                tracing::warn!(%error, "cannot join the cluster yet");
             }
-            Err(error) => return Err(error).context("the cluster does not let this node in"),
+            Err(error) => return Err(error).context("the cluster refused to admit this node"),
         }
     }
 }
 
-/// Makes sure that the cluster that was to be joined is the one that the data folder belongs to, as soon as one of its nodes
-/// answers. Returns only an error.
+/// Verifies, as soon as one of its nodes responds, that the cluster to join is the one that owns the data folder.
+/// Returns only on error.
 async fn check_cluster(client: &Client, own: ClusterId, config: &Config, endpoints: &[String]) -> anyhow::Result<()> {
     let theirs = loop {
         match client.status(v1::StatusRequest {}).await {
             Ok(status) if !status.cluster_id.is_empty() => break status.cluster_id,
-            // Nodes that are down, or that cannot say yet, say nothing; this one goes on without them.
+            // Nodes that are down or uninitialised prove nothing, so this node keeps running and retries.
             _ => tokio::time::sleep(ASK_AGAIN).await,
         }
     };
@@ -291,8 +294,8 @@ async fn check_cluster(client: &Client, own: ClusterId, config: &Config, endpoin
         return std::future::pending().await;
     }
     bail!(
-        "the data folder `{}` belongs to cluster {own}, and {} to cluster {theirs}: give this node the data folder that it has \
-         in that cluster, or an empty one and an id that was never used",
+        "the data folder `{}` belongs to cluster {own}, and {} to cluster {theirs}: use this node's data \
+         folder from that cluster, or an empty folder and an unused id",
         config.data_dir.display(),
         endpoints.join(","),
     )

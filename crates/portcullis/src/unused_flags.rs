@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_without_effect_is_named() {
+    fn unused_flags_are_rejected_by_name() {
         assert_eq!(refusal("portcullis demo --grants 1000"), None);
         assert_eq!(refusal("portcullis bench revoke --for 1s -o json"), None);
         assert_eq!(refusal("portcullis bench check --rate 2"), None);

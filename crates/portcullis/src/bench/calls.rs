@@ -1,4 +1,4 @@
-//! The calls that are driven.
+//! The RPCs that the benchmarks send.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -9,12 +9,12 @@ use portcullis_client::{Client, v1};
 use super::drive::Call;
 use super::world::{self, World};
 
-/// Relationships in a call that loads.
+/// Relationships per bulk-load call.
 pub(super) const LOADED: u32 = 1_000;
-/// Of so many calls of a mix one is a write.
+/// The mixed workload sends one write in this many calls.
 const MIXED: u64 = 20;
 
-/// Checks, one a call.
+/// One check per call.
 pub(super) fn checks(world: &World) -> Call {
     let questions = Arc::new(world.questions());
     Arc::new(move |client: Client, nth: u64| {
@@ -24,13 +24,13 @@ pub(super) fn checks(world: &World) -> Call {
     })
 }
 
-/// The same, each over a connection of its own.
+/// One check per call, each on a new connection.
 pub(super) fn first_checks(world: &World) -> Call {
     let check = checks(world);
     Arc::new(move |client: Client, nth: u64| check(client.anew(), nth))
 }
 
-/// Checks, many a call.
+/// One batch of checks per call.
 pub(super) fn batches(world: &World, batch: u32) -> Call {
     let questions = Arc::new(world.questions());
     Arc::new(move |client: Client, nth: u64| {
@@ -63,7 +63,7 @@ fn place(nth: u64, all: usize) -> usize {
     usize::try_from(nth % all as u64).expect("INVARIANT: less than the number of questions")
 }
 
-/// Writes, one relationship a call, or one grant where the world has no schema.
+/// One relationship write per call, or one grant if the dataset has no schema.
 pub(super) fn writes(world: &World) -> Call {
     let (has_schema, run) = (world.has_schema(), run());
     Arc::new(move |client: Client, nth: u64| {
@@ -85,13 +85,13 @@ pub(super) fn writes(world: &World) -> Call {
     })
 }
 
-/// Checks, and a write now and then.
+/// Checks mixed with occasional writes.
 pub(super) fn mixed(world: &World) -> Call {
     let (check, write) = (checks(world), writes(world));
     Arc::new(move |client, nth| if nth % MIXED == MIXED - 1 { write(client, nth) } else { check(client, nth) })
 }
 
-/// New relationships, a thousand a call.
+/// A thousand new relationships per call.
 pub(super) fn loads() -> Call {
     let run = run();
     Arc::new(move |client: Client, nth: u64| {
@@ -102,7 +102,7 @@ pub(super) fn loads() -> Call {
     })
 }
 
-/// What tells the names of one run from those of another.
+/// Returns a suffix that makes this run's object names unique.
 pub(super) fn run() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() % 100_000_000)
 }

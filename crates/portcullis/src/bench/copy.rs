@@ -1,4 +1,4 @@
-//! One node's copy of a world: made by the commands that a cluster would be given, and opened again.
+//! A local replica of a dataset, built by applying the commands that a cluster would receive and then reopened.
 
 use std::time::{Duration, Instant};
 
@@ -13,11 +13,11 @@ use tempfile::TempDir;
 use super::evaluate::table_bytes;
 use super::world::{self, World};
 
-/// Updates in one command, and commands in one batch of rows.
+/// Updates per command, and commands per storage batch.
 const UPDATES: usize = 1_000;
 const COMMANDS: u64 = 4;
 
-/// What came of it.
+/// A finished replica and its measurements.
 #[derive(Debug)]
 pub(super) struct Copied {
     pub(super) applying: Duration,
@@ -27,7 +27,7 @@ pub(super) struct Copied {
 }
 
 impl Copied {
-    /// Opens it without memory for relationships.
+    /// Opens the replica with no memory budget for relationships.
     pub(super) fn open_spilled(&self) -> anyhow::Result<Store> {
         let options = Options { memory_budget_bytes: 0, ..Options::new(GroupId::FIRST) };
         Ok(Store::open(self.folder.path(), &options, &mut |_| {})?)
@@ -40,7 +40,7 @@ struct Copy {
     applying: Duration,
 }
 
-/// Makes the copy in a folder of its own, and opens it again.
+/// Builds the replica in a temporary folder and reopens it.
 pub(super) fn make(world: &World, tenant: &TenantId) -> anyhow::Result<Copied> {
     let folder = tempfile::tempdir()?;
     let options = Options::new(GroupId::FIRST);
@@ -96,7 +96,7 @@ impl Copy {
         self.next += 1;
         match applied.result {
             Ok(_) => Ok(()),
-            Err(refusal) => bail!("a command is refused: {refusal:?}"),
+            Err(refusal) => bail!("a command was refused: {refusal:?}"),
         }
     }
 }

@@ -22,81 +22,82 @@ use super::{decisions, token, witness, write_options};
 use crate::args::{Output, Write};
 use crate::output;
 
-/// How many leaves `tail` begins with.
+/// Number of leaves that `tail` prints by default.
 const TAIL: u64 = 10;
-/// How many names and reasons `export` knows that it has written.
+/// Number of written openings (names and reasons) that `export` tracks to skip duplicates.
 const OPENED_MAX: usize = 100_000;
-/// How often `tail --follow` looks for more.
+/// Poll interval of `tail --follow`.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
-/// The exit status of `verify` where something was changed.
+/// The exit status of `verify` when it detects tampering.
 pub(super) const NOT_INTACT: u8 = 1;
 
 /// `portcullis audit`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Print what was done, by whom and why: the last 10 commands, or those since some moment.
+    /// Print recent audit log entries: the last 10 commands, or those since a given point.
     Tail {
-        /// From here on: the number of a leaf, the token of a write, or a time such as `2026-12-01T09:00:00Z`.
+        /// Starting point: a leaf index, a write's consistency token, or a time such as `2026-12-01T09:00:00Z`.
         #[arg(long, value_name = "INDEX|TOKEN|TIME")]
         since: Option<String>,
-        /// Go on as more is done, until Ctrl-C.
+        /// Continuous output of new entries, until Ctrl-C.
         #[arg(long, short)]
         follow: bool,
     },
-    /// Print the signed head of the log: how many leaves there are, and their root. Keep it where nobody can change it.
+    /// Print the log's signed head (leaf count and root hash). Store it where it cannot be modified.
     Head,
-    /// Print the public key that heads are signed with.
+    /// Print the public key that signs heads.
     Keys {
-        /// List those that have signed before, too.
+        /// All signing keys, including previous ones.
         #[arg(long)]
         all: bool,
     },
-    /// Have another key sign heads, made by the cluster. What was signed before stays signed: keep the keys before, too.
+    /// Generate a new key for signing heads. Keep the previous public keys to verify earlier signatures.
     RotateKey {
         #[command(flatten)]
         write: Write,
     },
-    /// Prove that a leaf is in the log, or that the log has only grown.
+    /// Prove that a leaf is in the log, or that the log has only been appended to.
     Prove(Prove),
-    /// Write leaves to a file that `verify` checks, with the signed head behind them.
+    /// Export leaves, followed by the signed head, to a file that `verify` can check.
     Export {
-        /// The file, which must not exist.
+        /// Output file, which must not exist.
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
-        /// From this leaf on.
+        /// Index of the first leaf.
         #[arg(long, value_name = "INDEX", default_value_t = 0)]
         from: u64,
-        /// Up to the leaf before this one; by default all that there are.
+        /// Index to stop before; by default the end of the log.
         #[arg(long, value_name = "INDEX")]
         to: Option<u64>,
     },
-    /// Erase a person who has nothing any more: no grant, no relationship, no lock, nothing. The log keeps its leaves, and nobody can
-    /// tell whom they mean.
+    /// Erase a person who has no remaining grants, relationships, locks or other records. The log keeps its leaves, but
+    /// they cannot be linked to the person.
     Erase {
-        /// Who, such as `user:alice`.
+        /// Subject to erase, such as `user:alice`.
         #[arg(value_name = "SUBJECT")]
         subject: Object,
-        /// Why. It is kept, so do not name the person.
+        /// Reason for the erasure. It is stored, so do not name the person.
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
-        /// Also forget before when its tokens and certificates count no more. Say so once all of them have expired.
+        /// Erasure of the subject's not-before time too. Use it only once all of the subject's tokens and certificates
+        /// have expired.
         #[arg(long)]
         forget_not_before: bool,
     },
-    /// Check an export, without any server. Exit status 0 intact, 1 changed, and where, 2 error.
+    /// Verify an export offline. Exit status: 0 intact, 1 modified (the location is printed), 2 error.
     Verify(Verify),
-    /// What a node has decided: each keeps a log of its own, in its data folder.
+    /// Export and verify the decision log that each node keeps in its data folder.
     #[command(subcommand)]
     Decisions(decisions::Command),
-    /// Keep heads outside of the cluster, and cry out when a node shows a log that was rolled back, forked or written anew. Exit status
-    /// 1 then, and 2 on error.
+    /// Store signed heads outside the cluster, and detect a log that was rolled back, forked or rewritten. Exit status:
+    /// 1 if detected, 2 error.
     Witness(witness::Flags),
-    /// List what this cluster has witnessed of others: the last head of each log.
+    /// List the latest head of each external log that this cluster has witnessed.
     Witnessed,
-    /// Ask again what a node has decided, each question as of its revision. Exit status 0 all is decided as it was, 1 something is not,
-    /// 2 error.
+    /// Re-evaluate a node's logged decisions, each at its original revision. Exit status: 0 all match, 1 some differ, 2
+    /// error.
     Replay {
-        /// An export in lines, a segment, the data folder of a node, or the folder `decisions` in it.
+        /// A JSON Lines export, a segment, a node's data folder, or its `decisions` subfolder.
         #[arg(value_name = "DECISIONS")]
         decisions: PathBuf,
     },
@@ -105,13 +106,13 @@ pub(crate) enum Command {
 /// `portcullis audit prove`.
 #[derive(Args, Debug)]
 pub(crate) struct Prove {
-    /// The number of the leaf.
+    /// Index of the leaf.
     #[arg(required_unless_present = "from", conflicts_with_all = ["from", "to"])]
     index: Option<u64>,
-    /// How many leaves the log had.
+    /// Earlier size of the log, in leaves.
     #[arg(long, value_name = "SIZE")]
     from: Option<u64>,
-    /// How many it had later; by default as many as it has.
+    /// Later size of the log; by default its current size.
     #[arg(long, value_name = "SIZE", requires = "from")]
     to: Option<u64>,
 }
@@ -119,13 +120,13 @@ pub(crate) struct Prove {
 /// `portcullis audit verify`.
 #[derive(Args, Debug)]
 pub(crate) struct Verify {
-    /// The export.
+    /// Export file.
     file: PathBuf,
-    /// The public key of the log, as `audit keys` prints it. Take it from where you keep it, not from who gave you the export.
-    /// Repeat it for each key that has signed, where it was rotated.
+    /// Public key of the log, as printed by `audit keys`. Use your own copy, not one supplied with the export. If the
+    /// key was rotated, repeat the flag for each signing key.
     #[arg(long = "key", value_name = "PUBLIC_KEY", required = true)]
     keys: Vec<PublicKey>,
-    /// A head that was kept, as `audit head` prints it, or the folder of a witness: the log must not have changed up to there.
+    /// A saved head from `audit head`, or a witness folder; the log must be unchanged up to that head.
     #[arg(long, value_name = "FILE|DIR")]
     previous_head: Option<PathBuf>,
 }
@@ -172,7 +173,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             erase(client, output, v1::EraseSubjectRequest { subject, options, cursor, forget_not_before }).await
         }
         Command::Verify(_) | Command::Decisions(_) | Command::Witness(_) | Command::Replay { .. } => {
-            unreachable!("INVARIANT: these need no client, or one of their own")
+            unreachable!("INVARIANT: these commands need no client, or create their own")
         }
     }
 }
@@ -211,7 +212,7 @@ async fn tail(client: &Client, output: Output, since: Option<&str>, follow: bool
     }
 }
 
-/// From where on to print.
+/// Parses the starting point of `tail`.
 fn moment(since: &str) -> anyhow::Result<From> {
     if let Ok(index) = since.parse() {
         return Ok(From::Index(index));
@@ -220,12 +221,13 @@ fn moment(since: &str) -> anyhow::Result<From> {
         return Ok(From::Time(wire_timestamp(time)));
     }
     let token = token(since).map_err(|_| {
-        anyhow!("`{since}` is no leaf, token or time: give a number, the token of a write, or `2026-12-01T09:00:00Z`")
+        anyhow!("`{since}` is not a leaf index, token or time: use a number, a write's consistency token, or a time \
+         such as `2026-12-01T09:00:00Z`")
     })?;
     Ok(From::Revision(token.revision.0))
 }
 
-/// A leaf for people.
+/// Formats a leaf for display.
 fn words(leaf: &Leaf) -> String {
     let [index, time, tenant, caller, _, command, changes, _] = cells(leaf);
     let whom = leaf.on_behalf_of.as_ref().map(|whom| format!(" for {whom}")).unwrap_or_default();
@@ -245,7 +247,7 @@ fn cells(leaf: &Leaf) -> [String; 8] {
     [index.to_string(), time, tenant, caller, on_behalf_of, command, changes, reason]
 }
 
-/// Erases somebody, and says how much there was.
+/// Erases a subject and prints the number of affected records.
 async fn erase(client: &Client, output: Output, mut request: v1::EraseSubjectRequest) -> anyhow::Result<()> {
     let mut records = 0;
     loop {
@@ -268,7 +270,8 @@ async fn prove_leaf(client: &Client, output: Output, index: u64) -> anyhow::Resu
     let hash = tree::leaf_hash(proof.leaf.as_bytes());
     ensure!(
         tree::is_included(&path(&proof.path)?, (head.size, head.root), (index, hash)),
-        "the proof of leaf {index} is wrong: the node's copy was changed; ask another node, and export the log there"
+        "the inclusion proof for leaf {index} is invalid: this node's replica was modified; export the log \
+         from another node"
     );
     output::one(output, &proof, |proof| {
         let path = lines(&proof.path);
@@ -282,7 +285,8 @@ async fn prove_growth(client: &Client, output: Output, from: u64, to: Option<u64
     let ((_, before), (key, after)) = (opened(proof.from.as_ref())?, opened(proof.to.as_ref())?);
     ensure!(
         tree::is_consistent(&path(&proof.path)?, (after.size, after.root), (before.size, before.root)),
-        "the proof from {from} leaves on is wrong: the node's copy was changed; ask another node, and export the log there"
+        "the consistency proof from {from} leaves is invalid: this node's replica was modified; export the \
+         log from another node"
     );
     output::one(output, &proof, |proof| {
         let path = lines(&proof.path);
@@ -295,20 +299,20 @@ async fn prove_growth(client: &Client, output: Output, from: u64, to: Option<u64
     Ok(())
 }
 
-/// What a node has signed, and the key that it says it has signed with.
+/// Verifies a signed head against the key that the node reports, and returns both.
 fn opened(head: Option<&v1::TreeHead>) -> anyhow::Result<(PublicKey, Head)> {
-    let head = head.context("the node has signed no head")?;
+    let head = head.context("the node returned no signed head")?;
     let key: PublicKey = head.public_key.parse()?;
     let opened = key.open(&head.checkpoint)?;
     Ok((key, opened))
 }
 
 pub(super) fn path(hashes: &[Vec<u8>]) -> anyhow::Result<Vec<Hash>> {
-    let hash = |hash: &Vec<u8>| hash.as_slice().try_into().context("the node has sent something that is no hash");
+    let hash = |hash: &Vec<u8>| hash.as_slice().try_into().context("the node returned an invalid hash");
     hashes.iter().map(hash).collect()
 }
 
-/// The hashes of a proof for people.
+/// Formats the hashes of a proof for display.
 fn lines(path: &[Vec<u8>]) -> String {
     path.iter().map(|hash| tree::hex(hash)).collect::<Vec<_>>().join("\n")
 }
@@ -316,15 +320,15 @@ fn lines(path: &[Vec<u8>]) -> String {
 async fn export(client: &Client, out: &Path, from: u64, to: Option<u64>) -> anyhow::Result<()> {
     let request = v1::ReadLeavesRequest { from: Some(From::Index(from)), to, consistency: None };
     let mut messages = client.read_leaves(request).await?;
-    let unmade = || format!("`{}` cannot be made", out.display());
-    ensure!(!out.exists(), "{}: it exists, so choose another name", unmade());
-    // It gets its name once it is whole.
+    let unmade = || format!("cannot create `{}`", out.display());
+    ensure!(!out.exists(), "{}: the file exists, so choose another name", unmade());
+    // The file gets its final name only once it is complete.
     let folder = out.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut file = BufWriter::new(NamedTempFile::new_in(folder).with_context(unmade)?);
     let (mut count, mut opened) = (0, HashSet::new());
     while let Some(message) = messages.try_next().await? {
         for v1::Opening { stands, salt, value } in message.openings {
-            // Writing one again does no harm, and there may be more than memory holds.
+            // Duplicates are harmless, and the full set may not fit in memory.
             if opened.len() == OPENED_MAX {
                 opened.clear();
             }
@@ -349,17 +353,17 @@ async fn export(client: &Client, out: &Path, from: u64, to: Option<u64>) -> anyh
             return Ok(());
         }
     }
-    Err(anyhow!("the node ended before the last leaf: export again"))
+    Err(anyhow!("the stream ended before the last leaf: retry the export"))
 }
 
 /// Runs `portcullis audit verify`.
 pub(crate) fn verify(output: Output, verify: &Verify) -> anyhow::Result<ExitCode> {
     let Verify { file, keys, previous_head } = verify;
     let earlier = previous_head.as_ref().map(|path| kept_head(path, keys)).transpose()?;
-    let opened = File::open(file).with_context(|| format!("`{}` cannot be read", file.display()))?;
+    let opened = File::open(file).with_context(|| format!("cannot read `{}`", file.display()))?;
     let found = match export::verify(BufReader::new(opened), keys, earlier) {
         Err(Flaw::Unreadable(error)) => {
-            return Err(error).with_context(|| format!("`{}` cannot be read", file.display()));
+            return Err(error).with_context(|| format!("cannot read `{}`", file.display()));
         }
         found => found,
     };
@@ -384,9 +388,9 @@ pub(crate) fn verify(output: Output, verify: &Verify) -> anyhow::Result<ExitCode
 fn kept_head(path: &Path, keys: &[PublicKey]) -> anyhow::Result<Head> {
     let text = if path.is_dir() {
         let kept = witness::newest(path)?;
-        kept.with_context(|| format!("`{}` holds no heads: name the folder of a witness", path.display()))?.checkpoint
+        kept.with_context(|| format!("`{}` contains no heads: specify a witness folder", path.display()))?.checkpoint
     } else {
-        std::fs::read_to_string(path).with_context(|| format!("`{}` cannot be read", path.display()))?
+        std::fs::read_to_string(path).with_context(|| format!("cannot read `{}`", path.display()))?
     };
     let opened = PublicKey::open_by(keys, &text).with_context(|| format!("--previous-head `{}`", path.display()))?;
     Ok(opened.0)

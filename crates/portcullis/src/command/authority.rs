@@ -10,17 +10,17 @@ use crate::output;
 /// `portcullis cluster authority`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// List whose signatures count; the last one signs.
+    /// List the trusted certificate authorities; the last one signs new certificates.
     List,
-    /// Have another authority sign. Nodes renew their certificates by themselves; the authority before counts until it is
-    /// dropped.
+    /// Rotate the certificate authority. Nodes renew their certificates automatically; the previous authority stays
+    /// trusted until it is dropped.
     Rotate {
         #[command(flatten)]
         write: Write,
     },
-    /// Have the signatures of an authority count no more. A node that has not heard of the one after it yet is kept out by this.
+    /// Stop trusting a certificate authority. This locks out any node that has not yet learned of its successor.
     Drop {
-        /// Its fingerprint.
+        /// Fingerprint of the certificate authority.
         fingerprint: String,
         #[command(flatten)]
         write: Write,

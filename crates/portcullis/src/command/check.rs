@@ -8,7 +8,7 @@ use super::{consistency, revision};
 use crate::args::{Check, Output};
 use crate::output;
 
-/// Decides one question; the exit status says what was decided.
+/// Runs one check. The exit status reports the decision.
 pub(crate) async fn run(client: &Client, output: Output, check: Check) -> anyhow::Result<ExitCode> {
     let item = Some(v1::CheckItem {
         subject: check.subject.to_string(),

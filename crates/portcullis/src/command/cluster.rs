@@ -12,57 +12,57 @@ use crate::output;
 /// `portcullis cluster`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Make a cluster of the node that is called; it becomes the first voter.
+    /// Initialise a cluster on the called node, which becomes the first voter.
     Init {
-        /// Who administers the cluster: needed where callers have to prove who they are. Prints its API key, once.
+        /// Cluster administrator; required if callers are authenticated. Its API key is printed once.
         #[arg(long, value_name = "SUBJECT")]
         admin: Option<Object>,
     },
-    /// Give a cluster an administrator whose own is lost: on the machine of every node that votes, while the nodes are stopped.
+    /// Restore administrator access to a cluster. Run it on every voter's machine while the nodes are stopped.
     Recover(recover::Recover),
-    /// Show the cluster as the called node sees it.
+    /// Show the cluster status as seen by the called node.
     Status,
     /// Add a node as a learner before it joins.
     AddNode {
-        /// Its id, never used before.
+        /// Node id, which must never have been used.
         id: u64,
-        /// Its peer listener.
+        /// Address of the node's peer listener.
         #[arg(long, value_name = "HOST:PORT")]
         peer: String,
-        /// Its client listener.
+        /// Address of the node's client listener.
         #[arg(long, value_name = "HOST:PORT")]
         client: String,
-        /// Its region.
+        /// Region of the node.
         #[arg(long, default_value = "")]
         region: String,
     },
-    /// Let a learner vote; refused while it is unreachable or far behind.
+    /// Promote a learner to voter; refused while it is unreachable or lags too far.
     Promote {
-        /// Its id.
+        /// Node id.
         id: u64,
     },
-    /// Remove a node for good; its id is never used again.
+    /// Remove a node permanently; its id cannot be reused.
     RemoveNode {
-        /// Its id.
+        /// Node id.
         id: u64,
     },
-    /// Make and revoke the tokens that let nodes in, where nodes prove who they are.
+    /// Manage the join tokens that admit nodes to a TLS cluster.
     #[command(subcommand)]
     JoinToken(join_token::Command),
-    /// Show and replace who signs the certificates of nodes.
+    /// Manage the certificate authorities that sign node certificates.
     #[command(subcommand)]
     Authority(authority::Command),
-    /// Show and change how read leases are granted, and to whom.
+    /// Show or change the read lease configuration.
     #[command(subcommand)]
     LeaseConfig(lease_config::Command),
-    /// Show and change the regions in which the leader should be.
+    /// Show or change the preferred regions for the leader.
     #[command(subcommand)]
     LeaderPreference(leader_preference::Command),
-    /// Reset the time of the log after clocks were ahead, and list what began or ended early.
+    /// Reset the log's time after clocks ran ahead, and list everything that started or ended early.
     ResetTime(reset_time::ResetTime),
-    /// Hand leadership to another voter.
+    /// Transfer leadership to another voter.
     TransferLeader {
-        /// To whom; by default the voter that is furthest.
+        /// Id of the new leader; by default the most up-to-date voter.
         #[arg(long, value_name = "ID", default_value_t = 0)]
         to: u64,
     },
@@ -76,14 +76,14 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let answer = client.init(v1::InitRequest { admin: admin.clone() }).await?;
             output::one(output, &answer, |answer| match answer.api_key.as_str() {
                 "" => format!("cluster {} initialised", answer.cluster_id),
-                // The key alone, so that it can be written to a file.
+                // Only the key goes to stdout, so that it can be redirected to a file.
                 key => {
                     eprintln!("cluster {} initialised; this is the API key of {admin}, shown once:", answer.cluster_id);
                     key.to_owned()
                 }
             });
         }
-        Command::Recover(_) => unreachable!("INVARIANT: it calls no node"),
+        Command::Recover(_) => unreachable!("INVARIANT: `recover` calls no node"),
         Command::Status => status(client, output).await?,
         Command::AddNode { id, peer, client: address, region } => {
             let answer = client.add_node(v1::AddNodeRequest { id, peer, client: address, region }).await?;
@@ -115,7 +115,7 @@ async fn status(client: &Client, output: Output) -> anyhow::Result<()> {
         client.status(v1::StatusRequest {}),
         client.get_replication_status(v1::GetReplicationStatusRequest {})
     );
-    // Older nodes lack the second call. The status is most needed when things fail, so it is shown without.
+    // Older nodes lack the second RPC. The status matters most during failures, so it is shown even if that RPC fails.
     let (status, replication) = (status?, replication.unwrap_or_default());
     match output {
         Output::Json => {
@@ -205,7 +205,7 @@ fn describe_replication(replication: &v1::GetReplicationStatusResponse) -> Strin
     format!("\nreplication from node {leader}: last log {last_log}, committed {committed}\n{}", table.trim_fmt())
 }
 
-/// What is left of a lease, or why there is none.
+/// Formats the remaining lease time, or the reason why the node has no lease.
 fn lease(lease: &v1::Lease) -> String {
     match lease.reason.as_str() {
         _ if lease.held => format!("{:.1} s", lease.seconds_left),

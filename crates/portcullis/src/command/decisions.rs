@@ -1,4 +1,4 @@
-//! `portcullis audit decisions`: it reads files, and needs no server.
+//! `portcullis audit decisions`, which reads files and needs no server.
 
 use std::fs::OpenOptions;
 use std::io::{BufWriter, Write as _};
@@ -19,36 +19,36 @@ use crate::output;
 /// `portcullis audit decisions`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Write what a node has decided to a file, with a seal at the end. Exit status 1 if its log was changed.
+    /// Export a node's decision log to a file that ends with a seal. Exit status: 1 if the log was modified.
     Export {
-        /// The data folder of the node, which may be running.
+        /// Data folder of the node, which may be running.
         #[arg(long, value_name = "DIR", env = "PORTCULLIS_DATA_DIR")]
         data_dir: PathBuf,
-        /// The file, which must not exist.
+        /// Output file, which must not exist.
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
-        /// How each line is written.
+        /// Format of each line.
         #[arg(long, value_name = "FORMAT", default_value = "jsonl")]
         format: Format,
     },
-    /// Check that nobody has changed what was recorded. Exit status 0 intact, 1 changed, and where, 2 error.
+    /// Verify that a decision log is unmodified. Exit status: 0 intact, 1 modified (the location is printed), 2 error.
     Verify {
-        /// An export in lines, a segment, the data folder of a node, or the folder `decisions` in it.
+        /// A JSON Lines export, a segment, a node's data folder, or its `decisions` subfolder.
         #[arg(value_name = "FILE|FOLDER")]
         path: PathBuf,
     },
 }
 
-/// What a line of an export is.
+/// The line format of an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
     /// An entry and its hash, which `verify` checks.
     Jsonl,
     /// A `CloudEvents` 1.0 event.
     Cloudevents,
-    /// A request to export logs of the OpenTelemetry protocol, which the file receiver of its collector reads.
+    /// An OTLP log export request, readable by the OpenTelemetry Collector's file receiver.
     Otlp,
-    /// An event of the Open Cybersecurity Schema Framework 1.3: API Activity.
+    /// An Open Cybersecurity Schema Framework 1.3 API Activity event.
     Ocsf,
 }
 
@@ -67,13 +67,13 @@ pub(crate) fn run(output: Output, command: &Command) -> anyhow::Result<ExitCode>
     Ok(if found.is_ok() { ExitCode::SUCCESS } else { ExitCode::from(NOT_INTACT) })
 }
 
-/// What was found, or what is wrong first and in which file.
+/// The verification summary, or the first flaw and its file.
 type Found = Result<Intact, (PathBuf, Flaw)>;
 
 fn export(data_dir: &Path, out: &Path, format: Format) -> anyhow::Result<Found> {
     let segments = segments(&data_dir.join(folder::NAME))?;
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(out);
-    let file = file.with_context(|| format!("`{}` cannot be made", out.display()))?;
+    let file = file.with_context(|| format!("cannot create `{}`", out.display()))?;
     let format = match format {
         Format::Jsonl => portcullis_decisions::Format::Lines,
         Format::Cloudevents => portcullis_decisions::Format::CloudEvents,
@@ -83,7 +83,7 @@ fn export(data_dir: &Path, out: &Path, format: Format) -> anyhow::Result<Found> 
     let mut export = Export::new(BufWriter::new(file), format);
     for segment in segments {
         let copied = segment.open().and_then(|lines| export.segment(lines));
-        copied.with_context(|| format!("`{}` cannot be copied", segment.path().display()))?;
+        copied.with_context(|| format!("cannot copy `{}`", segment.path().display()))?;
     }
     let (mut file, found) = export.finish(now().to_string())?;
     file.flush()?;
@@ -102,7 +102,7 @@ fn verify_folder(folder: &Path) -> anyhow::Result<Found> {
     Ok(verifier.finish(End::Open).map_err(|flaw| (folder.to_owned(), flaw)))
 }
 
-/// The segments of the data folder of a node, or of the folder `decisions` in it.
+/// Lists the segments, given a node's data folder or its `decisions` subfolder.
 pub(super) fn segments_of(folder: &Path) -> anyhow::Result<Vec<Place>> {
     let within = folder.join(folder::NAME);
     segments(if within.is_dir() { &within } else { folder })
@@ -110,12 +110,12 @@ pub(super) fn segments_of(folder: &Path) -> anyhow::Result<Vec<Place>> {
 
 fn segments(folder: &Path) -> anyhow::Result<Vec<Place>> {
     let segments = folder::segments(folder).with_context(|| unreadable(folder))?;
-    ensure!(!segments.is_empty(), "`{}` holds no decisions: name the data folder of a node", folder.display());
+    ensure!(!segments.is_empty(), "`{}` contains no decisions: specify a node's data folder", folder.display());
     Ok(segments)
 }
 
 pub(super) fn unreadable(path: &Path) -> String {
-    format!("`{}` cannot be read", path.display())
+    format!("cannot read `{}`", path.display())
 }
 
 fn print(output: Output, found: &Found) {

@@ -15,9 +15,9 @@ use crate::output;
 /// `portcullis entitlement`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Say who may ask for a role on an object or below it.
+    /// Create an entitlement that lets subjects request a role on an object or its descendants.
     Create {
-        /// Its id.
+        /// Entitlement id.
         id: EntitlementId,
         #[command(flatten)]
         policy: Box<Policy>,
@@ -26,7 +26,7 @@ pub(crate) enum Command {
     },
     /// List entitlements.
     List {
-        /// Those that this one may ask for, itself or as a member of a group.
+        /// Only entitlements that this subject may request, directly or through a group.
         #[arg(long = "for", value_name = "SUBJECT")]
         who: Option<Object>,
         #[command(flatten)]
@@ -34,14 +34,14 @@ pub(crate) enum Command {
     },
     /// Show an entitlement.
     Get {
-        /// Its id.
+        /// Entitlement id.
         id: EntitlementId,
         #[command(flatten)]
         as_of: AsOf,
     },
-    /// Replace an entitlement. Requests that wait have to be made again.
+    /// Replace an entitlement. Pending requests must be submitted again.
     Update {
-        /// Its id.
+        /// Entitlement id.
         id: EntitlementId,
         #[command(flatten)]
         policy: Box<Policy>,
@@ -50,86 +50,86 @@ pub(crate) enum Command {
     },
     /// Delete an entitlement.
     Delete {
-        /// Its id.
+        /// Entitlement id.
         id: EntitlementId,
         #[command(flatten)]
         write: Write,
     },
 }
 
-/// What may be asked for, and how.
+/// The policy of an entitlement.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Policy {
-    /// The role.
+    /// Role that may be requested.
     #[arg(long)]
     role: RoleId,
-    /// On what; a request may name something below it.
+    /// Object that the role applies to; a request may name a descendant instead.
     #[arg(long, value_name = "OBJECT")]
     scope: Object,
-    /// Who may ask, and for whom; may be given many times.
+    /// Subject that may request the role or have it requested on its behalf; repeatable.
     #[arg(long, value_name = "SUBJECT", required = true, num_args = 1..)]
     who: Vec<Subject>,
-    /// For how long at the least.
+    /// Minimum grant duration.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     min: Option<Duration>,
-    /// For how long if a request does not say.
+    /// Grant duration if the request specifies none.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     default: Option<Duration>,
-    /// For how long at the most.
+    /// Maximum grant duration.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     max: Option<Duration>,
-    /// For how long in all, renewals included.
+    /// Maximum total duration, including renewals.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     max_total: Option<Duration>,
-    /// Who has to agree, `2 of group:leads#member or 1 of user:cto`; more of these have to agree one after the other.
+    /// Approval step, such as `2 of group:leads#member or 1 of user:cto`; repeat for sequential steps.
     #[arg(long, value_name = "K of SUBJECT")]
     approve: Vec<Step>,
-    /// Nobody has to agree where this condition holds.
+    /// Condition under which a request is approved automatically.
     #[arg(long, value_name = "CEL")]
     auto_approve_if: Option<String>,
-    /// Requests are denied where this condition holds.
+    /// Condition under which a request is denied.
     #[arg(long, value_name = "CEL")]
     deny_if: Option<String>,
-    /// Nobody may ask unless this condition holds.
+    /// Condition that must hold to submit a request.
     #[arg(long, value_name = "CEL")]
     require: Option<String>,
-    /// What a request has to say.
+    /// Justification that a request must include.
     #[arg(long, value_name = "none|text|ticket:REGEX")]
     justification: Option<String>,
-    /// How long a request waits for its reviews.
+    /// Time that a request may wait for reviews.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     request_ttl: Option<Duration>,
-    /// How many may hold the role by it at a time.
+    /// Maximum number of concurrent holders under this entitlement.
     #[arg(long, value_name = "N")]
     max_holders: Option<std::num::NonZeroU32>,
-    /// How long somebody has to do without after having had the role.
+    /// Time that a subject must wait after holding the role before holding it again.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     cool_down: Option<Duration>,
-    /// How often a grant may be used.
+    /// Maximum number of uses per grant.
     #[arg(long, value_name = "N")]
     max_uses: Option<std::num::NonZeroU32>,
-    /// End grants whose holder gives no sign of life for so long.
+    /// Time without a keepalive after which a grant ends.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     keep_alive: Option<Duration>,
-    /// When the role may be held, in UTC: `0 9 * * MON-FRI/8h`.
+    /// Times at which the role may be held, in UTC, such as `0 9 * * MON-FRI/8h`.
     #[arg(long, value_name = "CRON/DURATION")]
     schedule: Option<Schedule>,
-    /// Give the role at once, and have those who would agree judge its use afterwards.
+    /// Break-glass mode: the role is granted immediately, and the approvers review its use afterwards.
     #[arg(long)]
     emergency: bool,
-    /// What becomes of live grants that a change no longer covers.
+    /// Action for live grants that an updated entitlement does not cover.
     #[arg(long, value_name = "WHAT", default_value = "keep")]
     on_narrow: Narrowed,
 }
 
-/// What becomes of live grants that a change no longer covers.
+/// The narrowing policy: the action for live grants that an updated entitlement does not cover.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Narrowed {
-    /// They stay.
+    /// Keep the grants.
     Keep,
-    /// They end sooner, or are revoked where they could not be made any more.
+    /// Shorten the grants, and revoke those that the new policy would not permit.
     Clamp,
-    /// They are revoked.
+    /// Revoke the grants.
     Revoke,
 }
 
@@ -225,7 +225,7 @@ fn print(output: Output, entitlement: &v1::Entitlement) {
     });
 }
 
-/// Who has to agree, in words.
+/// Formats the approval steps.
 fn approval(entitlement: &v1::Entitlement) -> String {
     let alternative = |one: &v1::ReviewAlternative| format!("{} of {}", one.approvals, one.reviewers.join(","));
     let step = |step: &v1::ReviewStep| step.alternatives.iter().map(alternative).collect::<Vec<_>>().join(" or ");

@@ -1,4 +1,5 @@
-//! Expected relations of validation files: who has a relation or permission, and by what.
+//! The expected relations of validation files: which subjects have a relation or permission, and through which
+//! relations.
 //!
 //! ```yaml
 //! document:plan#view:
@@ -7,8 +8,9 @@
 //!   - "[user:* - {user:carol}] is <document:plan#viewer>"
 //! ```
 //!
-//! Who is listed has to have it, `[...]` under a condition; whoever has it otherwise than as one of all objects of a type has
-//! to be listed, as does a wildcard with all its exceptions; and each relation between the angle brackets has to hold the subject itself, or all objects of its type.
+//! Every listed subject must have the permission, conditionally if marked `[...]`. Every subject that has it other than
+//! through a wildcard must be listed, as must a wildcard with all its exceptions. Each relation in angle brackets must
+//! contain the subject or a wildcard of its type.
 
 use std::collections::BTreeSet;
 
@@ -17,18 +19,18 @@ use portcullis_model::{Object, PermissionName, Relationship, Subject};
 
 use super::validate::{Verdict, World};
 
-/// One line of what is expected.
+/// One expected relation.
 #[derive(Debug, PartialEq, Eq)]
 struct Line {
     subject: Subject,
     conditional: bool,
-    /// Who does not have it although all of the type do.
+    /// Subjects excluded from the wildcard.
     without: Vec<Subject>,
-    /// The relations that hold the subject.
+    /// The relations that contain the subject.
     by: Vec<(Object, String)>,
 }
 
-/// Where what is expected of `object#relation` is not so.
+/// Returns the differences between the expected and actual subjects of `object#relation`.
 pub(super) fn compare(
     world: &World,
     singles: &World,
@@ -91,7 +93,7 @@ fn is_or_holds(stored: &Subject, subject: &Subject) -> bool {
 }
 
 fn parse(text: &str) -> anyhow::Result<Line> {
-    let malformed = || anyhow!("it is not `[subject] is <object#relation>`");
+    let malformed = || anyhow!("expected `[subject] is <object#relation>`");
     let (subject, by) = text.split_once(" is ").ok_or_else(malformed)?;
     let subject = subject.trim().strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).ok_or_else(malformed)?;
     let (subject, without) = match subject.split_once(" - {") {
@@ -104,7 +106,7 @@ fn parse(text: &str) -> anyhow::Result<Line> {
     };
     let without = without.split(',').map(str::trim).filter(|name| !name.is_empty());
     let by = by.trim().strip_prefix('<').and_then(|rest| rest.strip_suffix('>')).ok_or_else(malformed)?;
-    // Types and ids may hold slashes of their own.
+    // Types and ids may themselves contain slashes.
     let by = by.split(">/<").map(|one| {
         let (object, relation) = one.split_once('#').ok_or_else(malformed)?;
         Ok((object.parse()?, relation.to_owned()))
@@ -112,7 +114,7 @@ fn parse(text: &str) -> anyhow::Result<Line> {
     Ok(Line {
         subject: plain(subject).parse()?,
         conditional,
-        // Whether an exception holds under a condition makes no difference: it is not certain.
+        // A conditional exception is treated like any other: either way, access is not certain.
         without: without
             .map(|name| Ok(plain(name.strip_suffix("[...]").unwrap_or(name)).parse()?))
             .collect::<anyhow::Result<_>>()?,
@@ -120,7 +122,7 @@ fn parse(text: &str) -> anyhow::Result<Line> {
     })
 }
 
-/// `user:alice#...` is `user:alice`.
+/// Normalises `user:alice#...` to `user:alice`.
 fn plain(subject: &str) -> &str {
     subject.strip_suffix("#...").unwrap_or(subject)
 }
@@ -130,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_understood() {
+    fn expected_relations_are_parsed() {
         let line =
             parse("[user:*[...] - {user:a, user:b#...[...]}] is <acme/document:d/e#viewer>/<folder:f#viewer>").unwrap();
         assert_eq!((line.subject.to_string(), line.conditional), ("user:*".to_owned(), true));

@@ -1,4 +1,4 @@
-//! `portcullis external`: subjects from outside, and when their contracts end.
+//! `portcullis external`: external subjects and their contract end dates.
 
 use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -16,14 +16,14 @@ use crate::output;
 /// `portcullis external`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Register a subject as external; its grants end with its contract at the latest.
+    /// Register a subject as external; its grants end no later than its contract.
     Add {
-        /// Who.
+        /// Subject to register.
         subject: Object,
-        /// Who answers for it; nobody who is external.
+        /// Sponsor responsible for the subject; must not be external.
         #[arg(long, value_name = "SUBJECT")]
         sponsor: Object,
-        /// When its contract ends, or in how long.
+        /// End of the contract, as a time or a duration from now.
         #[arg(long, value_name = "TIME|DURATION")]
         until: End,
         #[command(flatten)]
@@ -31,7 +31,7 @@ pub(crate) enum Command {
     },
     /// Show an external subject.
     Get {
-        /// Who.
+        /// External subject.
         subject: Object,
         #[command(flatten)]
         as_of: AsOf,
@@ -41,29 +41,29 @@ pub(crate) enum Command {
         #[command(flatten)]
         as_of: AsOf,
     },
-    /// Have a contract end at another time. A later end makes no grant longer that there is.
+    /// Change the end of a contract. A later end does not extend existing grants.
     Extend {
-        /// Whose.
+        /// External subject.
         subject: Object,
-        /// When it ends, or in how long.
+        /// New end of the contract, as a time or a duration from now.
         #[arg(long, value_name = "TIME|DURATION")]
         until: End,
-        /// Who answers for the subject from now on.
+        /// New sponsor.
         #[arg(long, value_name = "SUBJECT")]
         sponsor: Option<Object>,
         #[command(flatten)]
         write: Write,
     },
-    /// Have a subject be external no more. Its grants stay as they are.
+    /// Unregister an external subject. Its grants are unchanged.
     Remove {
-        /// Who.
+        /// External subject.
         subject: Object,
         #[command(flatten)]
         write: Write,
     },
 }
 
-/// The end of a contract, as it is given.
+/// The end of a contract, as given on the command line.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum End {
     At(Timestamp),
@@ -77,13 +77,13 @@ impl FromStr for End {
         if let Ok(time) = text.parse() {
             return Ok(Self::At(time));
         }
-        let problem = |_| format!("`{text}` is neither a time nor a duration: give `2027-01-31T00:00:00Z` or `30d`");
+        let problem = |_| format!("`{text}` is neither a time nor a duration: use a value such as `2027-01-31T00:00:00Z` or `30d`");
         duration(text).map(Self::In).map_err(problem)
     }
 }
 
 impl End {
-    /// The point in time, by the clock of this machine.
+    /// Resolves the end to a timestamp, using the local clock.
     fn time(self) -> anyhow::Result<Timestamp> {
         Ok(match self {
             Self::At(time) => time,

@@ -16,27 +16,27 @@ use crate::output;
 pub(crate) enum Command {
     /// List grants.
     List {
-        /// Of this subject.
+        /// Subject to filter by.
         #[arg(long)]
         subject: Option<Subject>,
-        /// Of this role.
+        /// Role to filter by.
         #[arg(long)]
         role: Option<RoleId>,
-        /// On this object.
+        /// Scope to filter by.
         #[arg(long)]
         scope: Option<Object>,
-        /// Leave out grants that have ended.
+        /// Only grants that have not ended.
         #[arg(long)]
         active: bool,
-        /// Only what is had all the time: grants that have not ended, and that nobody asked for.
+        /// Only standing access: grants that have not ended and did not come from an access request.
         #[arg(long)]
         standing: bool,
         #[command(flatten)]
         as_of: AsOf,
     },
-    /// Show a grant, also one that has ended.
+    /// Show a grant, even if it has ended.
     Get {
-        /// Its id.
+        /// Grant id.
         id: String,
         #[command(flatten)]
         as_of: AsOf,
@@ -97,7 +97,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
     Ok(())
 }
 
-/// Prints what is had all the time, since when and by whom.
+/// Prints standing grants, with when and by whom each was granted.
 pub(super) fn report(output: Output, grants: &[v1::Grant]) {
     let columns = ["id", "role", "subject", "scope", "since", "by", "end", "state"];
     output::many(output, grants, &columns, |grant| {
@@ -146,7 +146,7 @@ pub(crate) async fn create(client: &Client, output: Output, grant: Grant) -> any
     Ok(())
 }
 
-/// Revokes grants, and prints how many ended, and where.
+/// Revokes grants, and prints how many ended and at which revision.
 pub(crate) async fn revoke(client: &Client, output: Output, revoke: Revoke) -> anyhow::Result<()> {
     let options = Some(write_options(revoke.write));
     let tenant = String::new();
@@ -208,7 +208,7 @@ pub(super) fn state(grant: &v1::Grant) -> &'static str {
     }
 }
 
-/// Whether a grant is usable in another system.
+/// Formats whether an external system has confirmed the grant.
 fn confirmation(confirmation: &v1::grant::Confirmation) -> String {
     use v1::grant::confirmation::State;
     let v1::grant::Confirmation { webhook, error, .. } = confirmation;
@@ -223,7 +223,7 @@ fn confirmation(confirmation: &v1::grant::Confirmation) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn every_time_of_a_server_is_printed() {
+    fn any_server_timestamp_can_be_printed() {
         let printed = |seconds, nanos| super::time(&portcullis_wire::Timestamp { seconds, nanos });
         assert_eq!(printed(1, 500_000_000), "1970-01-01T00:00:01.5Z");
         assert_eq!(printed(i64::MAX, 7), "9223372036854775807 s 7 ns");

@@ -1,4 +1,4 @@
-//! What the holder of a grant does with it: `portcullis renew`, `keepalive`, `relinquish` and `consume`.
+//! Commands for the holder of a grant: `portcullis renew`, `keepalive`, `relinquish` and `consume`.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use super::write_options;
 use crate::args::{Output, Write, duration};
 use crate::output;
 
-/// A grant, and why.
+/// A grant id and write options.
 #[derive(Args, Debug)]
 pub(crate) struct Held {
-    /// The grant.
+    /// Grant id.
     grant: GrantId,
     #[command(flatten)]
     write: Write,
@@ -25,12 +25,12 @@ pub(crate) struct Held {
 pub(crate) struct Renew {
     #[command(flatten)]
     held: Held,
-    /// For how long from now, if for less than may be.
+    /// New duration, measured from now; by default the longest allowed.
     #[arg(long = "for", value_name = "DURATION", value_parser = duration)]
     duration: Option<Duration>,
 }
 
-/// Has a grant last longer.
+/// Extends a grant.
 pub(crate) async fn renew(client: &Client, output: Output, Renew { held, duration }: Renew) -> anyhow::Result<()> {
     let (tenant, id, options) = parts(held);
     let duration = duration.map(wire_duration).transpose()?;
@@ -39,21 +39,21 @@ pub(crate) async fn renew(client: &Client, output: Output, Renew { held, duratio
     Ok(())
 }
 
-/// Says that its holder is still there.
+/// Sends a keepalive for a grant.
 pub(crate) async fn keep_alive(client: &Client, output: Output, held: Held) -> anyhow::Result<()> {
     let (tenant, id, options) = parts(held);
     print(output, client.keep_grant_alive(v1::KeepGrantAliveRequest { tenant, id, options }).await?.grant);
     Ok(())
 }
 
-/// Gives a grant back.
+/// Relinquishes a grant.
 pub(crate) async fn relinquish(client: &Client, output: Output, held: Held) -> anyhow::Result<()> {
     let (tenant, id, options) = parts(held);
     print(output, client.relinquish_grant(v1::RelinquishGrantRequest { tenant, id, options }).await?.grant);
     Ok(())
 }
 
-/// Uses a grant once.
+/// Consumes one use of a grant.
 pub(crate) async fn consume(client: &Client, output: Output, held: Held) -> anyhow::Result<()> {
     let (tenant, id, options) = parts(held);
     print(output, client.consume_grant(v1::ConsumeGrantRequest { tenant, id, options }).await?.grant);

@@ -1,4 +1,4 @@
-//! `portcullis relationship import`: a file of relationships, in as many writes as it takes.
+//! `portcullis relationship import`: writes a file of relationships in batches.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -14,19 +14,19 @@ use super::{revision, write_options};
 use crate::args::{Output, Write};
 use crate::output;
 
-/// The most text in one batch, unless one relationship is longer. A batch is one log entry, and a revocation may have to wait until it
-/// has been sent: 13 ms at 20 Mbit/s.
+/// Maximum bytes per batch, unless a single relationship is longer. A batch is one log entry, and a revocation may have
+/// to wait until it has been sent: 13 ms at 20 Mbit/s.
 const BATCH_BYTES_MAX: usize = 32 * 1_024;
 
 /// `portcullis relationship import`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Import {
-    /// The file; `-` is standard input.
+    /// Input file, or `-` for standard input.
     file: PathBuf,
-    /// What to do with a relationship that already exists.
+    /// Action for relationships that already exist.
     #[arg(long, value_enum, default_value_t = OnConflict::Skip)]
     on_conflict: OnConflict,
-    /// Check the file against the schema, and write nothing.
+    /// Validation against the schema only; nothing is written.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -39,20 +39,20 @@ enum OnConflict {
     Skip,
     /// Replace its caveat and expiration with those in the file.
     Touch,
-    /// Stop. Batches that were already written stay.
+    /// Stop. Batches that were already written are kept.
     Fail,
 }
 
-/// A relationship and the number of its line.
+/// A line number and its relationship.
 type Line = (u64, Tuple);
 
-/// Parses and validates the whole file before anything is written, so that a wrong line changes nothing.
+/// Parses and validates the whole file before anything is written, so that an invalid line changes nothing.
 pub(crate) async fn run(client: &Client, output: Output, import: Import) -> anyhow::Result<()> {
     let file = import.file.display();
-    let text = read(&import.file).with_context(|| format!("`{file}` cannot be read"))?;
+    let text = read(&import.file).with_context(|| format!("cannot read `{file}`"))?;
     let lines = parse(&text).with_context(|| format!("`{file}`; nothing was written"))?;
     if lines.is_empty() {
-        bail!("`{file}` holds no relationship: give one a line, such as `group:eng#member@user:alice`");
+        bail!("`{file}` contains no relationships: write one per line, such as `group:eng#member@user:alice`");
     }
     let (mut last, failure) = load(client, &import, &lines, true).await;
     if let Some(error) = failure {
@@ -70,11 +70,12 @@ pub(crate) async fn run(client: &Client, output: Output, import: Import) -> anyh
     if let Some(error) = failure {
         let remedy = match import.on_conflict {
             OnConflict::Skip => {
-                "run it again, which keeps what exists; before cluster version 9, use `--on-conflict touch`"
+                "run the import again, which keeps existing relationships; before cluster version 9, use \
+                 `--on-conflict touch`"
             }
-            OnConflict::Touch | OnConflict::Fail => "`--on-conflict skip` writes the rest and keeps what exists",
+            OnConflict::Touch | OnConflict::Fail => "use `--on-conflict skip` to write the rest and keep existing relationships",
         };
-        bail!("{error}; at least {} relationships are written: {remedy}", last.written);
+        bail!("{error}; at least {} relationships were written: {remedy}", last.written);
     }
     output::one(output, &last, |last| {
         let at = revision(last.position.as_ref());
@@ -142,8 +143,8 @@ fn read(file: &Path) -> std::io::Result<String> {
     std::fs::read_to_string(file)
 }
 
-/// One relationship a line; empty lines and those that begin with `#` or `//` say nothing. Of what is said of a relationship
-/// more than once, the last counts.
+/// Parses one relationship per line, ignoring empty lines and those that begin with `#` or `//`. If a relationship
+/// appears more than once, the last occurrence wins.
 fn parse(text: &str) -> anyhow::Result<Vec<Line>> {
     let lines = (1..).zip(text.lines().map(str::trim));
     let says_something = |line: &str| !(line.is_empty() || line.starts_with('#') || line.starts_with("//"));
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_wrong_is_named() {
+    fn parse_errors_name_the_line() {
         let text = "# people\n\n  group:eng#member@user:alice\n// more\ndocument:plan#parent@folder:q3";
         assert_eq!(parse(text).unwrap().len(), 2);
         let twice = parse("group:eng#member@user:alice[c]\ngroup:eng#member@user:alice[d]").unwrap();

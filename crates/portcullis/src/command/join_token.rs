@@ -13,13 +13,13 @@ use crate::output;
 /// `portcullis cluster join-token`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Make a token that lets one node in; it is printed once, and kept by nobody.
+    /// Create a token that admits one node; it is printed once and not stored.
     Create(Create),
-    /// List the tokens, without their secrets.
+    /// List join tokens, without their secrets.
     List,
-    /// Have a token let nobody in any more.
+    /// Revoke a join token.
     Revoke {
-        /// Its id.
+        /// Join token id.
         id: String,
         #[command(flatten)]
         write: Write,
@@ -29,7 +29,7 @@ pub(crate) enum Command {
 /// `portcullis cluster join-token create`.
 #[derive(Args, Debug)]
 pub(crate) struct Create {
-    /// For how long it is good; a week at the most.
+    /// Lifetime of the token; at most one week.
     #[arg(long = "for", value_name = "DURATION", value_parser = duration, default_value = "1h")]
     lasting: Duration,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `portcullis key`, and who calls.
+//! `portcullis key`, `not-before` and `whoami`.
 
 use std::time::Duration;
 
@@ -16,26 +16,26 @@ use crate::output;
 /// `portcullis key`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Make an API key; it is printed once, and kept by nobody.
+    /// Create an API key; it is printed once and not stored.
     Create(Create),
-    /// List the keys that count, without their secrets.
+    /// List valid API keys, without their secrets.
     List {
-        /// Only those that act for this subject.
+        /// Only keys that act for this subject.
         #[arg(long, value_name = "SUBJECT")]
         subject: Option<Object>,
     },
-    /// Give a key a second secret, which is printed once; both count until one is revoked.
+    /// Add a second secret to a key and print it once; both are valid until one is revoked.
     Rotate {
-        /// The public part of the key: the letters between `pcl_` and the next `_`.
+        /// Key id: the characters between `pcl_` and the next `_`.
         id: KeyId,
         #[command(flatten)]
         write: Write,
     },
-    /// Revoke a key; returns once no node takes it.
+    /// Revoke a key; returns once no node accepts it.
     Revoke {
-        /// The public part of the key: the letters between `pcl_` and the next `_`.
+        /// Key id: the characters between `pcl_` and the next `_`.
         id: KeyId,
-        /// Only this secret of it, as `key list` counts them.
+        /// Number of a single secret to revoke, as shown by `key list`.
         #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
         secret: u32,
         #[command(flatten)]
@@ -46,15 +46,16 @@ pub(crate) enum Command {
 /// `portcullis key create`.
 #[derive(Args, Debug)]
 pub(crate) struct Create {
-    /// Whom it acts for: `service:billing`.
+    /// Subject that the key acts for, such as `service:billing`.
     subject: Object,
-    /// The role of the tenant `system` that bounds what it may be used for, such as `reader`; by default whatever its subject may.
+    /// Role in the `system` tenant that limits the key's permissions, such as `reader`; by default the key has all of
+    /// its subject's permissions.
     #[arg(long, value_name = "ROLE")]
     role: Option<RoleId>,
-    /// End after this long.
+    /// Lifetime of the key.
     #[arg(long = "for", value_name = "DURATION", value_parser = duration, conflicts_with = "until")]
     duration: Option<Duration>,
-    /// End at this time.
+    /// Expiry time.
     #[arg(long, value_name = "TIME")]
     until: Option<Timestamp>,
     #[command(flatten)]
@@ -133,11 +134,12 @@ fn row(key: &v1::ApiKey) -> Vec<String> {
 /// `portcullis not-before`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum NotBefore {
-    /// Say from when on they count. API keys are not meant: revoke these.
+    /// Set the time before which a subject's certificates and tokens are invalid. API keys are unaffected: revoke them
+    /// instead.
     Set {
-        /// Whose.
+        /// Subject of the certificates and tokens.
         subject: Object,
-        /// From when on; by default from now on.
+        /// Earliest accepted issue time; by default the current time.
         time: Option<Timestamp>,
         #[command(flatten)]
         write: Write,

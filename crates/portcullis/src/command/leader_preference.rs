@@ -15,13 +15,13 @@ pub(crate) enum Command {
     Get,
     /// Keep the leader in the first of these regions that has a healthy voter.
     Set {
-        /// The regions, best first.
+        /// Regions, in order of preference.
         #[arg(value_name = "REGION,…", value_delimiter = ',', required = true)]
         regions: Vec<Region>,
         #[command(flatten)]
         write: Write,
     },
-    /// Leave the leader wherever it is elected.
+    /// Clear the preference, so that the leader stays where it is elected.
     Clear {
         #[command(flatten)]
         write: Write,
@@ -41,7 +41,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
     };
     let request = v1::SetLeaderPreferenceRequest { regions: regions.clone(), options: Some(write_options(write)) };
     output::one(output, &client.set_leader_preference(request).await?, |_| describe(&regions));
-    // The preference is stored by now, so a status that cannot be read only costs the warning.
+    // The preference is already stored, so a failed status request only loses the warning.
     if let Ok(status) = client.status(v1::StatusRequest {}).await {
         let has_voter = |region: &String| {
             status.nodes.iter().any(|node| node.region == *region && node.role() != v1::NodeRole::Learner)

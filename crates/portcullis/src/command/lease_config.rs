@@ -13,9 +13,9 @@ use crate::output;
 /// `portcullis cluster lease-config`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Show it.
+    /// Show the lease configuration.
     Get,
-    /// Change it; what is left out stays as it is.
+    /// Change the lease configuration; omitted settings are unchanged.
     Set(Box<Set>),
 }
 
@@ -23,19 +23,19 @@ pub(crate) enum Command {
 #[derive(Args, Debug)]
 #[group(required = true, multiple = true, args = ["length", "renewal", "lag", "drift_ppm", "roster"])]
 pub(crate) struct Set {
-    /// How long a lease lasts. The loss of a node, or of the leader, stops writes for about as long.
+    /// Lease duration. Losing a node or the leader blocks writes for about this long.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     length: Option<Duration>,
-    /// How often a node asks for another; at most half of the length.
+    /// Renewal interval; at most half the lease duration.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     renewal: Option<Duration>,
-    /// How long a node may leave an entry unacknowledged before it gets no more leases.
+    /// Time that a node may leave an entry unacknowledged before it stops receiving leases.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     lag: Option<Duration>,
-    /// How far the clocks of two machines may drift apart, in parts per million.
+    /// Maximum clock drift between two machines, in parts per million.
     #[arg(long, value_name = "PPM")]
     drift_ppm: Option<u32>,
-    /// Which nodes may hold leases: `all`, or their ids.
+    /// Nodes that may hold leases: `all`, or a list of ids.
     #[arg(long, value_name = "all|ID,…", value_parser = roster)]
     roster: Option<v1::LeaseRoster>,
     #[command(flatten)]
@@ -58,7 +58,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             client.set_lease_config(request).await?.config
         }
     };
-    output::one(output, &config.ok_or_else(|| anyhow!("the answer holds no configuration"))?, describe);
+    output::one(output, &config.ok_or_else(|| anyhow!("the response contains no configuration"))?, describe);
     Ok(())
 }
 
@@ -66,12 +66,12 @@ fn wire(duration: Duration) -> anyhow::Result<portcullis_wire::Duration> {
     portcullis_wire::Duration::try_from(duration).map_err(|_| anyhow!("`{duration:?}` is too long"))
 }
 
-/// Parses `all`, or the ids of nodes.
+/// Parses `all` or a list of node ids.
 fn roster(text: &str) -> Result<v1::LeaseRoster, String> {
     if text == "all" {
         return Ok(v1::LeaseRoster { all: true, nodes: Vec::new() });
     }
-    let id = |id: &str| id.parse().map_err(|_| format!("`{id}` is not a node id: give `all`, or ids such as `1,2,3`"));
+    let id = |id: &str| id.parse().map_err(|_| format!("`{id}` is not a node id: use `all`, or ids such as `1,2,3`"));
     Ok(v1::LeaseRoster { all: false, nodes: text.split(',').map(id).collect::<Result<_, _>>()? })
 }
 
@@ -106,7 +106,7 @@ mod tests {
         assert_eq!(roster("all"), Ok(v1::LeaseRoster { all: true, nodes: Vec::new() }));
         assert_eq!(roster("3,1"), Ok(v1::LeaseRoster { all: false, nodes: vec![3, 1] }));
         let refused = roster("1,x").unwrap_err();
-        assert_eq!(refused, "`x` is not a node id: give `all`, or ids such as `1,2,3`");
+        assert_eq!(refused, "`x` is not a node id: use `all`, or ids such as `1,2,3`");
         assert!(roster("").is_err());
     }
 }

@@ -7,7 +7,7 @@ use super::consistency;
 use crate::args::{Consistency, Lookup, Mode, Output, Part};
 use crate::output;
 
-/// Looks up what is allowed, and prints it as it is found.
+/// Runs a lookup and prints results as they arrive.
 pub(crate) async fn run(client: &Client, output: Output, lookup: Lookup) -> anyhow::Result<()> {
     match lookup {
         Lookup::Permissions { subject, resource, context, consistency: given } => {
@@ -71,8 +71,8 @@ pub(crate) async fn run(client: &Client, output: Output, lookup: Lookup) -> anyh
     }
 }
 
-/// How fresh a lookup has to be. One that goes on behind a cursor is as of its revision, unless something else was asked for,
-/// which is then refused.
+/// Returns the consistency of a lookup. A lookup that resumes from a cursor reads at the cursor's revision; any other
+/// requested mode is passed on and refused.
 fn first_fresh(given: Consistency, cursor: Option<&str>) -> anyhow::Result<Option<v1::Consistency>> {
     if cursor.is_some() && given.at.is_none() && given.mode == Mode::Linearizable {
         return Ok(None);
@@ -80,7 +80,7 @@ fn first_fresh(given: Consistency, cursor: Option<&str>) -> anyhow::Result<Optio
     consistency(given)
 }
 
-/// How far a lookup has come.
+/// The progress of a lookup.
 struct End {
     is_limited: bool,
     cursor: String,
@@ -95,7 +95,7 @@ impl End {
         self.cursor = cursor;
     }
 
-    /// Says where to go on; not among what was found, so that a program does not take it for that.
+    /// Prints the cursor to stderr, so that a script cannot mistake it for a result.
     fn tell(&self) {
         if self.is_limited && !self.cursor.is_empty() {
             eprintln!("more may follow: --cursor {}", self.cursor);
@@ -107,7 +107,7 @@ impl End {
         if self.cursor.is_empty() {
             return error;
         }
-        error.context(format!("not all was found; to go on, as of the same revision: --cursor {}", self.cursor))
+        error.context(format!("the results are incomplete; to resume at the same revision: --cursor {}", self.cursor))
     }
 }
 

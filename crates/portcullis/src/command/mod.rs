@@ -1,4 +1,4 @@
-//! The client commands, a file for each noun.
+//! The client commands, one file per resource.
 
 pub(crate) mod access_review;
 pub(crate) mod audit;
@@ -115,7 +115,7 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         | Command::Completion { .. }
         | Command::Validate { .. }
         | Command::Version => {
-            unreachable!("INVARIANT: these need no client")
+            unreachable!("INVARIANT: these commands need no client")
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -131,13 +131,13 @@ async fn verify_endpoints(client: &Client) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The time, for relationships that end.
+/// Returns the current time, for evaluating relationship expiry.
 fn now() -> Timestamp {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX)).min(Timestamp::MAX)
 }
 
-/// A client of some nodes.
+/// Creates a client for the given endpoints.
 pub(crate) fn client(endpoints: &[String], global: &Global) -> anyhow::Result<Client> {
     Ok(Client::new(options(endpoints, global)?)?)
 }
@@ -155,7 +155,7 @@ fn options(endpoints: &[String], global: &Global) -> anyhow::Result<Options> {
     Ok(options)
 }
 
-/// What the command proves itself with: a file that was named counts before the environment.
+/// Returns the command's credential. A key file takes precedence over the environment.
 fn credential(global: &Global) -> anyhow::Result<Option<Credential>> {
     let named = read(global.api_key_file.as_deref(), "--api-key-file")?;
     let given = named.or_else(|| std::env::var("PORTCULLIS_API_KEY").ok());
@@ -164,12 +164,12 @@ fn credential(global: &Global) -> anyhow::Result<Option<Credential>> {
 
 fn read(path: Option<&Path>, flag: &str) -> anyhow::Result<Option<String>> {
     let read = |path: &Path| {
-        std::fs::read_to_string(path).with_context(|| format!("{flag}: `{}` cannot be read", path.display()))
+        std::fs::read_to_string(path).with_context(|| format!("{flag}: cannot read `{}`", path.display()))
     };
     path.map(read).transpose()
 }
 
-/// What a write carries beside its content.
+/// Converts the write flags to wire format.
 fn write_options(write: Write) -> v1::WriteOptions {
     v1::WriteOptions {
         reason: write.reason.unwrap_or_default(),
@@ -184,7 +184,7 @@ fn write_options(write: Write) -> v1::WriteOptions {
     }
 }
 
-/// How fresh an answer has to be.
+/// Converts the consistency flags to wire format.
 fn consistency(given: Consistency) -> anyhow::Result<Option<v1::Consistency>> {
     use v1::consistency::Mode as Wire;
     if given.at.is_some() {
@@ -199,7 +199,7 @@ fn consistency(given: Consistency) -> anyhow::Result<Option<v1::Consistency>> {
     Ok(Some(v1::Consistency { mode: Some(mode) }))
 }
 
-/// As of when something is shown; now, if nothing is said.
+/// Converts `--at` to wire format. `None` reads the current state.
 fn as_of(given: &AsOf) -> anyhow::Result<Option<v1::Consistency>> {
     use v1::consistency::Mode as Wire;
     let Some(at) = &given.at else { return Ok(None) };
@@ -212,12 +212,12 @@ fn as_of(given: &AsOf) -> anyhow::Result<Option<v1::Consistency>> {
 
 fn not_a_moment(given: &str) -> anyhow::Error {
     anyhow!(
-        "`{given}` says of no moment: give a revision, the token of an earlier answer, or a time with a zone, for example \
-         `2026-12-01T09:00:00Z`"
+        "`{given}` is not a point in history: use a revision, a consistency token from an earlier response, \
+         or a time with a zone, such as `2026-12-01T09:00:00Z`"
     )
 }
 
-/// A revision as it may be given: a number or a token.
+/// Parses a revision number or a consistency token.
 fn token(given: &str) -> anyhow::Result<Token> {
     Ok(match given.parse::<u64>() {
         Ok(revision) => Token { group: GroupId::FIRST, revision: Revision(revision) },
@@ -225,7 +225,7 @@ fn token(given: &str) -> anyhow::Result<Token> {
     })
 }
 
-/// A duration, for people.
+/// Formats a duration for display.
 fn duration_text(duration: &portcullis_wire::Duration) -> String {
     match Duration::try_from(*duration) {
         Ok(duration) => humantime::format_duration(duration).to_string(),
@@ -233,7 +233,7 @@ fn duration_text(duration: &portcullis_wire::Duration) -> String {
     }
 }
 
-/// Where something took place, for people.
+/// Formats a position's revision for display.
 fn revision(position: Option<&v1::Position>) -> String {
     position.map_or("-".to_owned(), |position| position.revision.to_string())
 }

@@ -13,23 +13,23 @@ use crate::output;
 /// `portcullis cluster recover`.
 #[derive(Args, Debug)]
 pub(crate) struct Recover {
-    /// The data folder of the node, which must be stopped.
+    /// Data folder of the node, which must be stopped.
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Who is to administer the cluster.
+    /// Subject to make administrator.
     #[arg(long, value_name = "SUBJECT")]
     admin: Object,
-    /// The key that the first node was given; without, one is made and printed, once.
+    /// File with the API key printed on the first node; by default a new key is generated and printed once.
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
 }
 
-/// Has the node ask for the administrator when it is started.
+/// Writes a recovery request, which the node submits when it starts.
 pub(crate) fn run(recover: &Recover) -> anyhow::Result<()> {
     let Recover { data_dir, admin, key_file } = recover;
     ensure!(
         data_dir.join("log").is_dir(),
-        "`{}` is no data folder of a node: give that of `serve`",
+        "`{}` is not a node's data folder: specify the one that `serve` uses",
         data_dir.display()
     );
     let key = match key_file {
@@ -39,13 +39,13 @@ pub(crate) fn run(recover: &Recover) -> anyhow::Result<()> {
             ApiKey::generate(random)
         }
         Some(path) => {
-            let text = std::fs::read_to_string(path).with_context(|| format!("`{}` cannot be read", path.display()))?;
+            let text = std::fs::read_to_string(path).with_context(|| format!("cannot read `{}`", path.display()))?;
             ApiKey::parse(text.trim()).with_context(|| path.display().to_string())?
         }
     };
     let written = Recovery { admin: admin.clone(), key: key.object() }.write(data_dir);
-    written.with_context(|| format!("`{}` cannot be written to", data_dir.display()))?;
-    eprintln!("{admin} administers the cluster once most voters were started with this");
+    written.with_context(|| format!("cannot write to `{}`", data_dir.display()))?;
+    eprintln!("{admin} becomes an administrator once a majority of voters have started with this recovery request");
     if key_file.is_none() {
         output::line(key.reveal());
     }

@@ -14,17 +14,19 @@ use crate::output;
 /// `portcullis relationship`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Create relationships; refused if one exists.
+    /// Create relationships; fails if any already exists.
     Create {
-        /// `group:eng#member@user:alice`, or with what it holds under, `…[caveat:{"k":"v"}][expiration:TIME]`.
+        /// Relationships such as `group:eng#member@user:alice`, optionally followed by
+        /// `[caveat:{"k":"v"}][expiration:TIME]`.
         #[arg(required = true, value_parser = args::tuple)]
         relationships: Vec<Tuple>,
         #[command(flatten)]
         write: Write,
     },
-    /// Create relationships, or replace what they hold under.
+    /// Create relationships, or replace their caveat and expiration.
     Touch {
-        /// `group:eng#member@user:alice`, or with what it holds under, `…[caveat:{"k":"v"}][expiration:TIME]`.
+        /// Relationships such as `group:eng#member@user:alice`, optionally followed by
+        /// `[caveat:{"k":"v"}][expiration:TIME]`.
         #[arg(required = true, value_parser = args::tuple)]
         relationships: Vec<Tuple>,
         #[command(flatten)]
@@ -32,18 +34,19 @@ pub(crate) enum Command {
     },
     /// Delete relationships.
     Delete {
-        /// `group:eng#member@user:alice`, or with what it holds under, `…[caveat:{"k":"v"}][expiration:TIME]`.
+        /// Relationships such as `group:eng#member@user:alice`, optionally followed by
+        /// `[caveat:{"k":"v"}][expiration:TIME]`.
         #[arg(required = true, value_parser = args::tuple)]
         relationships: Vec<Tuple>,
         #[command(flatten)]
         write: Write,
     },
-    /// Delete every relationship that matches.
+    /// Delete all relationships that match a filter.
     DeleteBy {
-        /// How many at most; where more match, nothing is deleted.
+        /// Maximum number to delete; if more match, nothing is deleted.
         #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
         limit: u32,
-        /// Delete the first of them where more match.
+        /// Partial deletion, up to the limit, if more match.
         #[arg(long)]
         partial: bool,
         /// `type[:id][#relation][@subject]`. `*` is any type or relation, `doc:plan*` an id prefix, `@user:**` any user, and
@@ -53,7 +56,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         write: Write,
     },
-    /// List relationships that match.
+    /// List relationships that match a filter.
     Read {
         /// `type[:id][#relation][@subject]`. `*` is any type or relation, `doc:plan*` an id prefix, `@user:**` any user, and
         /// `@user:*` only the wildcard. Append `#*@*` to an id that contains both `@` and `:`.
@@ -64,7 +67,7 @@ pub(crate) enum Command {
     },
     /// Create the relationships in a file, one per line. The whole file is checked against the schema first.
     Import(import::Import),
-    /// List all relationships, one a line, as `import` reads them.
+    /// Print all relationships, one per line, in the format that `import` reads.
     Export {
         #[command(flatten)]
         as_of: AsOf,
@@ -128,7 +131,7 @@ async fn update(
     Ok(())
 }
 
-/// Prints all relationships as they were at one revision, as they come.
+/// Streams all relationships at a single revision.
 async fn export(client: &Client, output: Output, as_of: &AsOf) -> anyhow::Result<()> {
     let consistency = super::as_of(as_of)?;
     let request = v1::ExportRelationshipsRequest { consistency, ..v1::ExportRelationshipsRequest::default() };

@@ -1,4 +1,4 @@
-//! `portcullis audit replay`: whether what a node has decided would be decided again.
+//! `portcullis audit replay`: re-evaluates a node's logged decisions and compares the results.
 
 mod erased;
 
@@ -23,31 +23,31 @@ use super::decisions::{segments_of, unreadable};
 use crate::args::{Global, Output};
 use crate::output;
 
-/// How many decisions are held at a time.
+/// Maximum decisions buffered at a time.
 const HELD_MAX: usize = 2_000;
-/// How many questions a call has.
+/// Maximum checks per call.
 const QUESTIONS_MAX: usize = 500;
-/// How large their parameters are together, in bytes: a node takes messages of 4 MiB.
+/// Maximum total context size per call, in bytes. A node accepts messages of up to 4 MiB.
 const CONTEXT_BYTES_MAX: usize = 1_024 * 1_024;
-/// How many calls are under way at a time. Each may have the node make a state of the past again.
+/// Maximum concurrent calls. Each may make the node rebuild a historical view.
 const CALLS_MAX: usize = 4;
-/// How often a call waits for its tenant's quota before it is given up: others may take all that there is.
+/// Maximum times that a call waits for its tenant's quota, which other callers may keep exhausted.
 const WAITS_MAX: usize = 100;
 
-/// A decision that is to be made again.
+/// A logged decision to replay.
 struct Made {
     number: u64,
     time: String,
     recorded: Recorded,
 }
 
-/// What came of asking again.
+/// The result of replaying a decision.
 enum Came {
-    /// The same.
+    /// The decision matches.
     Same,
-    /// Something else, in words.
+    /// The decision differs; describes the new one.
     Differs(String),
-    /// Nothing that could be compared.
+    /// The decision cannot be compared.
     Unasked(Why),
 }
 
@@ -62,7 +62,7 @@ enum Why {
     Erased,
 }
 
-/// How many came to what.
+/// Counts of replay results.
 #[derive(Default)]
 struct Tally {
     same: u64,
@@ -79,7 +79,7 @@ struct Replay {
 
 /// Runs the command.
 pub(super) async fn run(global: &Global, path: &Path) -> anyhow::Result<ExitCode> {
-    // What is decided about the past is no older for having taken long.
+    // A historical decision does not become stale, however long the call takes.
     let options = Options { max_decision_age: global.timeout, ..super::options(&global.endpoint, global)? };
     let replay = Replay { client: Client::new(options)?, output: global.output, reached: Cell::new(0) };
     let (mut verifier, mut tally) = (Verifier::default(), Tally::default());
@@ -104,7 +104,7 @@ pub(super) async fn run(global: &Global, path: &Path) -> anyhow::Result<ExitCode
 }
 
 impl Replay {
-    /// Asks again what a segment holds, and returns what is wrong with it first.
+    /// Replays a segment, and returns its first flaw.
     async fn segment(
         &self,
         verifier: &mut Verifier,
@@ -130,7 +130,7 @@ impl Replay {
         Ok(None)
     }
 
-    /// Asks again, those of one moment together, and prints what differs in the order of the log.
+    /// Replays decisions, batched by revision and time, and prints the differences in log order.
     async fn ask_all(&self, held: Vec<Made>, tally: &mut Tally) -> anyhow::Result<()> {
         let asked = stream::iter(batches(held)).map(|(moment, made)| self.ask(moment, made));
         let came: Vec<Vec<(Made, Came)>> = asked.buffer_unordered(CALLS_MAX).try_collect().await?;
@@ -150,7 +150,7 @@ impl Replay {
         Ok(())
     }
 
-    /// Asks again what was decided as of one moment.
+    /// Replays decisions that were made at the same revision and time.
     async fn ask(&self, moment: Moment, made: Vec<Made>) -> anyhow::Result<Vec<(Made, Came)>> {
         let items: Vec<v1::CheckItem> = made.iter().map(|made| question(&made.recorded)).collect();
         let answered = self.answers(&moment, &items).await;
@@ -162,13 +162,13 @@ impl Replay {
             Ok(Some(answer)) => {
                 let as_of = answer.evaluation.and_then(|evaluation| evaluation.as_of);
                 let as_of = as_of.map(|time| timestamp("as_of", &time)).transpose()?;
-                ensure!(answer.results.len() == made.len(), "the node has answered another question");
+                ensure!(answer.results.len() == made.len(), "the node returned the wrong number of results");
                 let both = made.iter().zip(answer.results);
                 both.map(|(made, result)| compare(made, result, as_of)).collect()
             }
             Err(error) => match (why(&error), error.kind()) {
                 (Some(why), _) => made.iter().map(|_| Came::Unasked(why)).collect(),
-                // One of the questions is none, and no node has ever decided it.
+                // One of the checks is invalid, so no node can have decided it.
                 (None, ErrorKind::Invalid) if made.len() > 1 => {
                     let alone = made.into_iter().map(|made| Box::pin(self.ask(moment.clone(), vec![made])));
                     let came: Vec<_> = stream::iter(alone).buffered(1).try_collect().await?;
@@ -177,17 +177,17 @@ impl Replay {
                 (None, ErrorKind::Invalid) => vec![Came::Differs(error.to_string())],
                 (None, _) => {
                     let number = made.first().map_or(0, |made| made.number);
-                    return Err(error).with_context(|| format!("entry {number} cannot be decided again"));
+                    return Err(error).with_context(|| format!("cannot replay entry {number}"));
                 }
             },
         };
         Ok(made.into_iter().zip(came).collect())
     }
 
-    /// The answers as of a moment; `None` if the cluster has not come so far.
+    /// Evaluates checks at a point in history. Returns `None` if the cluster has not reached that revision.
     async fn answers(&self, moment: &Moment, items: &[v1::CheckItem]) -> Result<Option<v1::BatchCheckResponse>, Error> {
         if moment.revision > self.reached.get() {
-            // Whatever a node has decided from is in an answer that is fresh.
+            // A linearizable read reflects every revision at which any node has made a decision.
             let fresh = self.call(moment, &[], Mode::Linearizable(true)).await?;
             let token = fresh.evaluation.and_then(|evaluation| evaluation.position).map(|position| position.token);
             let reached = token.and_then(|token| token.parse().ok()).map_or(0, |token: Token| token.revision.0);
@@ -196,7 +196,8 @@ impl Replay {
                 return Ok(None);
             }
         }
-        // Of several changes at one time the last counts, unless another revision was asked for by its number.
+        // A read by time uses the last change at that time. If the decision used another revision, read by revision
+        // instead.
         if let Some(Ok(time)) = moment.as_of.as_ref().map(|time| time.parse()) {
             let answer = self.call(moment, items, Mode::AtExactTime(wire_timestamp(time))).await?;
             let position = answer.evaluation.as_ref().and_then(|evaluation| evaluation.position.as_ref());
@@ -219,7 +220,7 @@ impl Replay {
         for _ in 0..WAITS_MAX {
             let answered = self.client.batch_check(request.clone()).await;
             let too_much = answered.as_ref().err().filter(|error| error.kind() == ErrorKind::TooMuch);
-            // The node says when there is room again.
+            // The node reports when quota will be available.
             let Some(wait) = too_much.and_then(Error::retry_after) else { return answered };
             tokio::time::sleep(wait).await;
         }
@@ -227,7 +228,7 @@ impl Replay {
     }
 }
 
-/// Decisions of one moment together, as many as fit into a call.
+/// Groups decisions with the same revision and time into batches that fit in one call.
 fn batches(mut held: Vec<Made>) -> Vec<(Moment, Vec<Made>)> {
     held.sort_by_cached_key(|made| made.recorded.moment());
     let (mut batches, mut bytes): (Vec<(Moment, Vec<Made>)>, usize) = (Vec::new(), 0);
@@ -256,7 +257,7 @@ fn question(recorded: &Recorded) -> v1::CheckItem {
     }
 }
 
-/// Why what was decided then cannot be asked now, where that is no fault of the cluster.
+/// Returns why a decision cannot be replayed, if the error does not indicate a fault in the cluster.
 fn why(error: &Error) -> Option<Why> {
     match error.reason() {
         "REVISION_NOT_RETAINED" | "TIME_NOT_RETAINED" => Some(Why::NotKept),
@@ -271,7 +272,7 @@ fn compare(made: &Made, result: v1::BatchCheckResult, as_of: Option<portcullis_m
         v1::Decision::Allow => Answer::Allow,
         v1::Decision::Deny => Answer::Deny,
         v1::Decision::Conditional => Answer::Conditional,
-        // These follow from the state, so nobody had an answer then.
+        // These errors follow from the state, so the original check could not have had a decision either.
         v1::Decision::Unspecified
             if matches!(result.error_reason.as_str(), "PERMISSION_NOT_FOUND" | "CAVEAT_EVALUATION_FAILED") =>
         {

@@ -11,7 +11,7 @@ use crate::output;
 /// `portcullis cluster reset-time`.
 #[derive(Debug, Args)]
 pub(crate) struct ResetTime {
-    /// List the findings, and change nothing.
+    /// Findings only; nothing is changed.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]

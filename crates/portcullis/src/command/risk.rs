@@ -12,11 +12,11 @@ use crate::output;
 /// `portcullis risk`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Say how risky a subject is, in place of what was said before; returns once no node decides by the score before it.
+    /// Set a subject's risk score; returns once no node uses the previous score.
     Set {
-        /// Of whom: `user:alice`.
+        /// Subject, such as `user:alice`.
         subject: Object,
-        /// From 0, which is none, to 100.
+        /// Score, from 0 (no risk) to 100.
         #[arg(value_parser = clap::value_parser!(u32).range(..=i64::from(limit::RISK_SCORE_MAX)))]
         score: u32,
         #[command(flatten)]
@@ -24,7 +24,7 @@ pub(crate) enum Command {
     },
     /// Show the risk score of a subject.
     Get {
-        /// Whose.
+        /// Subject, such as `user:alice`.
         subject: Object,
         #[command(flatten)]
         as_of: AsOf,
@@ -34,9 +34,9 @@ pub(crate) enum Command {
         #[command(flatten)]
         as_of: AsOf,
     },
-    /// Forget how risky a subject is.
+    /// Remove a subject's risk score.
     Remove {
-        /// Whose.
+        /// Subject, such as `user:alice`.
         subject: Object,
         #[command(flatten)]
         write: Write,

@@ -11,13 +11,13 @@ use crate::output;
 /// `portcullis role`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Make a role.
+    /// Create a role.
     Create {
-        /// Its id.
+        /// Role id.
         id: RoleId,
         #[command(flatten)]
         contents: RoleContents,
-        /// Have it count only where it was asked for, by an entitlement.
+        /// Restriction of the role to grants requested through an entitlement.
         #[arg(long)]
         elevated_only: bool,
         #[command(flatten)]
@@ -25,7 +25,7 @@ pub(crate) enum Command {
     },
     /// Show a role.
     Get {
-        /// Its id.
+        /// Role id.
         id: RoleId,
         #[command(flatten)]
         as_of: AsOf,
@@ -35,21 +35,21 @@ pub(crate) enum Command {
         #[command(flatten)]
         as_of: AsOf,
     },
-    /// Replace what a role names and inherits, and with it every grant of the role.
+    /// Replace a role's permissions and inherited roles; affects every grant of the role.
     Update {
-        /// Its id.
+        /// Role id.
         id: RoleId,
         #[command(flatten)]
         contents: RoleContents,
-        /// Have it count only where it was asked for, by an entitlement, or everywhere with `=false`; as before if it is not given.
+        /// Restriction of the role to grants requested through an entitlement; `=false` lifts it. Unchanged if omitted.
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         elevated_only: Option<bool>,
         #[command(flatten)]
         write: Write,
     },
-    /// Delete a role that nothing uses.
+    /// Delete an unused role.
     Delete {
-        /// Its id.
+        /// Role id.
         id: RoleId,
         #[command(flatten)]
         write: Write,

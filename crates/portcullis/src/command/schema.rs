@@ -16,40 +16,40 @@ use crate::output;
 /// `portcullis schema`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Give the tenant a schema, in place of an earlier one.
+    /// Write the tenant's schema, replacing any existing one.
     Write {
-        /// The file; `-` is standard input.
+        /// Schema file, or `-` for standard input.
         file: PathBuf,
         #[command(flatten)]
         write: Write,
     },
-    /// Print the schema of the tenant.
+    /// Print the tenant's schema.
     Read {
         #[command(flatten)]
         as_of: AsOf,
     },
-    /// Print what a schema would change.
+    /// Compare a schema file with the stored schema.
     Diff {
-        /// The file; `-` is standard input.
+        /// Schema file, or `-` for standard input.
         file: PathBuf,
     },
-    /// Print a schema in its canonical form; no server is needed.
+    /// Print a schema in canonical form, without a server.
     Fmt {
-        /// The file; `-` is standard input.
+        /// Schema file, or `-` for standard input.
         file: PathBuf,
-        /// Write it back into the file.
+        /// In-place rewrite of the file.
         #[arg(long)]
         write: bool,
     },
-    /// Print what is unusual in a schema; no server is needed.
+    /// Print warnings about a schema, without a server.
     Lint {
-        /// The file; `-` is standard input.
+        /// Schema file, or `-` for standard input.
         file: PathBuf,
     },
 }
 
 impl Command {
-    /// Whether it works without a server.
+    /// Returns whether the command works without a server.
     pub(crate) fn is_local(&self) -> bool {
         match self {
             Self::Fmt { .. } | Self::Lint { .. } => true,
@@ -81,7 +81,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let new = compiled(&file)?;
             let answer = client.read_schema(v1::ReadSchemaRequest::default()).await?;
             let old =
-                compile(&answer.schema).map_err(|problems| anyhow!("the stored schema is not sound: {problems}"))?;
+                compile(&answer.schema).map_err(|problems| anyhow!("the stored schema is invalid: {problems}"))?;
             let changes = diff(&old, &new);
             for change in &changes {
                 let kind = change.kind.to_string();
@@ -114,14 +114,14 @@ pub(crate) fn run_locally(output: Output, command: Command) -> anyhow::Result<()
             if !write {
                 output::line(text.trim_end());
             } else if file == Path::new("-") {
-                bail!("standard input cannot be written back: leave out `--write`");
+                bail!("cannot write back to standard input: omit `--write`");
             } else if count_partials(&text) < count_partials(&source) {
                 bail!(
                     "`{}` uses partials, which formatting would inline or delete: leave out `--write` to print the result",
                     file.display()
                 );
             } else {
-                std::fs::write(&file, text).with_context(|| format!("`{}` cannot be written", file.display()))?;
+                std::fs::write(&file, text).with_context(|| format!("cannot write `{}`", file.display()))?;
             }
         }
         Command::Lint { file } => {
@@ -155,7 +155,7 @@ fn compiled(file: &Path) -> anyhow::Result<Schema> {
     compile(&read(file)?).map_err(|problems| anyhow!("`{}`: {problems}", file.display()))
 }
 
-/// The text of a schema that fits into a message; of a longer one the compiler says how long it may be.
+/// Reads a schema that fits in a message. For a longer one, the compiler's error states the limit.
 fn sendable(file: &Path) -> anyhow::Result<String> {
     let text = read(file)?;
     if text.len() > TEXT_BYTES_MAX {
@@ -164,9 +164,9 @@ fn sendable(file: &Path) -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// The text of a file, or of standard input.
+/// Reads a file, or standard input.
 pub(super) fn read(file: &Path) -> anyhow::Result<String> {
     let text =
         if file == Path::new("-") { std::io::read_to_string(std::io::stdin()) } else { std::fs::read_to_string(file) };
-    text.with_context(|| format!("`{}` cannot be read", file.display()))
+    text.with_context(|| format!("cannot read `{}`", file.display()))
 }

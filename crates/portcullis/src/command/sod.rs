@@ -11,14 +11,14 @@ use crate::output;
 /// `portcullis sod`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Have nobody have more than some of these roles.
+    /// Create a rule that limits how many of a set of roles one subject may hold.
     Create {
-        /// Its id.
+        /// Rule id.
         id: SeparationId,
-        /// The roles, with `,` between them.
+        /// Roles to separate, comma-separated.
         #[arg(long, value_name = "ROLE,…", value_delimiter = ',', required = true)]
         roles: Vec<RoleId>,
-        /// How many of them one may have.
+        /// Maximum number of these roles per subject.
         #[arg(long, value_name = "N", default_value = "1")]
         max: std::num::NonZeroU32,
         #[command(flatten)]
@@ -26,28 +26,28 @@ pub(crate) enum Command {
         #[command(flatten)]
         write: Write,
     },
-    /// List what is separated.
+    /// List separation-of-duty rules.
     List {
         #[command(flatten)]
         as_of: AsOf,
     },
-    /// Have roles no longer separated.
+    /// Delete a separation-of-duty rule.
     Delete {
-        /// Its id.
+        /// Rule id.
         id: SeparationId,
         #[command(flatten)]
         write: Write,
     },
 }
 
-/// What counts as having several roles.
+/// The kind of separation.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct Kind {
-    /// Whoever has one, whenever its grant begins and ends, cannot have another.
+    /// Static separation: grants conflict regardless of when they start and end.
     #[arg(long = "static")]
     is_static: bool,
-    /// Nobody has several at the same time.
+    /// Dynamic separation: grants conflict only if they overlap in time.
     #[arg(long = "dynamic")]
     is_dynamic: bool,
 }

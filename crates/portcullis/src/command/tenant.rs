@@ -15,25 +15,25 @@ const MIB: u64 = 1_024 * 1_024;
 /// `portcullis tenant`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Make a tenant.
+    /// Create a tenant.
     Create {
-        /// Its id.
+        /// Tenant id.
         id: TenantId,
         #[command(flatten)]
         write: Write,
     },
-    /// List tenants, with what each takes of what it may.
+    /// List tenants with their usage and quotas.
     List,
-    /// Show a tenant, what it takes, and what it may.
+    /// Show a tenant with its usage and quotas.
     Get {
-        /// Its id.
+        /// Tenant id.
         id: TenantId,
     },
-    /// Change what a tenant may take. What is left out stays as it is, and `none` lifts a limit.
+    /// Change a tenant's quotas. Omitted quotas are unchanged, and `none` removes a limit.
     Quota(Box<Quota>),
-    /// Delete a tenant and everything in it but its change records.
+    /// Delete a tenant and all its data except its change records.
     Delete {
-        /// Its id.
+        /// Tenant id.
         id: TenantId,
         #[command(flatten)]
         write: Write,
@@ -46,24 +46,24 @@ pub(crate) enum Command {
     "grants", "relationships", "storage_mib", "writes_per_s", "checks_per_s", "watchers"
 ])]
 pub(crate) struct Quota {
-    /// The tenant.
+    /// Tenant id.
     id: TenantId,
-    /// Grants that are live, or wait for their start.
+    /// Maximum live or scheduled grants.
     #[arg(long, value_name = "N|none", value_parser = most)]
     grants: Option<Most>,
-    /// Relationships.
+    /// Maximum relationships.
     #[arg(long, value_name = "N|none", value_parser = most)]
     relationships: Option<Most>,
-    /// What roles, live grants, relationships and the schema take before they are compressed, in MiB.
+    /// Maximum uncompressed size of roles, live grants, relationships and the schema, in MiB.
     #[arg(long, value_name = "N|none", value_parser = most)]
     storage_mib: Option<Most>,
-    /// Writes a second, at each node.
+    /// Maximum writes per second, per node.
     #[arg(long, value_name = "N|none", value_parser = most)]
     writes_per_s: Option<Most>,
-    /// Checks a second, at each node.
+    /// Maximum checks per second, per node.
     #[arg(long, value_name = "N|none", value_parser = most)]
     checks_per_s: Option<Most>,
-    /// Watchers, at each node.
+    /// Maximum watchers per node.
     #[arg(long, value_name = "N|none", value_parser = most)]
     watchers: Option<Most>,
     #[command(flatten)]
@@ -149,7 +149,7 @@ fn most(text: &str) -> Result<Most, String> {
     match text.parse() {
         Ok(most) => Ok(Most::Of(most)),
         Err(_) if text == "none" => Ok(Most::None),
-        Err(_) => Err(format!("`{text}` is no limit: give a number, or `none`")),
+        Err(_) => Err(format!("`{text}` is not a limit: use a number or `none`")),
     }
 }
 
@@ -164,7 +164,7 @@ fn describe(tenant: &v1::Tenant) -> String {
     lines.map(|(name, value)| format!("{name:<15}{value}")).collect::<Vec<_>>().join("\n")
 }
 
-/// What a tenant takes of what it may.
+/// Formats a tenant's usage against its quotas.
 fn measures(tenant: &v1::Tenant) -> array::IntoIter<(&'static str, String), 6> {
     let (quotas, usage) = (tenant.quotas.unwrap_or_default(), tenant.usage.unwrap_or_default());
     let of = |taken: u64, most: Option<u64>| most.map_or(taken.to_string(), |most| format!("{taken} of {most}"));
@@ -181,7 +181,7 @@ fn measures(tenant: &v1::Tenant) -> array::IntoIter<(&'static str, String), 6> {
     .into_iter()
 }
 
-/// Bytes for people.
+/// Formats a byte count in MiB.
 fn mib(bytes: u64) -> String {
     format!("{}.{} MiB", bytes / MIB, bytes % MIB * 10 / MIB)
 }
@@ -193,11 +193,11 @@ mod tests {
     #[test]
     fn a_limit_is_a_number_or_none() {
         assert_eq!([most("100"), most("0"), most("none")], [Ok(Most::Of(100)), Ok(Most::Of(0)), Ok(Most::None)]);
-        assert_eq!(most("-1"), Err("`-1` is no limit: give a number, or `none`".to_owned()));
+        assert_eq!(most("-1"), Err("`-1` is not a limit: use a number or `none`".to_owned()));
     }
 
     #[test]
-    fn bytes_are_told_in_mebibytes() {
+    fn bytes_are_formatted_in_mebibytes() {
         assert_eq!([0, MIB - 1, MIB, 5 * MIB / 2].map(mib), ["0.0 MiB", "0.9 MiB", "1.0 MiB", "2.5 MiB"]);
     }
 }

@@ -1,4 +1,4 @@
-//! `portcullis validate`: SpiceDB's validation files, in this process and without a server.
+//! `portcullis validate`: runs SpiceDB validation files in-process, without a server.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,14 +21,14 @@ use crate::output;
 #[serde(deny_unknown_fields)]
 struct File {
     schema: Option<String>,
-    /// The name of a file beside it.
+    /// The path of a schema file, relative to this file.
     #[serde(rename = "schemaFile")]
     schema_beside: Option<PathBuf>,
     #[serde(default)]
     relationships: Option<String>,
     #[serde(default)]
     assertions: Option<Assertions>,
-    /// Expected relations: for each, who has it and by what.
+    /// Expected relations: the subjects of each, and the relations that they come from.
     #[serde(default)]
     validation: Option<BTreeMap<String, Vec<String>>>,
 }
@@ -44,7 +44,7 @@ struct Assertions {
     conditional: Option<Vec<String>>,
 }
 
-/// Validates files, and says where they differ from what they expect.
+/// Validates files, and prints each difference from their expectations.
 pub(crate) fn run(output: Output, files: &[PathBuf], now: Timestamp) -> anyhow::Result<ExitCode> {
     let mut failed = false;
     for file in files {
@@ -66,7 +66,7 @@ pub(crate) fn run(output: Output, files: &[PathBuf], now: Timestamp) -> anyhow::
     Ok(if failed { ExitCode::from(output::FAILED) } else { ExitCode::SUCCESS })
 }
 
-/// What came of one file.
+/// The result of validating one file.
 struct Found {
     assertions: usize,
     differences: Vec<String>,
@@ -74,11 +74,11 @@ struct Found {
 
 fn validate(path: &Path, now: Timestamp) -> anyhow::Result<Found> {
     let file: File = serde_saphyr::from_str(&schema::read(path)?)
-        .map_err(|error| anyhow!("it is not a validation file: {error}"))?;
+        .map_err(|error| anyhow!("not a validation file: {error}"))?;
     let text = match (file.schema, file.schema_beside) {
         (Some(text), _) => text,
         (None, Some(beside)) => schema::read(&path.parent().unwrap_or(Path::new("")).join(beside))?,
-        (None, None) => bail!("it has no schema: give `schema`, or `schemaFile` with the name of a file beside it"),
+        (None, None) => bail!("the file has no schema: add `schema`, or `schemaFile` with a path relative to this file"),
     };
     let schema = compile(&text).map_err(|problems| anyhow!("{problems}"))?;
     let world = World::new(&schema, &tuples(&file.relationships.unwrap_or_default())?, now)?;
@@ -102,13 +102,13 @@ fn validate(path: &Path, now: Timestamp) -> anyhow::Result<Found> {
     Ok(found)
 }
 
-/// The relationships of a file, one a line; empty lines and comments say nothing.
+/// Parses one relationship per line, ignoring empty lines and comments.
 fn tuples(text: &str) -> anyhow::Result<Vec<Tuple>> {
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("//"));
     lines.map(|line| line.parse::<Tuple>().with_context(|| format!("relationship `{line}`"))).collect()
 }
 
-/// What was decided.
+/// A check decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Allow,
@@ -125,7 +125,7 @@ pub(super) struct World {
 }
 
 impl World {
-    /// Relationships that have ended by now are not part of it.
+    /// Builds the dataset, omitting relationships that have expired at `now`.
     fn new(schema: &Schema, tuples: &[Tuple], now: Timestamp) -> anyhow::Result<Self> {
         let mut memory = Memory::default();
         memory.put(&Fact::Schema(schema.clone()));
@@ -138,7 +138,7 @@ impl World {
         Ok(Self { memory, schema: schema.clone(), tuples, now })
     }
 
-    /// The same without what is said of all objects of a type at once.
+    /// Returns a copy without wildcard relationships.
     fn without_wildcards(&self, schema: &Schema) -> anyhow::Result<Self> {
         let single = |tuple: &&Tuple| !matches!(tuple.relationship.subject, Subject::Wildcard(_));
         let tuples: Vec<Tuple> = self.tuples.iter().filter(single).cloned().collect();
@@ -180,7 +180,7 @@ impl World {
         }
     }
 
-    /// Where an assertion does not hold: `document:plan#view@user:alice with {"ip": "10.0.0.1"}`.
+    /// Returns the difference if an assertion fails. Example: `document:plan#view@user:alice with {"ip": "10.0.0.1"}`.
     fn assert(&self, expected: Verdict, assertion: &str) -> anyhow::Result<Option<String>> {
         let (question, context) = match assertion.split_once(" with ") {
             Some((question, context)) => (question, Some(context)),

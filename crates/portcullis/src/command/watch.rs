@@ -9,7 +9,7 @@ use super::{revision, token};
 use crate::args::{ChangeKind, Output, Watch};
 use crate::output;
 
-/// Prints changes as they come, until there is an error or the command is interrupted.
+/// Prints changes as they arrive, until an error occurs or the command is interrupted.
 pub(crate) async fn run(client: &Client, output: Output, watch: Watch) -> anyhow::Result<()> {
     let kind = |kind: &ChangeKind| match kind {
         ChangeKind::Relationship => v1::ChangeKind::Relationship,
@@ -32,8 +32,8 @@ pub(crate) async fn run(client: &Client, output: Output, watch: Watch) -> anyhow
     loop {
         let next = told.message().await;
         let event = next.with_context(|| match told.token() {
-            "" => "the watch did not begin".to_owned(),
-            token => format!("the watch ended; `--since {token}` goes on from there"),
+            "" => "the watch did not start".to_owned(),
+            token => format!("the watch ended; resume with `--since {token}`"),
         })?;
         match output {
             Output::Json => output::one(output, &event, |_| String::new()),

@@ -14,37 +14,37 @@ use crate::output;
 /// `portcullis webhook`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Have an HTTP endpoint told what changes from now on.
+    /// Create a webhook that delivers future changes to an HTTP endpoint.
     Create(Create),
     /// List webhooks.
     List,
     /// Show a webhook.
     Get {
-        /// Its id.
+        /// Webhook id.
         id: WebhookId,
     },
-    /// Have a webhook told nothing more. What it had given up goes with it.
+    /// Delete a webhook and its dead letters.
     Delete {
-        /// Its id.
+        /// Webhook id.
         id: WebhookId,
         #[command(flatten)]
         write: Write,
     },
-    /// Send a webhook an event that tells nothing, and print what came of it.
+    /// Send a test event to a webhook and print the result.
     Test {
-        /// Its id.
+        /// Webhook id.
         id: WebhookId,
     },
-    /// List the events that a webhook has given up.
+    /// List the events that could not be delivered to a webhook.
     DeadLetters {
-        /// Its id.
+        /// Webhook id.
         id: WebhookId,
     },
-    /// Tell a webhook again what it has given up, each event once.
+    /// Redeliver a webhook's dead letters, with one attempt each.
     Redeliver {
-        /// Its id.
+        /// Webhook id.
         id: WebhookId,
-        /// The revisions of the events; without any, all of them.
+        /// Revisions of the events to redeliver; all by default.
         revisions: Vec<u64>,
         #[command(flatten)]
         write: Write,
@@ -54,19 +54,20 @@ pub(crate) enum Command {
 /// `portcullis webhook create`.
 #[derive(Args, Debug)]
 pub(crate) struct Create {
-    /// Its id.
+    /// Webhook id.
     id: WebhookId,
-    /// Where: `https://example.org/hook`.
+    /// Endpoint URL, such as `https://example.org/hook`.
     #[arg(long, value_name = "URL")]
     url: WebhookUrl,
-    /// Only events of this kind, such as `grant.revoked`; may be given many times.
+    /// Kind of event to deliver, such as `grant.revoked`; repeatable. All kinds by default.
     #[arg(long = "event", value_name = "KIND")]
     events: Vec<EventKind>,
-    /// It makes grants usable in another system: a grant says that it is not usable there before it was taken.
+    /// Confirmation of grants by this endpoint, which provisions them in another system: a grant is reported as not
+    /// usable there until its event is accepted.
     #[arg(long)]
     confirm: bool,
-    /// A file with the secret that events are signed with: `whsec_` and 24 to 64 bytes in base64. Without, one is made and
-    /// printed once.
+    /// File containing the signing secret: `whsec_` followed by 24 to 64 bytes in base64. By default a secret is
+    /// generated and printed once.
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
     #[command(flatten)]
@@ -113,7 +114,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         Command::Test { id } => {
             let answer = client.test_webhook(v1::TestWebhookRequest { tenant, id: id.to_string() }).await?;
             if !answer.error.is_empty() {
-                bail!("webhook `{id}` was not told: {}", answer.error);
+                bail!("delivery to webhook `{id}` failed: {}", answer.error);
             }
             output::one(output, &answer, |answer| format!("webhook {id} has taken event {}", answer.event_id));
         }
@@ -162,12 +163,12 @@ async fn create(client: &Client, output: Output, create: Create) -> anyhow::Resu
     Ok(())
 }
 
-/// An empty file would have a secret made that nobody expects.
+/// Rejects an empty file, which would unexpectedly cause a secret to be generated.
 fn read_secret(path: &Path) -> anyhow::Result<String> {
     let text = std::fs::read_to_string(path);
-    let text = text.with_context(|| format!("--secret-file: `{}` cannot be read", path.display()))?;
+    let text = text.with_context(|| format!("--secret-file: cannot read `{}`", path.display()))?;
     match text.trim() {
-        "" => bail!("--secret-file: `{}` is empty: leave it out to have a secret made", path.display()),
+        "" => bail!("--secret-file: `{}` is empty: omit the flag to generate a secret", path.display()),
         secret => Ok(secret.to_owned()),
     }
 }

@@ -13,23 +13,24 @@ use crate::output;
 /// `portcullis who`.
 #[derive(Args, Debug)]
 pub(crate) struct Who {
-    /// Do what, with what: `view document:plan`.
+    /// Permission and resource, such as `view document:plan`.
     #[arg(long, required = true, num_args = 2, value_names = ["PERMISSION", "RESOURCE"])]
     could: Vec<String>,
-    /// At any time between two moments, each a revision, a token, or a time such as `2026-12-01T09:00:00Z`; the second may be `now`.
+    /// Time range to search. Each bound is a revision, a consistency token, or a time such as `2026-12-01T09:00:00Z`;
+    /// the second may be `now`.
     #[arg(long, num_args = 2, value_names = ["FIRST", "LAST"], conflicts_with = "at")]
     between: Vec<String>,
     #[command(flatten)]
     as_of: AsOf,
-    /// Only subjects of this type: `user`, or `group#member` for usersets. Without it, objects of every type.
+    /// Subject type to filter by: `user`, or `group#member` for usersets. By default, objects of every type.
     #[arg(long = "type", value_name = "TYPE")]
     subject_type: Option<String>,
-    /// What is known for the caveats on the way: `{"ip": "10.0.0.1"}`.
+    /// Caveat context, such as `{"ip": "10.0.0.1"}`.
     #[arg(long, value_name = "JSON")]
     context: Option<String>,
 }
 
-/// Asks who could, and prints each with when and why.
+/// Looks up the subjects that had the permission, and prints each with its interval and path.
 pub(crate) async fn run(client: &Client, output: Output, who: Who) -> anyhow::Result<()> {
     let [permission, resource] = &who.could[..] else { unreachable!("INVARIANT: clap takes two values") };
     let (permission, resource): (PermissionName, Object) = (permission.parse()?, resource.parse()?);
@@ -65,7 +66,7 @@ fn moment(given: &str) -> anyhow::Result<Option<v1::Consistency>> {
     super::as_of(&AsOf { at: Some(given.to_owned()) })
 }
 
-/// All that are found, one subject behind the other, each in the order of its times.
+/// Returns all results, sorted by subject and then by time.
 pub(super) async fn subjects(
     client: &Client,
     request: v1::LookupPastSubjectsRequest,
@@ -75,7 +76,7 @@ pub(super) async fn subjects(
     while let Some(message) = messages.try_next().await? {
         found.extend(message.subjects);
     }
-    // Of one subject each time begins where the one before has ended, or later, and they come in the order of their ends.
+    // A subject's intervals do not overlap and arrive ordered by their ends, so a stable sort keeps them in order.
     found.sort_by(|one, other| subject_of(one).cmp(subject_of(other)));
     Ok(found)
 }
@@ -84,12 +85,12 @@ fn subject_of(one: &v1::PastSubject) -> &str {
     one.subject.as_ref().map_or("", |found| &found.subject)
 }
 
-/// Who, with what that depended on, and whom it did not stand for.
+/// Formats the subject, with its missing caveat parameters and wildcard exclusions.
 pub(super) fn name(one: &v1::PastSubject) -> String {
     one.subject.as_ref().map(subject).unwrap_or_default()
 }
 
-/// The steps on one line.
+/// Formats the path on one line.
 pub(super) fn path(one: &v1::PastSubject) -> String {
     let steps = one.steps.iter().map(|step| step.trim());
     steps.chain(one.truncated.then_some("…")).collect::<Vec<_>>().join("; ")

@@ -9,15 +9,15 @@ use portcullis_consensus::Peer;
 use portcullis_node::{Config, Node, Occupant};
 use portcullis_server::GrpcTransport;
 
-/// How often a node calls its registered address while nothing answers there.
+/// Interval at which a node probes its registered address while it gets no response.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
-/// After how many unanswered calls the node reports that it is at the wrong address.
+/// Number of unanswered probes after which the node reports that it is at the wrong address.
 const PROBES_BEFORE_ERROR: u64 = 2;
 
 /// Returns the registered address, for [`verify`]. Unmutes the transport of a node that has none, or no other members.
 pub(super) async fn compare(node: &Node, config: &Config, transport: &GrpcTransport) -> Option<Peer> {
     let mut members = node.members().await;
-    // A node without other members disturbs nobody, so it may move.
+    // A node without other members cannot disrupt any, so it may change its address.
     let registered = members.remove(&config.id).filter(|_| !members.is_empty());
     if registered.is_none() {
         transport.set_muted(false);

@@ -1,4 +1,4 @@
-//! Ends the process when a part of the node has failed, so that it never leads or answers half alive.
+//! Exits the process when a component fails, so that a partly failed node never leads or serves requests.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use crate::{logging, output};
 /// The threads that serve client requests. A panic there fails one request: if it ended the process, a client that retries the
 /// request at each node would stop the cluster. Essential tasks on these threads are supervised by the node.
 const REQUEST_THREADS: [&str; 2] = ["clients", "long"];
-/// How long a failed node may take to hand over and stop in order.
+/// Time allowed for a failed node to transfer leadership and shut down gracefully.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Logs every panic, and exits unless it only concerns a client request.
@@ -19,19 +19,19 @@ pub(super) fn exit_on_panic() {
         let backtrace = Some(Backtrace::capture()).filter(|trace| trace.status() == BacktraceStatus::Captured);
         tracing::error!(thread, backtrace = backtrace.map(|trace| trace.to_string()), "{panic}");
         if !REQUEST_THREADS.contains(&thread) {
-            exit("the node stops because one of its tasks panicked: restart it, and report the log");
+            exit("the node is stopping because a task panicked: restart it, and report the log");
         }
     }));
 }
 
-/// Exits if the orderly stop that follows a failure hangs.
+/// Exits if the graceful shutdown after a failure hangs.
 pub(super) fn exit_after_timeout() {
     let timer = std::thread::Builder::new().name("stop-timeout".to_owned()).spawn(|| {
         std::thread::sleep(STOP_TIMEOUT);
         exit("the failed node did not stop in time");
     });
     if timer.is_err() {
-        exit("the failed node cannot start a thread to stop in order");
+        exit("the failed node cannot start a thread for a graceful shutdown");
     }
 }
 

@@ -1,4 +1,4 @@
-//! The data that is measured on: of named shape and size, and always the same.
+//! Deterministic benchmark datasets, defined by a shape and a size.
 
 mod dice;
 mod docs;
@@ -13,12 +13,12 @@ use docs::Docs;
 use grants::Grants;
 use plain::{Deep, Flat, Wide};
 
-/// Relationships at the most.
+/// Maximum number of relationships.
 pub(super) const SIZE_MAX: u32 = 20_000_000;
-/// Questions that are asked in turn.
+/// Number of check requests, which are sent round-robin.
 const QUESTIONS: u32 = 20_000;
 
-/// The schema of all worlds that have one.
+/// The schema of every dataset that has one.
 pub(super) const SCHEMA: &str = "\
 definition user {}
 
@@ -40,23 +40,23 @@ definition document {
 }
 ";
 
-/// The shape of a world.
+/// The shape of a dataset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Shape {
-    /// Documents in a tree of folders 8 deep, each with a viewer and every tenth with somebody banned; every fifth folder is
-    /// shared with a group of 20, and nine tenths of the groups are in another.
+    /// Documents in a folder tree 8 levels deep, each with a viewer and every tenth with a banned user; every fifth
+    /// folder is shared with a group of 20, and 90% of the groups are nested.
     Docs,
-    /// Documents with a viewer each, and nothing else.
+    /// Documents with one viewer each.
     Flat,
-    /// Chains of 30 folders, each with a document at its end and a viewer of its topmost folder.
+    /// Chains of 30 folders, each with a document at the bottom and a viewer at the top.
     Deep,
-    /// Documents that are shared with 1,000 groups each, one of which has 10,000 members.
+    /// Documents shared with 1,000 groups each, one of which has 10,000 members.
     Wide,
-    /// Documents in a tree of folders with nested groups, with grants in place of a schema.
+    /// Documents in a folder tree with nested groups, using grants instead of a schema.
     Grants,
 }
 
-/// A question, and whether the answer is yes.
+/// A check request and its expected decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Ask {
     pub(super) subject: String,
@@ -64,10 +64,10 @@ pub(super) struct Ask {
     pub(super) allowed: bool,
 }
 
-/// What a world is made of, and how much of it there is.
+/// The number of objects of each kind in a dataset.
 pub(super) type Parts = std::collections::BTreeMap<&'static str, u32>;
 
-/// A world.
+/// A dataset.
 #[derive(Clone, Debug)]
 pub(super) struct World {
     shape: Shape,
@@ -85,7 +85,7 @@ enum Kind {
 }
 
 impl World {
-    /// A world of about so many relationships, grants counted with them.
+    /// Creates a dataset of about `size` relationships, including grants.
     pub(super) fn new(shape: Shape, size: u32) -> Self {
         let kind = match shape {
             Shape::Docs => Kind::Docs(Docs::new(size)),
@@ -97,7 +97,7 @@ impl World {
         Self { shape, size, kind }
     }
 
-    /// Whether it has a schema. Otherwise it has a role and grants.
+    /// Returns whether the dataset has a schema. Otherwise it has a role and grants.
     pub(super) fn has_schema(&self) -> bool {
         !matches!(self.kind, Kind::Grants(_))
     }
@@ -112,7 +112,7 @@ impl World {
         }
     }
 
-    /// What it is made of.
+    /// Counts the objects of each kind.
     pub(super) fn parts(&self) -> Parts {
         match &self.kind {
             Kind::Docs(world) => world.parts(),
@@ -123,7 +123,7 @@ impl World {
         }
     }
 
-    /// Questions of which half are allowed.
+    /// Returns check requests, half of which are allowed.
     pub(super) fn asks(&self) -> impl Iterator<Item = Ask> {
         (0..QUESTIONS).map(|nth| match &self.kind {
             Kind::Docs(world) => world.question(nth),
@@ -134,7 +134,7 @@ impl World {
         })
     }
 
-    /// The same as they are sent.
+    /// Returns the check requests in wire format.
     pub(super) fn questions(&self) -> Vec<v1::CheckItem> {
         let question = |ask: Ask| v1::CheckItem {
             subject: ask.subject,
@@ -146,7 +146,7 @@ impl World {
     }
 }
 
-/// An update that makes a relationship.
+/// Returns an update that creates a relationship.
 pub(super) fn touch(relationship: String) -> v1::RelationshipUpdate {
     v1::RelationshipUpdate { operation: v1::relationship_update::Operation::Touch.into(), relationship }
 }

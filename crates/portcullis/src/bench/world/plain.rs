@@ -1,14 +1,14 @@
-//! Worlds of one idea each: nothing but viewers; long chains of folders; many groups and a large one.
+//! Datasets that each stress one feature: direct viewers, long folder chains, or many groups with one large group.
 
 use super::{Ask, Parts};
 
-/// Folders in a chain.
+/// Folders per chain.
 const LEVELS: u32 = 30;
-/// Groups that a document is shared with, and members of the last of them; the others have one.
+/// Groups per document, and members of the last group. The other groups have one member each.
 const GROUPS: u32 = 1_000;
 const MEMBERS: u32 = 10_000;
 
-/// Documents with a viewer each, and nothing else.
+/// Documents with one viewer each.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::bench) struct Flat {
     documents: u32,
@@ -36,7 +36,7 @@ impl Flat {
     }
 
     pub(super) fn question(self, nth: u32) -> Ask {
-        // A step that shares no factor with most sizes spreads the questions over the whole world.
+        // A stride coprime with most sizes spreads the checks over the whole dataset.
         let (document, allowed) = (nth.wrapping_mul(7_919) % self.documents, nth.is_multiple_of(2));
         let viewer = self.viewer(document);
         let user = if allowed { viewer } else { (viewer + 1) % self.users() };
@@ -44,7 +44,7 @@ impl Flat {
     }
 }
 
-/// Chains of folders, each with a document at its end and a viewer of its topmost folder.
+/// Chains of folders, each with a document at the bottom and a viewer at the top.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::bench) struct Deep {
     chains: u32,
@@ -75,7 +75,7 @@ impl Deep {
     }
 }
 
-/// Documents that are shared with many groups each, of which one is large; and one more group each that is not.
+/// Documents shared with many groups, one of them large. Each document also has one group that it is not shared with.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::bench) struct Wide {
     documents: u32,
@@ -92,7 +92,7 @@ impl Wide {
             let one = move |group| format!("group:g{document}-{group}#member@user:v{document}-{group}");
             let last = move |user| format!("group:g{document}-{}#member@user:u{document}-{user}", GROUPS - 1);
             let groups = (0..GROUPS).map(shared);
-            // The group after the last is not among those that the document is shared with.
+            // The document is not shared with the extra group.
             let ones = (0..GROUPS - 1).chain([GROUPS]).map(one);
             groups.chain(ones).chain((0..MEMBERS).map(last))
         })

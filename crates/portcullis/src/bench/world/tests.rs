@@ -1,4 +1,4 @@
-//! That worlds have the shapes they claim, and answers are those they claim.
+//! Tests that datasets have their documented shapes and expected decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use portcullis_model::{Object, PermissionName, Relationship, Subject};
 
 use super::*;
 
-/// How many relationships of each kind there are, by the types and relations at their ends.
+/// Counts relationships by resource type, relation and subject type.
 fn kinds(world: &World) -> BTreeMap<String, usize> {
     let mut kinds = BTreeMap::new();
     for relationship in world.relationships() {
@@ -23,7 +23,7 @@ fn kinds(world: &World) -> BTreeMap<String, usize> {
 }
 
 #[test]
-fn docs_is_the_world_that_others_were_measured_on() {
+fn docs_matches_the_dataset_used_for_other_systems() {
     let world = World::new(Shape::Docs, 153_000);
     let parts = [("users", 20_000), ("groups", 1_000), ("folders", 5_000), ("documents", 60_000)];
     assert_eq!(world.parts(), parts.into());
@@ -38,13 +38,13 @@ fn docs_is_the_world_that_others_were_measured_on() {
     ];
     assert_eq!(kinds(&world), expected.map(|(kind, count)| (kind.to_owned(), count)).into());
     assert_eq!(world.relationships().collect::<BTreeSet<_>>().len(), 152_899);
-    // The deepest folder lies eight below the topmost.
+    // The deepest folder is eight levels below the root.
     let depth = std::iter::successors(Some(4_999_u32), |folder| (*folder > 0).then(|| (*folder - 1) / 3)).count() - 1;
     assert_eq!(depth, 8);
 }
 
 #[test]
-fn sizes_are_about_those_asked_for() {
+fn sizes_are_close_to_the_requested_size() {
     for (shape, size) in [
         (Shape::Docs, 10_000),
         (Shape::Docs, 1_000_000),
@@ -67,7 +67,7 @@ fn sizes_are_about_those_asked_for() {
 }
 
 #[test]
-fn half_of_the_questions_are_allowed_and_the_others_are_not() {
+fn half_of_the_checks_are_allowed() {
     for (shape, size) in [(Shape::Docs, 2_000), (Shape::Flat, 1_000), (Shape::Deep, 700), (Shape::Wide, 1)] {
         let world = World::new(shape, size);
         let mut memory = Memory::default();

@@ -17,7 +17,7 @@ use super::{Came, Made, Replay, Why};
 const UNKNOWN_KEY: &str = "~0000000000000000000000000000000000000000";
 
 impl Replay {
-    /// Counts the differences that an erasure explains as erased.
+    /// Marks the differences that an erasure explains as erased.
     pub(super) async fn mark_erased(&self, results: &mut [(Made, Came)]) -> anyhow::Result<()> {
         let mut differing: Vec<_> = results.iter_mut().filter(|(_, came)| matches!(came, Came::Differs(_))).collect();
         let Some(first) = differing.iter().map(|(made, _)| made.recorded.revision).min() else { return Ok(()) };

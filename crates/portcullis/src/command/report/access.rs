@@ -1,6 +1,6 @@
-//! `portcullis report access`: all that a subject may do, and all who may do something with a resource.
+//! `portcullis report access`: all permissions of a subject, or all subjects with access to a resource.
 //!
-//! Each row is what a lookup finds, and so what a check would say.
+//! Rows come from lookups, so they agree with checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,12 +15,12 @@ use super::then::Then;
 use crate::args::Output;
 use crate::output;
 
-/// Whoever may do everything with objects of a type may do this, which nobody has named.
+/// A permission that no schema or role names, so that only holders of `type#*` have it.
 const UNNAMED: &str = "anything_else";
-/// How that is printed.
+/// How [`UNNAMED`] is displayed.
 const EVERYTHING: &str = "*";
 
-/// Prints on which objects a subject has which permissions.
+/// Prints a subject's permissions on each object.
 pub(super) async fn of_subject(then: &Then<'_>, output: Output, subject: &Subject) -> anyhow::Result<()> {
     let mut rows = Vec::new();
     for (object_type, permissions) in permissions(then.schema().await?.as_ref(), &then.roles().await?) {
@@ -44,7 +44,7 @@ pub(super) async fn of_subject(then: &Then<'_>, output: Output, subject: &Subjec
     Ok(())
 }
 
-/// Prints who has which permissions on an object, and by which path.
+/// Prints each subject's permissions on an object, with the path that grants them.
 pub(super) async fn to_resource(then: &Then<'_>, output: Output, resource: &Object) -> anyhow::Result<()> {
     let of_types = permissions(then.schema().await?.as_ref(), &then.roles().await?);
     let mut rows = Vec::new();
@@ -67,7 +67,7 @@ fn shown(permission: &str) -> String {
     if permission == UNNAMED { EVERYTHING } else { permission }.to_owned()
 }
 
-/// The permissions of each type: those of the schema, and those that roles name.
+/// Returns the permissions of each type, from the schema and from roles.
 fn permissions(schema: Option<&Schema>, roles: &[v1::Role]) -> BTreeMap<String, BTreeSet<String>> {
     let mut of_types: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for definition in schema.iter().flat_map(|schema| schema.definitions()) {

@@ -1,6 +1,7 @@
-//! `portcullis report`: what those want to know who answer for access.
+//! `portcullis report`: reports for access governance.
 //!
-//! A report is put together here from calls that everybody has. All of them are as of one revision, so that what it says fits together.
+//! Reports are assembled on the client from ordinary API calls. All calls read the same revision, so each report is
+//! consistent.
 
 mod access;
 mod orphans;
@@ -21,45 +22,46 @@ use then::Then;
 /// `portcullis report`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// What is had all the time: grants without an end that nobody asked for.
+    /// List standing access: grants that have no expiry and did not come from an access request.
     Standing {
         #[command(flatten)]
         as_of: AsOf,
     },
-    /// What was asked for and is had now, or will be.
+    /// List active and scheduled grants that came from access requests.
     Elevated {
         #[command(flatten)]
         as_of: AsOf,
     },
-    /// Roles that nobody has or may ask for, and entitlements that nobody asks by; in the tenant `system`, API keys that nobody uses.
+    /// List roles that no subject holds or may request, and entitlements without requests; in the `system` tenant, list
+    /// unused API keys.
     Unused {
-        /// For how long nobody has.
+        /// Minimum time without use.
         #[arg(long = "for", value_name = "DURATION", value_parser = duration, default_value = "90d")]
         period: Duration,
     },
-    /// What was left behind: grants to groups without members, entitlements that nobody can agree to, and the like.
+    /// List orphaned records, such as grants to empty groups and entitlements without enough approvers.
     Orphans {
         #[command(flatten)]
         as_of: AsOf,
     },
-    /// All that a subject may do, or all who may do something with a resource.
+    /// List all permissions of a subject, or all subjects with access to a resource.
     Access(Access),
 }
 
 /// `portcullis report access`.
 #[derive(Args, Debug)]
 pub(crate) struct Access {
-    /// All that this one may do.
+    /// Subject to report on.
     #[arg(long, required_unless_present = "resource", conflicts_with = "resource")]
     subject: Option<Subject>,
-    /// All who may do something with this.
+    /// Resource to report on.
     #[arg(long)]
     resource: Option<Object>,
     #[command(flatten)]
     as_of: AsOf,
 }
 
-/// Puts a report about a tenant together, and prints it.
+/// Builds and prints a report for a tenant.
 pub(crate) async fn run(client: &Client, output: Output, (tenant, command): (&str, Command)) -> anyhow::Result<()> {
     match command {
         Command::Standing { as_of } => {
@@ -79,7 +81,7 @@ pub(crate) async fn run(client: &Client, output: Output, (tenant, command): (&st
             match (subject, resource) {
                 (Some(subject), _) => access::of_subject(&then, output, &subject).await?,
                 (None, Some(resource)) => access::to_resource(&then, output, &resource).await?,
-                (None, None) => unreachable!("INVARIANT: clap asks for one of the two"),
+                (None, None) => unreachable!("INVARIANT: clap requires one of the two"),
             }
         }
     }

@@ -1,4 +1,4 @@
-//! `portcullis report orphans`: what refers to something that is gone, and gives nothing or can be used by nobody.
+//! `portcullis report orphans`: records that grant nothing or are unusable because they refer to something missing.
 
 use std::collections::BTreeSet;
 
@@ -11,23 +11,23 @@ use super::then::Then;
 use crate::args::Output;
 use crate::output;
 
-/// How many questions are under way at a time.
+/// Maximum concurrent reads.
 const AT_ONCE: usize = 16;
 
-/// What a tenant holds, as far as something can be left behind in it.
+/// The records of a tenant that can become orphaned.
 #[derive(Default)]
 struct Holdings {
     roles: BTreeSet<String>,
     grants: Vec<v1::Grant>,
     entitlements: Vec<v1::Entitlement>,
     external: Vec<v1::ExternalSubject>,
-    /// Groups in which nobody is.
+    /// Groups without members.
     deserted: BTreeSet<String>,
-    /// Objects that no relationship names.
+    /// Objects that appear in no relationship.
     unnamed: BTreeSet<String>,
 }
 
-/// Prints what was left behind.
+/// Prints the orphaned records.
 pub(super) async fn run(then: &Then<'_>, output: Output) -> anyhow::Result<()> {
     let schema = then.schema().await?;
     let mut holdings = Holdings {
@@ -45,7 +45,7 @@ pub(super) async fn run(then: &Then<'_>, output: Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Those of which something is true.
+/// Returns the items that satisfy an async predicate.
 async fn those<T: ToString>(
     all: BTreeSet<T>,
     is_so: impl AsyncFn(&T) -> Result<bool, Error>,
@@ -54,12 +54,12 @@ async fn those<T: ToString>(
     asked.buffer_unordered(AT_ONCE).try_filter_map(async |found| Ok(found)).try_collect().await
 }
 
-/// Whether nobody is in a group, nor in any group that is in it.
+/// Returns whether a group and all its nested groups have no members.
 async fn is_deserted(then: &Then<'_>, schema: Option<&Schema>, group: &Subject) -> Result<bool, Error> {
     let (mut seen, mut waiting) = (BTreeSet::from([group.clone()]), vec![group.clone()]);
     while let Some(group) = waiting.pop() {
         let Subject::Userset { object, relation } = &group else { return Ok(false) };
-        // Who has a permission is computed, and not looked up here.
+        // The subjects of a permission are computed, and are not looked up here.
         if !is_stored(schema, &group) {
             return Ok(false);
         }
@@ -90,14 +90,14 @@ async fn is_unnamed(then: &Then<'_>, object: &Object) -> Result<bool, Error> {
     Ok(!then.has_relationship(as_resource).await? && !then.has_relationship(as_subject).await?)
 }
 
-/// Whether relationships alone say who is in a group.
+/// Returns whether a group's membership is defined by stored relationships alone.
 fn is_stored(schema: Option<&Schema>, group: &Subject) -> bool {
     let (Some(schema), Subject::Userset { object, relation }) = (schema, group) else { return true };
     schema.definition(&object.object_type).is_some_and(|definition| definition.relation(relation.as_str()).is_some())
 }
 
 impl Holdings {
-    /// The groups that something here is for.
+    /// Returns the groups that grants and entitlements refer to.
     fn groups(&self, schema: Option<&Schema>) -> BTreeSet<Subject> {
         let granted = self.grants.iter().map(|grant| &grant.subject);
         let who = self.entitlements.iter().flat_map(|entitlement| &entitlement.who);
@@ -107,7 +107,8 @@ impl Holdings {
         subjects.filter(|subject| matches!(subject, Subject::Userset { .. }) && is_stored(schema, subject)).collect()
     }
 
-    /// The objects that relationships should name. Without a schema roles may be granted on objects of which nothing else is known.
+    /// Returns the objects that should appear in relationships. Without a schema, roles may be granted on otherwise
+    /// unknown objects.
     fn objects(&self, has_schema: bool) -> BTreeSet<Object> {
         let scopes = self.grants.iter().map(|grant| &grant.scope).filter(|_| has_schema);
         let sponsors = self.external.iter().map(|external| &external.sponsor);
@@ -152,7 +153,7 @@ impl Holdings {
         orphans
     }
 
-    /// Whether as many can agree as have to. Of a group that is not deserted it is not counted how many are in it.
+    /// Returns whether an approval rule has enough reviewers. A non-empty group is assumed to be large enough.
     fn can_agree(&self, alternative: &v1::ReviewAlternative) -> bool {
         let there = alternative.reviewers.iter().filter(|reviewer| !self.deserted.contains(*reviewer));
         let there: BTreeSet<&String> = there.collect();
@@ -187,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_refers_to_nobody_or_nothing_is_told() {
+    fn dangling_references_are_reported() {
         let grant = |id: &str, subject: &str, scope: &str| v1::Grant {
             id: id.to_owned(),
             subject: subject.to_owned(),

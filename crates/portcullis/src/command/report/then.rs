@@ -1,4 +1,4 @@
-//! A tenant as it was at one revision, read as far as a report needs it.
+//! Reads the parts of a tenant that a report needs, at a single revision.
 
 use anyhow::{Context, anyhow};
 use portcullis_client::{Client, Error, v1};
@@ -8,24 +8,24 @@ use v1::consistency::Mode;
 
 use crate::args::AsOf;
 
-/// A tenant at one moment.
+/// A tenant at one point in history.
 pub(super) struct Then<'a> {
     pub(super) client: &'a Client,
     pub(super) when: v1::Consistency,
 }
 
 impl<'a> Then<'a> {
-    /// That which was asked for, or the present, which then stands still.
+    /// Uses the requested point in history, or pins the current revision.
     pub(super) async fn at(client: &'a Client, as_of: &AsOf) -> anyhow::Result<Self> {
         if let Some(when) = super::super::as_of(as_of)? {
             return Ok(Self { client, when });
         }
         let request = v1::ListRolesRequest { page_size: 1, ..v1::ListRolesRequest::default() };
-        let position = client.list_roles(request).await?.position.context("the node does not say where it read")?;
+        let position = client.list_roles(request).await?.position.context("the node did not report the revision that it read")?;
         Ok(Self { client, when: v1::Consistency { mode: Some(Mode::AtExact(position.token)) } })
     }
 
-    /// The grants that had not ended.
+    /// Returns the grants that had not ended.
     pub(super) async fn grants(&self) -> Result<Vec<v1::Grant>, Error> {
         all(async |page_token| {
             let consistency = Some(self.when.clone());
@@ -76,7 +76,7 @@ impl<'a> Then<'a> {
         .await
     }
 
-    /// The subjects of the relationships that match.
+    /// Returns the subjects of the matching relationships.
     pub(super) async fn subjects(&self, filter: v1::RelationshipFilter) -> Result<Vec<Subject>, Error> {
         let relationships = all(async |page_token| {
             let (filter, consistency) = (Some(filter.clone()), Some(self.when.clone()));
@@ -88,20 +88,20 @@ impl<'a> Then<'a> {
         Ok(tuples.map(|tuple| tuple.relationship.subject).collect())
     }
 
-    /// Whether a relationship matches.
+    /// Returns whether any relationship matches.
     pub(super) async fn has_relationship(&self, filter: v1::RelationshipFilter) -> Result<bool, Error> {
         let (filter, consistency) = (Some(filter), Some(self.when.clone()));
         let request = v1::ReadRelationshipsRequest { filter, consistency, page_size: 1, ..Default::default() };
         Ok(!self.client.read_relationships(request).await?.relationships.is_empty())
     }
 
-    /// The schema, if there was one.
+    /// Returns the schema, if there was one.
     pub(super) async fn schema(&self) -> anyhow::Result<Option<Schema>> {
         let request = v1::ReadSchemaRequest { consistency: Some(self.when.clone()), ..Default::default() };
         match self.client.read_schema(request).await {
             Ok(answer) => {
                 let schema = portcullis_schema::compile(&answer.schema);
-                Ok(Some(schema.map_err(|problems| anyhow!("the stored schema is not sound: {problems}"))?))
+                Ok(Some(schema.map_err(|problems| anyhow!("the stored schema is invalid: {problems}"))?))
             }
             Err(error) if error.reason() == "SCHEMA_NOT_FOUND" => Ok(None),
             Err(error) => Err(error.into()),
@@ -109,7 +109,7 @@ impl<'a> Then<'a> {
     }
 }
 
-/// All pages of a list.
+/// Collects all pages of a list.
 pub(super) async fn all<T>(
     mut page: impl AsyncFnMut(String) -> Result<(Vec<T>, String), Error>,
 ) -> Result<Vec<T>, Error> {

@@ -1,7 +1,6 @@
-//! `portcullis report unused`: what could go without anybody missing it, as far as that is known.
+//! `portcullis report unused`: roles, entitlements and API keys with no known use.
 //!
-//! Whether a grant was used is not: checks leave no trace that all nodes share. So a report of unused grants would be a guess, and there
-//! is none.
+//! Grants are not reported. Checks leave no replicated record, so whether a grant was used would be a guess.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +15,7 @@ use crate::output;
 
 const COLUMNS: [&str; 4] = ["kind", "id", "last", "unused"];
 
-/// Prints what nobody has used for so long.
+/// Prints the records that were not used within the period.
 pub(super) async fn run(client: &Client, output: Output, (tenant, period): (&str, Duration)) -> anyhow::Result<()> {
     let since = super::super::now().minus_ms(u64::try_from(period.as_millis())?);
     let rows = if tenant == TenantId::system().as_str() {
@@ -41,7 +40,7 @@ fn row(kind: &str, id: &str, last: Option<Timestamp>, why: &str) -> Vec<String> 
     vec![kind.to_owned(), id.to_owned(), last.map_or_else(|| "-".to_owned(), |last| last.to_string()), why.to_owned()]
 }
 
-/// Keys of whose use since a time no node knows. A key has up to two secrets, and one row.
+/// Returns the keys that no node has seen used since the given time. A key has up to two secrets but one row.
 fn keys_unused(secrets: &[v1::ApiKey], since: Timestamp) -> Vec<Vec<String>> {
     let mut keys: BTreeMap<&str, Option<Timestamp>> = BTreeMap::new();
     for secret in secrets {
@@ -53,7 +52,7 @@ fn keys_unused(secrets: &[v1::ApiKey], since: Timestamp) -> Vec<Vec<String>> {
     unused.map(|(id, last)| row("key", id, last, "no running node knows of a use")).collect()
 }
 
-/// Roles that give nobody anything, and cannot unless somebody grants them anew.
+/// Returns the roles that are not granted, inherited or offered by an entitlement.
 fn roles_unused(roles: &[v1::Role], grants: &[v1::Grant], entitlements: &[v1::Entitlement]) -> Vec<Vec<String>> {
     let granted = grants.iter().map(|grant| &grant.role);
     let offered = entitlements.iter().map(|entitlement| &entitlement.role);
@@ -63,7 +62,7 @@ fn roles_unused(roles: &[v1::Role], grants: &[v1::Grant], entitlements: &[v1::En
     unused.map(|role| row("role", &role.id, None, "nobody has it, inherits it or may ask for it")).collect()
 }
 
-/// Entitlements by which nobody has asked since a time.
+/// Returns the entitlements without a request since the given time.
 fn entitlements_unused(
     entitlements: &[v1::Entitlement],
     requests: &[v1::AccessRequest],
@@ -104,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_use_counts() {
+    fn the_most_recent_use_decides() {
         let secret = |id: &str, last: Option<i64>| v1::ApiKey {
             id: id.to_owned(),
             last_used_at: last.map(|last| wire_timestamp(Timestamp(last))),

@@ -1,6 +1,7 @@
-//! The heads that a witness keeps: a line of JSON for each, only ever written behind the others.
+//! A witness's store of heads: append-only files with one line of JSON per head.
 //!
-//! Heads only grow, so a file is named by the size of the first tree in it, and the last line of the last file is the newest head.
+//! The tree only grows, so each file is named after the size of its first tree, and the last line of the last file is
+//! the newest head.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{ErrorKind, Read as _, Write as _};
@@ -10,47 +11,47 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, anyhow, bail};
 use serde::{Deserialize, Serialize};
 
-/// How large a file becomes before the next one is begun, in bytes: about a day, with a head every ten seconds.
+/// Size in bytes at which a new file is started: about a day of heads, at one every ten seconds.
 const FILE_BYTES: u64 = 4 * 1_024 * 1_024;
-/// How many files are kept. The newest head says as much as all before it; the others tell when there was what.
+/// Number of files retained. The newest head covers all earlier ones, which only record when each size was seen.
 const FILES_MAX: usize = 256;
-/// How files with heads end.
+/// Suffix of the files with heads.
 const HEADS: &str = ".heads.jsonl";
-/// The file that holds whoever writes there.
+/// The lock file, which excludes other writers.
 const LOCK: &str = "lock";
 /// The file with the evidence of an alarm.
 const ALARM: &str = "alarm.json";
 
-/// A head that was kept.
+/// A stored head.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(in crate::command) struct Kept {
-    /// When it was shown.
+    /// When the head was received.
     pub(super) time: String,
-    /// By which node.
+    /// The node that returned it.
     pub(super) node: String,
-    /// How many leaves it has.
+    /// The number of leaves.
     pub(super) tree_size: u64,
-    /// The signed checkpoint; of a head that another cluster has kept its log, size and root.
+    /// The signed checkpoint or, for a head stored by another cluster, its log name, size and root.
     pub(in crate::command) checkpoint: String,
 }
 
-/// What raised an alarm, and the two heads that prove it.
+/// The cause of an alarm, and the two heads that prove it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Evidence {
     pub(super) time: String,
     pub(super) problem: String,
-    /// The node that has shown it.
+    /// The node that returned the offending head.
     pub(super) node: String,
-    /// What it has shown.
+    /// The offending head.
     pub(super) shown: String,
-    /// Whether a key that was given had signed that.
+    /// Whether one of the configured keys signed it.
     pub(super) signed: bool,
-    /// The head that it contradicts, if there was one: the last that was kept, here or by another cluster.
+    /// The head that it contradicts, if any: the last one stored here or by another cluster.
     pub(super) kept: Option<Kept>,
 }
 
-/// The folder of a witness, which nobody else writes to.
+/// A witness's folder, locked for exclusive writing.
 pub(super) struct Folder {
     path: PathBuf,
     file: Option<File>,
@@ -58,11 +59,11 @@ pub(super) struct Folder {
 }
 
 impl Folder {
-    /// Opens the folder, or makes it.
+    /// Opens the folder, creating it if necessary.
     pub(super) fn open(path: &Path) -> anyhow::Result<Self> {
-        fs::create_dir_all(path).with_context(|| format!("`{}` cannot be made", path.display()))?;
+        fs::create_dir_all(path).with_context(|| format!("cannot create `{}`", path.display()))?;
         let lock =
-            appending().open(path.join(LOCK)).with_context(|| format!("`{}` cannot be written", path.display()))?;
+            appending().open(path.join(LOCK)).with_context(|| format!("cannot write `{}`", path.display()))?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
@@ -74,32 +75,32 @@ impl Folder {
         Ok(Self { path: path.to_owned(), file, _lock: lock })
     }
 
-    /// Where it is.
+    /// Returns the folder's path.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Where the evidence of an alarm is.
+    /// Returns the path of the alarm evidence.
     pub(super) fn alarm_path(&self) -> PathBuf {
         self.path.join(ALARM)
     }
 
-    /// The alarm that nobody has looked at yet.
+    /// Returns the unresolved alarm, if any.
     pub(super) fn alarm(&self) -> anyhow::Result<Option<Evidence>> {
         let path = self.alarm_path();
         match fs::read(&path) {
             Ok(bytes) => {
                 let read = serde_json::from_slice(&bytes);
-                read.map(Some).with_context(|| format!("`{}` is no evidence: it was changed", path.display()))
+                read.map(Some).with_context(|| format!("`{}` is not valid evidence: it was modified", path.display()))
             }
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error).with_context(|| format!("`{}` cannot be read", path.display())),
+            Err(error) => Err(error).with_context(|| format!("cannot read `{}`", path.display())),
         }
     }
 
-    /// Keeps the evidence of an alarm.
+    /// Stores the evidence of an alarm.
     pub(super) fn cry(&self, evidence: &Evidence) -> anyhow::Result<()> {
-        // It has its name only once it is whole.
+        // The file gets its final name only once it is complete.
         let mut file = tempfile::NamedTempFile::new_in(&self.path)?;
         serde_json::to_writer(&mut file, evidence)?;
         file.write_all(b"\n")?;
@@ -108,12 +109,12 @@ impl Folder {
         self.sync()
     }
 
-    /// Forgets an alarm that was none.
+    /// Clears a false alarm.
     pub(super) fn calm(&self) -> anyhow::Result<()> {
         Ok(fs::remove_file(self.alarm_path())?)
     }
 
-    /// Keeps a head. It is on the disk when this returns.
+    /// Stores a head, and syncs it before returning.
     pub(super) fn keep(&mut self, kept: &Kept) -> anyhow::Result<()> {
         let has_room = |file: &File| file.metadata().is_ok_and(|file| file.len() < FILE_BYTES);
         if !self.file.as_ref().is_some_and(has_room) {
@@ -126,10 +127,10 @@ impl Folder {
         Ok(file.sync_data()?)
     }
 
-    /// Begins the next file.
+    /// Starts the next file.
     fn begin(&self, size: u64) -> anyhow::Result<File> {
         let path = self.path.join(format!("{size:020}{HEADS}"));
-        let file = appending().open(&path).with_context(|| format!("`{}` cannot be made", path.display()))?;
+        let file = appending().open(&path).with_context(|| format!("cannot create `{}`", path.display()))?;
         self.sync()?;
         self.prune()?;
         Ok(file)
@@ -142,31 +143,31 @@ impl Folder {
         Ok(())
     }
 
-    /// Has new names last.
+    /// Syncs the folder, so that new file names are durable.
     fn sync(&self) -> anyhow::Result<()> {
         Ok(File::open(&self.path)?.sync_all()?)
     }
 }
 
-/// The newest head of a folder.
+/// Returns the newest head in a folder.
 pub(in crate::command) fn newest(folder: &Path) -> anyhow::Result<Option<Kept>> {
     for path in files(folder)?.iter().rev() {
-        let text = fs::read_to_string(path).with_context(|| format!("`{}` cannot be read", path.display()))?;
-        // What has no end is still being written, or its witness was killed before it said that it keeps it.
+        let text = fs::read_to_string(path).with_context(|| format!("cannot read `{}`", path.display()))?;
+        // An unterminated line is still being written, or its witness was killed before reporting the head as stored.
         let Some((whole, _)) = text.rsplit_once('\n') else { continue };
         let kept = serde_json::from_str(whole.lines().next_back().unwrap_or_default());
-        return kept.map(Some).with_context(|| format!("the last head in `{}` was changed", path.display()));
+        return kept.map(Some).with_context(|| format!("the last head in `{}` was modified", path.display()));
     }
     Ok(None)
 }
 
-/// The files with heads, from the oldest on.
+/// Lists the files with heads, oldest first.
 fn files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    let unreadable = || format!("`{}` cannot be read", folder.display());
+    let unreadable = || format!("cannot read `{}`", folder.display());
     let mut files = Vec::new();
     for file in fs::read_dir(folder).with_context(unreadable)? {
         let path = file.with_context(unreadable)?.path();
-        if path.to_str().ok_or_else(|| anyhow!("`{}` is no text", path.display()))?.ends_with(HEADS) {
+        if path.to_str().ok_or_else(|| anyhow!("`{}` is not valid UTF-8", path.display()))?.ends_with(HEADS) {
             files.push(path);
         }
     }
@@ -174,9 +175,9 @@ fn files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Opens the last file, without the part of a line that a witness has left which was killed.
+/// Opens the last file, and truncates any partial line left by a killed witness.
 fn whole(path: &Path) -> anyhow::Result<File> {
-    let file = appending().read(true).open(path).with_context(|| format!("`{}` cannot be written", path.display()))?;
+    let file = appending().read(true).open(path).with_context(|| format!("cannot write `{}`", path.display()))?;
     let mut text = Vec::new();
     (&file).read_to_end(&mut text)?;
     let end = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
@@ -224,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_has_one_witness_and_an_alarm_stands() {
+    fn the_folder_is_locked_and_alarms_persist() {
         let folder = tempfile::tempdir().unwrap();
         let opened = Folder::open(folder.path()).unwrap();
         assert!(Folder::open(folder.path()).is_err());

@@ -1,4 +1,5 @@
-//! `portcullis audit witness`: keeps heads of the change log outside of the cluster, and cries out when nodes show another log.
+//! `portcullis audit witness`: stores audit log heads outside the cluster, and raises an alarm when a node returns a
+//! conflicting log.
 
 mod folder;
 mod publish;
@@ -30,36 +31,37 @@ use crate::output;
 /// `portcullis audit witness`.
 #[derive(Args, Debug)]
 pub(crate) struct Flags {
-    /// The folder for the heads. Keep it where the administrators of the cluster cannot change it.
+    /// Folder for the heads. Keep it where the cluster's administrators cannot modify it.
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// The public key of the log, as `audit keys` prints it; may be given many times, for heads that one of them has signed.
+    /// Public key of the log, as printed by `audit keys`; repeatable, to accept heads signed by any of the keys.
     #[arg(long = "key", value_name = "PUBLIC_KEY", required = true)]
     keys: Vec<PublicKey>,
-    /// How often to ask.
+    /// Poll interval.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     every: Duration,
-    /// Ask once, and end. Exit status 2 if nobody answers, or if a head cannot be published.
+    /// Single poll, then exit. Exit status 2 if no node responds or a head cannot be published.
     #[arg(long)]
     once: bool,
     #[command(flatten)]
     publish: publish::Flags,
-    /// How long a node, or whoever is published to, may not answer before that is an alarm, too.
+    /// Time that a node or publish target may be unresponsive before an alarm is raised.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration)]
     silence: Duration,
 }
 
-/// A node, and a client of it alone.
+/// A node, and a client connected only to it.
 struct Node {
     address: String,
     client: Client,
 }
 
-/// Why watching ends.
+/// The alarm that stops the witness.
 enum Cry {
-    /// A node shows what it should not: that, and what was seen elsewhere if it contradicts that.
+    /// A node returned an invalid or conflicting head: the alarm, that head, and any head stored elsewhere that it
+    /// contradicts.
     Log(Alarm, String, Option<Kept>),
-    /// Somebody does not answer any more.
+    /// A node or publish target stopped responding.
     Silent(String),
 }
 
@@ -78,7 +80,8 @@ struct Watching {
 pub(super) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCode> {
     let mut watching = Watching::new(global, &flags, Folder::open(&flags.dir)?)?;
     if let Some(Evidence { time, problem, node, shown, signed, .. }) = watching.folder.alarm()? {
-        // It stands until somebody has looked at it, unless it was for want of a key that is given now.
+        // An alarm persists until an operator clears it, unless it was caused by a missing key that has since been
+        // supplied.
         if signed || watching.witness.open(&node, &shown).is_err() {
             return Ok(cried(global.output, &format!("{problem} (since {time})"), Some(&watching.folder)));
         }
@@ -104,14 +107,14 @@ impl Watching {
         if let Some(kept) = newest(&flags.dir)? {
             let last = witness.open(&kept.node, &kept.checkpoint);
             let last =
-                last.context("the head that was kept last does not count: give the key that signed then, too")?;
+                last.context("cannot verify the last stored head: also pass the key that signed it")?;
             witness.take(last, &[])?;
         }
         let node = |address: &String| {
             let client = super::client(std::slice::from_ref(address), global)?;
             anyhow::Ok(Node { address: address.clone(), client })
         };
-        // Whoever runs this names the addresses, so none is forbidden.
+        // The operator chooses the addresses, so none is forbidden.
         let everywhere = ["0.0.0.0/0", "::/0"].map(|range| range.parse().expect("INVARIANT: these are ranges"));
         Ok(Self {
             output: global.output,
@@ -125,7 +128,8 @@ impl Watching {
         })
     }
 
-    /// Asks all nodes, keeps what is new, and publishes it. Returns whether somebody has answered and everybody has taken the head.
+    /// Polls all nodes, then stores and publishes new heads. Returns whether any node responded and every target
+    /// accepted the head.
     async fn look(&mut self) -> anyhow::Result<(bool, Option<Cry>)> {
         let asked = self.nodes.iter().map(|node| node.client.get_tree_head(v1::GetTreeHeadRequest::default()));
         let (answers, mut shown, mut has_answered) = (join_all(asked).await, Vec::new(), false);
@@ -143,7 +147,7 @@ impl Watching {
                 return Ok((false, cry));
             }
         }
-        // They were asked at the same time, so each goes on from the next smaller one.
+        // The nodes were polled concurrently, so each head must extend the next smaller one.
         shown.sort_by_key(|(_, shown)| shown.head.size);
         for (nth, head) in shown {
             let node = head.node.clone();
@@ -162,7 +166,7 @@ impl Watching {
         Ok((has_answered && is_published, cry))
     }
 
-    /// Judges a head, and keeps it if it is new.
+    /// Verifies a head, and stores it if it is new.
     fn take(&mut self, head: Shown, proof: &[Hash]) -> anyhow::Result<Option<Cry>> {
         let checkpoint = head.checkpoint.clone();
         match self.witness.take(head, proof) {
@@ -173,8 +177,8 @@ impl Watching {
         Ok(None)
     }
 
-    /// Has a node prove that its log goes on from the last head. One that says that it cannot, or sends something else, has proved
-    /// nothing, and that is judged.
+    /// Requests a consistency proof from the last head. A refusal or a malformed response becomes an empty proof, which
+    /// is then verified like any other.
     async fn prove(&self, nth: usize, shown: &Shown) -> Result<Vec<Hash>, Error> {
         let Some(from) = self.witness.to_prove(shown) else { return Ok(Vec::new()) };
         let request = v1::ProveConsistencyRequest { from, to: Some(shown.head.size), consistency: None };
@@ -185,7 +189,7 @@ impl Watching {
         }
     }
 
-    /// Keeps the last head, before anybody is told of it.
+    /// Stores the last head before it is reported or published.
     fn keep(&mut self) -> anyhow::Result<()> {
         let Some(Shown { node, checkpoint, head }) = self.witness.last().cloned() else { return Ok(()) };
         let kept = Kept { time: now().to_string(), node, tree_size: head.size, checkpoint };
@@ -197,10 +201,10 @@ impl Watching {
         Ok(())
     }
 
-    /// Publishes the last head to whoever has not taken it yet.
+    /// Publishes the last head to the targets that have not accepted it yet.
     async fn publish(&mut self) -> (bool, Option<Cry>) {
         let Some(last) = self.witness.last().cloned() else { return (true, None) };
-        // A head that was kept before may be from a node that is not asked any more.
+        // A head stored by an earlier run may come from a node that is not among the endpoints.
         let shown_by = self.nodes.iter().find(|node| node.address == last.node).or(self.nodes.first());
         let Some(Node { client, .. }) = shown_by else { return (true, None) };
         let waiting: Vec<usize> =
@@ -227,7 +231,7 @@ impl Watching {
         (is_whole, None)
     }
 
-    /// Says once who does not answer, and when that is over.
+    /// Reports once when a node or target stops responding, and once when it recovers.
     fn note(&mut self, name: &str, problem: Option<&str>) -> Option<Cry> {
         let problem = problem.map(|problem| format!("{name} does not answer: {problem}"));
         let said = match self.silence.note(name, problem.is_none(), self.begun.elapsed())? {
@@ -242,7 +246,7 @@ impl Watching {
         None
     }
 
-    /// Keeps both heads as the evidence, and ends.
+    /// Stores both heads as evidence, and returns the exit status.
     fn cry(&self, alarm: &Alarm, shown: String, elsewhere: Option<Kept>) -> anyhow::Result<ExitCode> {
         let (node, signed) = match alarm {
             Alarm::Unsigned { node, .. } => (node.clone(), false),
@@ -259,7 +263,7 @@ impl Watching {
     }
 }
 
-/// Says why there is an alarm, and where the evidence is.
+/// Prints the cause of an alarm and the location of its evidence.
 fn cried(output: Output, problem: &str, folder: Option<&Folder>) -> ExitCode {
     let evidence = folder.map(Folder::alarm_path);
     match output {

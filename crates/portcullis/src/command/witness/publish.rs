@@ -1,4 +1,4 @@
-//! Who else is to keep heads: whoever takes them over HTTP, and other clusters, which verify them before.
+//! Publishes heads to HTTP endpoints, and to other clusters, which verify them before storing them.
 
 use std::path::PathBuf;
 
@@ -14,26 +14,26 @@ use super::folder::Kept;
 use crate::args::Global;
 use crate::command::{grants, read};
 
-/// What the URL of a cluster begins with.
+/// The URL prefix of a cluster.
 const CLUSTER: &str = "portcullis://";
-/// How often a head is proved anew, because another witness was faster, before that is left for the next look.
+/// Attempts to prove a head when racing with another witness, before leaving it to the next poll.
 const TRIES: usize = 3;
 
-/// To whom each new head is published.
+/// The targets to which each new head is published.
 #[derive(Args, Debug)]
 pub(crate) struct Flags {
-    /// Post each new head to this URL, or have another cluster witness it: `portcullis://HOST:PORT,…`. May be given many times.
+    /// URL to post each new head to, or another cluster to witness it: `portcullis://HOST:PORT,…`. Repeatable.
     #[arg(long, value_name = "URL", value_parser = target)]
     publish: Vec<Target>,
-    /// The API key to call those clusters with, in a file. That of `--api-key-file` is never shown to them.
+    /// File containing the API key for the target clusters. The key from `--api-key-file` is never sent to them.
     #[arg(long, value_name = "FILE")]
     publish_api_key_file: Option<PathBuf>,
-    /// Talk to them over TLS, and only to nodes that an authority in this file has signed for.
+    /// CA certificates (PEM) for verifying the target clusters' nodes. Enables TLS.
     #[arg(long, value_name = "FILE")]
     publish_ca_file: Option<PathBuf>,
 }
 
-/// Who is to keep heads.
+/// A publish target.
 #[derive(Clone, Debug)]
 enum Target {
     Url(WebhookUrl),
@@ -41,11 +41,11 @@ enum Target {
     Cluster(Vec<String>),
 }
 
-/// Somebody who keeps heads, too.
+/// A publish target and its progress.
 pub(super) struct Keeper {
-    /// Where it is, as it was given.
+    /// The target's address, as given.
     pub(super) name: String,
-    /// The size of the last head that it has taken.
+    /// The size of the last head that it accepted.
     pub(super) taken: Option<u64>,
     by: By,
 }
@@ -55,20 +55,20 @@ enum By {
     Cluster(Client),
 }
 
-/// Why a head was not taken.
+/// Why a target did not accept a head.
 pub(super) enum Refused {
-    /// It may be later.
+    /// A temporary failure.
     Yet(String),
-    /// The log is not the one that was seen there.
+    /// The log conflicts with the head stored by the target.
     Contradicted(Box<Contradiction>),
 }
 
-/// What a cluster has seen of the log, and what does not go with it.
+/// A head stored by another cluster, and the checkpoint that contradicts it.
 pub(super) struct Contradiction {
     pub(super) alarm: Alarm,
-    /// The signed checkpoint that the log shows.
+    /// The signed checkpoint that the log returned.
     pub(super) shown: String,
-    /// What the cluster has kept.
+    /// The head stored by the other cluster.
     pub(super) kept: Kept,
 }
 
@@ -92,7 +92,7 @@ impl Flags {
         self.publish.iter().map(keeper).collect()
     }
 
-    /// A client of another cluster, which learns nothing of what this one is called with.
+    /// Creates a client for a target cluster, without the witnessed cluster's credentials.
     fn client(&self, nodes: &[String], global: &Global) -> anyhow::Result<Client> {
         let file = |path: &Option<PathBuf>, flag| read(path.as_deref(), flag);
         let mut options = Options::new(nodes.iter().cloned());
@@ -105,7 +105,7 @@ impl Flags {
 }
 
 impl Keeper {
-    /// Has the last head kept. `node` is a client of the node that has shown it.
+    /// Publishes the last head. `node` is a client of the node that returned it.
     pub(super) async fn keep(&self, last: &Shown, keys: &[PublicKey], node: &Client) -> Result<(), Refused> {
         let by = match &self.by {
             By::Url(url, sender) => {
@@ -141,7 +141,7 @@ impl Keeper {
         }
     }
 
-    /// The newest head of a node, proved from the size that the cluster has kept.
+    /// Builds a request with the node's newest head and a consistency proof from the size that the target has stored.
     async fn proved(
         &self,
         last: &Shown,
@@ -152,7 +152,7 @@ impl Keeper {
         let proof = node.prove_consistency(v1::ProveConsistencyRequest { from, to: None, consistency: None }).await;
         let proof = match proof {
             Ok(proof) => proof,
-            // It never had so many leaves, so what was seen there is gone.
+            // The log is shorter than the stored head, so leaves were lost.
             Err(error) if error.kind() == Kind::Invalid => {
                 let (node, size, before) = (last.node.clone(), last.head.size, self.name.clone());
                 let alarm = Alarm::RolledBack { node, size, before, kept: from };
@@ -187,7 +187,7 @@ fn target(text: &str) -> Result<Target, String> {
     };
     let nodes: Vec<String> = nodes.trim_end_matches('/').split(',').map(str::to_owned).collect();
     if nodes.iter().any(String::is_empty) {
-        return Err(format!("`{text}` names no node: give `{CLUSTER}HOST:PORT`, or several with commas between them"));
+        return Err(format!("`{text}` names no node: use `{CLUSTER}HOST:PORT`, or several addresses separated by commas"));
     }
     Ok(Target::Cluster(nodes))
 }
