@@ -15,9 +15,9 @@ use crate::node::Node;
 use crate::schedule::{self, Reservation};
 use crate::wait;
 
-/// How long a cluster may take for anything that it should do by itself.
+/// The timeout for a cluster to reach an expected state.
 pub const PATIENCE: Duration = Duration::from_secs(30);
-/// How long a client of all nodes tries.
+/// The call timeout of a client that uses all nodes.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A cluster of real processes. They are killed when it is dropped.
@@ -30,12 +30,12 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts nodes 1 to `count` and makes a cluster of them, all voters.
+    /// Starts nodes 1 to `count` as a cluster of voters.
     pub async fn start(count: u64) -> anyhow::Result<Self> {
         Self::start_with(count, &[]).await
     }
 
-    /// The same, and the last node has no memory for relationships, so that it reads them from the disk.
+    /// Like [`Self::start`], but the last node has no memory budget and reads relationships from disk.
     pub async fn start_with_spilling_node(count: u64) -> anyhow::Result<Self> {
         let mut cluster = Self::start(count).await?;
         cluster.kill(count)?;
@@ -44,12 +44,12 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The same with further flags of `portcullis serve`.
+    /// Like [`Self::start`], with additional flags for `portcullis serve`.
     pub async fn start_with(count: u64, flags: &[&str]) -> anyhow::Result<Self> {
         Self::empty(flags).await?.grown_to(count).await
     }
 
-    /// Starts another cluster within this one's share of the machine.
+    /// Starts another cluster under this cluster's scheduling reservation.
     pub async fn start_beside(&self, count: u64) -> anyhow::Result<Self> {
         Self::made(&[], self.reservation.clone())?.grown_to(count).await
     }
@@ -72,7 +72,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// A cluster without nodes.
+    /// Returns a cluster without nodes.
     pub(crate) async fn empty(flags: &[&str]) -> anyhow::Result<Self> {
         Self::made(flags, schedule::shared().await)
     }
@@ -92,39 +92,39 @@ impl Cluster {
         self.folder.path()
     }
 
-    /// Starts a node with an id that was not used before, and has it ask node `join` to let it in.
+    /// Starts a node with an unused id, which joins through node `join`.
     pub async fn add_node(&mut self, id: u64, join: u64) -> anyhow::Result<()> {
         self.launch(id, Some(join))?;
         self.until_role(id, |_| true).await.map(|_| ())
     }
 
-    /// Lets a learner vote, as soon as it is one.
+    /// Waits for a node to become a learner, then promotes it to voter.
     pub async fn promote(&mut self, id: u64) -> anyhow::Result<()> {
         self.until_role(id, |_| true).await?;
         let client = self.client_of_all()?;
         wait::until_true(&format!("node {id} to vote"), PATIENCE, async || {
-            // Only one change of the membership can be under way, so a refusal now means nothing.
+            // Only one membership change can be in progress, so a refusal is retried.
             Ok(client.promote_node(v1::PromoteNodeRequest { id }).await.is_ok())
         })
         .await?;
         self.until_role(id, |role| role != v1::NodeRole::Learner).await.map(|_| ())
     }
 
-    /// A node.
+    /// Returns a node.
     ///
     /// # Panics
     ///
-    /// If there is none with this id.
+    /// If there is no node with this id.
     pub fn node(&self, id: u64) -> &Node {
         self.nodes.get(&id).unwrap_or_else(|| panic!("there is no node {id}"))
     }
 
-    /// A client of one node alone.
+    /// Returns a client that uses only this node.
     pub fn client(&self, id: u64) -> &Client {
         self.node(id).client()
     }
 
-    /// A client that asks whichever node answers.
+    /// Returns a client that fails over between all nodes.
     pub fn client_of_all(&self) -> anyhow::Result<Client> {
         let endpoints = self.nodes.values().map(|node| node.client_address.clone());
         let (trust, credential) =
@@ -132,12 +132,12 @@ impl Cluster {
         Ok(Client::new(Options { timeout: CALL_TIMEOUT, trust, credential, ..Options::new(endpoints) })?)
     }
 
-    /// The nodes that can answer.
+    /// Returns the nodes that are running and not paused.
     pub fn up(&self) -> Vec<u64> {
         self.nodes.values().filter(|node| node.is_up()).map(|node| node.id).collect()
     }
 
-    /// Asks every node that is up the same question at the same time.
+    /// Sends a check concurrently to every node that is up.
     pub async fn ask(&self, question: &v1::CheckRequest) -> Vec<(u64, Result<v1::Decision, Error>)> {
         let answers = self.up().into_iter().map(async |id| {
             let answer = self.client(id).check(question.clone()).await;
@@ -146,7 +146,7 @@ impl Cluster {
         join_all(answers).await
     }
 
-    /// The leader, once every node that is up agrees on one that is up.
+    /// Waits until all nodes that are up agree on a leader that is up, and returns it.
     pub async fn leader(&self) -> anyhow::Result<u64> {
         wait::until("the nodes to agree on a leader", PATIENCE, async || {
             let up = self.up();
@@ -158,15 +158,15 @@ impl Cluster {
         .await
     }
 
-    /// The nodes that are up and do not lead.
+    /// Returns the followers that are up.
     pub async fn followers(&self) -> anyhow::Result<Vec<u64>> {
         let leader = self.leader().await?;
         Ok(self.up().into_iter().filter(|id| *id != leader).collect())
     }
 
-    /// Waits until every node that is up has applied the same, and returns their one hash.
+    /// Waits until all nodes that are up have applied the same revision, and returns it with their common state hash.
     pub async fn agreed_hash(&self) -> anyhow::Result<(u64, String)> {
-        wait::until("the nodes to have applied the same", PATIENCE, async || {
+        wait::until("the nodes to apply the same revision", PATIENCE, async || {
             let up = self.up();
             let hashes = up.iter().map(|id| self.client(*id).state_hash(v1::StateHashRequest { revision: 0 }));
             let hashes: Vec<_> = join_all(hashes).await.into_iter().filter_map(Result::ok).collect();
@@ -186,13 +186,13 @@ impl Cluster {
         self.node_mut(id).kill()
     }
 
-    /// Asks a node to stop, waits until it has, and returns how it ended.
+    /// Sends a node SIGTERM and returns its exit status.
     pub async fn terminate(&mut self, id: u64) -> anyhow::Result<ExitStatus> {
         self.node_mut(id).signal(Signal::SIGTERM)?;
         self.until_ended(id).await
     }
 
-    /// Waits until the process of a node has ended by itself, and returns how.
+    /// Waits for a node's process to exit and returns its exit status.
     pub async fn until_ended(&mut self, id: u64) -> anyhow::Result<ExitStatus> {
         let node = self.node_mut(id);
         wait::until(&format!("node {id} to end"), PATIENCE, async || node.ended()).await
@@ -209,31 +209,32 @@ impl Cluster {
         self.node_mut(id).start()
     }
 
-    /// The same, after `adjust` has changed the command for this start, such as its environment or its standard error.
+    /// Like [`Self::restart_unready`], but `adjust` first changes the command, such as its environment or standard
+    /// error.
     pub fn restart_adjusted(&mut self, id: u64, adjust: impl FnOnce(&mut Command)) -> anyhow::Result<()> {
         self.node_mut(id).start_adjusted(adjust)
     }
 
-    /// Gives a node other flags from its next start on.
+    /// Replaces a node's flags, effective at its next start.
     pub fn set_flags(&mut self, id: u64, flags: &[&str]) {
         self.node_mut(id).set_flags(flags);
     }
 
-    /// Freezes a node.
+    /// Pauses a node with SIGSTOP.
     pub fn pause(&mut self, id: u64) -> anyhow::Result<()> {
         self.node_mut(id).signal(Signal::SIGSTOP)
     }
 
-    /// Lets a frozen node go on.
+    /// Resumes a paused node.
     pub fn resume(&mut self, id: u64) -> anyhow::Result<()> {
         self.node_mut(id).signal(Signal::SIGCONT)
     }
 
-    /// Removes everything that a node knows. It must not be running.
+    /// Deletes a node's data. The node must not be running.
     pub fn wipe(&mut self, id: u64) -> anyhow::Result<()> {
         let node = self.node(id);
         ensure!(node.pid().is_none(), "node {id} is running");
-        std::fs::remove_dir_all(&node.data_dir).with_context(|| format!("the data of node {id} stays"))
+        std::fs::remove_dir_all(&node.data_dir).with_context(|| format!("cannot delete the data of node {id}"))
     }
 
     /// Waits until a node answers a linearizable read.
@@ -250,7 +251,8 @@ impl Cluster {
         .await
     }
 
-    /// A node without a lease answers too, but is granted one at any moment, also by a proof from before it was cut off.
+    /// Waits until every node holds a lease. A node without one also serves reads, but may be granted a lease at any
+    /// moment, even on a leadership confirmation from before it was partitioned.
     pub(crate) async fn until_leased(&self) -> anyhow::Result<()> {
         wait::until_true("every node to hold a lease", PATIENCE, async || {
             let status = self.client(1).status(v1::StatusRequest {}).await?;
@@ -259,7 +261,7 @@ impl Cluster {
         .await
     }
 
-    /// Ends a test that passed: no node may have ended by itself or reported an error.
+    /// Ends a passing test. Fails if a node exited unexpectedly or logged an error.
     pub fn finish(mut self) -> anyhow::Result<()> {
         for node in self.nodes.values_mut().filter(|node| node.pid().is_some()) {
             if let Some(status) = node.ended()? {
@@ -278,7 +280,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends without asking how the nodes are.
+    /// Ends a test without checking the nodes.
     pub fn dismiss(mut self) {
         self.finished = true;
     }
@@ -288,7 +290,7 @@ impl Cluster {
         self.launch_flagged(id, join, &flags.iter().map(String::as_str).collect::<Vec<_>>())
     }
 
-    /// Starts a node with flags of its own, which asks node `join` to let it in. It may not answer yet on return.
+    /// Starts a node with its own flags, which joins through node `join`. Does not wait for it to serve requests.
     pub fn launch_flagged(&mut self, id: u64, join: Option<u64>, flags: &[&str]) -> anyhow::Result<()> {
         ensure!(!self.nodes.contains_key(&id), "there is a node {id} already");
         let join = join.map(|join| self.node(join).client_address.clone());
@@ -313,7 +315,7 @@ impl Cluster {
             match client.status(v1::StatusRequest {}).await {
                 Ok(_) => Ok(true),
                 Err(error) if error.kind() == Kind::Unavailable => Ok(false),
-                // It answers that it wants to know who asks.
+                // The node is serving, but requires authentication.
                 Err(error) if error.reason() == "UNAUTHENTICATED" => Ok(true),
                 Err(error) => Err(error.into()),
             }
@@ -321,7 +323,7 @@ impl Cluster {
         .await
     }
 
-    /// Waits until a node is a member in a role.
+    /// Waits until a node is a member with a matching role.
     async fn until_role(&mut self, id: u64, is: impl Fn(v1::NodeRole) -> bool) -> anyhow::Result<v1::NodeRole> {
         let client = self.client_of_all()?;
         let node = self.node_mut(id);

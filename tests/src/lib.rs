@@ -1,10 +1,10 @@
-//! A cluster of real processes on loopback, for tests.
+//! A test harness that runs a cluster of real processes on loopback.
 //!
-//! What is tested is the binary that users run, from outside: its flags, its exit status, its gRPC interface through
-//! the client library. Nothing of a node is linked in, so nothing can be tested that a user could not do.
+//! Tests use the shipped binary from outside: its flags, its exit status, and its gRPC interface through the client
+//! library. No node code is linked in, so a test can only do what a user can.
 //!
-//! Clusters of different tests run side by side, as far as [`schedule`] allows. Ports are free ones, data is in a temporary
-//! folder, and only processes that were started here are signalled. When a test fails, the logs of its nodes are printed.
+//! The clusters of different tests run concurrently, as far as [`schedule`] allows. They use free ports and temporary
+//! folders, and only processes started here are signalled. When a test fails, the logs of its nodes are printed.
 
 pub mod binary;
 pub mod cluster;

@@ -1,4 +1,4 @@
-//! One node: a process, and what it leaves behind.
+//! A node's process, data and log.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -14,29 +14,29 @@ use tokio::net::TcpStream;
 
 use crate::{binary, ports};
 
-/// How long a call of a test may take.
+/// The timeout of a client call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How much of a log is printed when a test fails, in lines.
+/// The number of log lines printed when a test fails.
 const TAIL_LINES: usize = 60;
 
 /// A node, running or not.
 pub struct Node {
-    /// Its id.
+    /// The node's id.
     pub id: u64,
-    /// Where clients reach it.
+    /// The address of the client listener.
     pub client_address: String,
-    /// Its data folder.
+    /// The data folder.
     pub data_dir: PathBuf,
-    /// Where it serves HTTP.
+    /// The address of the HTTP listener.
     pub http_address: String,
-    /// Where other nodes reach it.
+    /// The address of the peer listener.
     pub peer_address: String,
     log_path: PathBuf,
-    /// Whom it asks to let it in.
+    /// The address of the node to join through.
     join: Option<String>,
     flags: Vec<String>,
     client: Client,
-    /// Whom its clients take for a node, where they connect over TLS.
+    /// The trust bundle of the node's clients, if they use TLS.
     trust: Option<Trust>,
     credential: Option<Credential>,
     process: Option<Child>,
@@ -44,7 +44,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// A node that has not been started, with its data and its log in `folder`. Its addresses stay the same for ever.
+    /// Creates a stopped node with its data and log in `folder`. Its addresses do not change across restarts.
     pub(crate) fn new(id: u64, folder: &Path, join: Option<String>, flags: &[String]) -> anyhow::Result<Self> {
         let address = || anyhow::Ok(format!("127.0.0.1:{}", ports::free()?));
         let client_address = address()?;
@@ -65,27 +65,27 @@ impl Node {
         })
     }
 
-    /// A client of this node alone.
+    /// Returns a client that uses only this node.
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// A client of this node alone whose calls take no longer than this.
+    /// Returns a client of this node with the given call timeout.
     pub fn client_within(&self, timeout: Duration) -> anyhow::Result<Client> {
         self.client_with(timeout, self.credential.clone(), None)
     }
 
-    /// A client of this node alone that proves by something else who it is.
+    /// Returns a client of this node that authenticates with `credential`.
     pub fn client_of(&self, credential: &str) -> anyhow::Result<Client> {
         self.client_with(CALL_TIMEOUT, Some(Credential::new(credential)), None)
     }
 
-    /// The same by a certificate.
+    /// Returns a client of this node that authenticates with a certificate.
     pub fn client_showing(&self, certificate: Certificate) -> anyhow::Result<Client> {
         self.client_with(CALL_TIMEOUT, None, Some(certificate))
     }
 
-    /// The same by nothing.
+    /// Returns an unauthenticated client of this node.
     pub fn client_of_nobody(&self) -> anyhow::Result<Client> {
         self.client_with(CALL_TIMEOUT, None, None)
     }
@@ -101,41 +101,41 @@ impl Node {
         Ok(Client::new(Options { timeout, trust, credential, certificate, ..options })?)
     }
 
-    /// Has its clients prove by this who they are.
+    /// Sets the credential of the node's clients.
     pub(crate) fn set_credential(&mut self, credential: Option<Credential>) -> anyhow::Result<()> {
         self.credential = credential;
         self.client = self.client_within(CALL_TIMEOUT)?;
         Ok(())
     }
 
-    /// What its clients prove who they are with.
+    /// Returns the credential of the node's clients.
     pub(crate) fn credential(&self) -> Option<Credential> {
         self.credential.clone()
     }
 
-    /// Has its clients connect over TLS.
+    /// Makes the node's clients connect over TLS.
     pub(crate) fn set_trust(&mut self, trust: Trust) -> anyhow::Result<()> {
         self.trust = Some(trust);
         self.client = self.client_within(CALL_TIMEOUT)?;
         Ok(())
     }
 
-    /// Whom its clients take for a node.
+    /// Returns the trust bundle of the node's clients.
     pub(crate) fn trust(&self) -> Option<Trust> {
         self.trust.clone()
     }
 
-    /// Whether it can answer: its process was started, has not been killed and is not paused.
+    /// Returns whether the process was started and is neither killed nor paused.
     pub fn is_up(&self) -> bool {
         self.process.is_some() && !self.paused
     }
 
-    /// Its process id.
+    /// Returns the process id.
     pub fn pid(&self) -> Option<u32> {
         self.process.as_ref().map(Child::id)
     }
 
-    /// Asks its HTTP listener, and returns the status and the body.
+    /// Sends a GET request to the HTTP listener and returns the status and body.
     pub async fn http(&self, path: &str) -> anyhow::Result<(u16, String)> {
         let mut stream = TcpStream::connect(&self.http_address).await?;
         stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await?;
@@ -146,29 +146,29 @@ impl Node {
         Ok((status.parse()?, body.to_owned()))
     }
 
-    /// One of its gauges.
+    /// Reads a gauge from the node's metrics.
     pub async fn gauge(&self, name: &str) -> anyhow::Result<u64> {
         let (_, metrics) = self.http("/metrics").await?;
         let line = metrics.lines().find(|line| line.starts_with(name)).with_context(|| format!("no {name}"))?;
         Ok(line.rsplit(' ').next().unwrap_or_default().parse()?)
     }
 
-    /// Starts with other flags from the next time on.
+    /// Replaces the flags, effective at the next start.
     pub(crate) fn set_flags(&mut self, flags: &[&str]) {
         self.flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
     }
 
-    /// Everything that it wrote to standard error since it was first started.
+    /// Returns the node's standard error output since its first start.
     pub fn log(&self) -> String {
         std::fs::read_to_string(&self.log_path).unwrap_or_default()
     }
 
-    /// Starts the process. It may not answer yet on return.
+    /// Starts the process without waiting for it to serve requests.
     pub(crate) fn start(&mut self) -> anyhow::Result<()> {
         self.start_adjusted(|_| {})
     }
 
-    /// The same, after `adjust` has changed the command.
+    /// Starts the process after `adjust` has changed the command.
     pub(crate) fn start_adjusted(&mut self, adjust: impl FnOnce(&mut Command)) -> anyhow::Result<()> {
         ensure!(self.process.is_none(), "node {} is running already", self.id);
         let log = File::options().create(true).append(true).open(&self.log_path)?;
@@ -176,14 +176,14 @@ impl Node {
         command.arg("serve").args(["--node-id", &self.id.to_string()]).arg("--data-dir").arg(&self.data_dir);
         command.args(["--listen", &self.client_address, "--peer-listen", &self.peer_address]);
         command.args(["--http-listen", &self.http_address]).args(&self.flags);
-        // All nodes of a test have one clock, and whether anything keeps that right is not for a test to say.
+        // All nodes of a test share one clock, and tests must not depend on whether it is synchronized.
         if !self.flags.iter().any(|flag| flag == "--clock-sync") {
             command.args(["--clock-sync", "ignore"]);
         }
         if let Some(join) = &self.join {
             command.args(["--join", join]);
         }
-        // It stays in this process group, so that Ctrl-C on a terminal reaches it too and leaves nothing behind.
+        // The node stays in this process group, so that Ctrl-C also stops it.
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         adjust(&mut command);
         self.process = Some(command.spawn().context("a node cannot be started")?);
@@ -191,7 +191,7 @@ impl Node {
         Ok(())
     }
 
-    /// Sends its process a signal.
+    /// Sends the process a signal.
     pub(crate) fn signal(&mut self, signal: Signal) -> anyhow::Result<()> {
         let pid = self.pid().with_context(|| format!("node {} is not running", self.id))?;
         kill(Pid::from_raw(i32::try_from(pid)?), signal)?;
@@ -203,7 +203,7 @@ impl Node {
         Ok(())
     }
 
-    /// How its process ended, if it has.
+    /// Returns the exit status, if the process has exited.
     pub(crate) fn ended(&mut self) -> anyhow::Result<Option<ExitStatus>> {
         let process = self.process.as_mut().with_context(|| format!("node {} is not running", self.id))?;
         let status = process.try_wait()?;
@@ -213,7 +213,7 @@ impl Node {
         Ok(status)
     }
 
-    /// Ends its process at once, as a crash would, and waits until it is gone. Does nothing if there is none.
+    /// Kills the process, if there is one, and waits for it to exit.
     pub(crate) fn kill(&mut self) -> anyhow::Result<()> {
         if let Some(mut process) = self.process.take() {
             process.kill()?;
@@ -223,7 +223,7 @@ impl Node {
         Ok(())
     }
 
-    /// The end of its log, without what openraft says ten times a second about a node that is down.
+    /// Returns the end of the log without openraft's warnings, which repeat ten times a second while a node is down.
     pub(crate) fn log_tail(&self) -> String {
         let log = self.log();
         let is_noise = |line: &str| line.contains("\"level\":\"WARN\"") && line.contains("\"target\":\"openraft");

@@ -1,8 +1,8 @@
 //! Ports that stay free while a node is down.
 //!
-//! A port that the system itself hands out lies in the range from which outgoing connections take theirs. While the node
-//! that had it is down, any connection on the machine may take it, even one that is being made to it. So ports come from
-//! below that range.
+//! The system assigns ports from the ephemeral range, which outgoing connections also use. While a node is down, any
+//! connection on the machine could take its port, even a connection to that node. Ports are therefore chosen below that
+//! range.
 
 use std::collections::HashSet;
 use std::net::TcpListener;
@@ -12,14 +12,14 @@ use anyhow::bail;
 
 /// The lowest port that is tried.
 const LOWEST: u16 = 10_000;
-/// Where ports for outgoing connections begin if the system does not say.
+/// The start of the ephemeral range if the system does not report it.
 const EPHEMERAL: u16 = 32_768;
-/// How many ports are tried for one that is free.
+/// The maximum number of attempts to find a free port.
 const ATTEMPTS_MAX: usize = 1_000;
 
 static TAKEN: LazyLock<Mutex<HashSet<u16>>> = LazyLock::new(Mutex::default);
 
-/// Returns a port that nobody listens at and that was not returned before.
+/// Returns a free port that has not been returned before.
 pub fn free() -> anyhow::Result<u16> {
     let end = ephemeral().max(LOWEST + 1);
     let mut taken = TAKEN.lock().expect("INVARIANT: nothing panics while holding the ports");

@@ -1,4 +1,4 @@
-//! Clusters whose nodes prove to each other who they are.
+//! Clusters whose nodes authenticate each other with TLS.
 
 use std::path::PathBuf;
 
@@ -9,19 +9,17 @@ use crate::cluster::{Cluster, PATIENCE};
 use crate::wait;
 
 impl Cluster {
-    /// Starts nodes 1 to `count` with TLS and makes a cluster of them, all voters, as [`Cluster::start`] does without. Callers are
-    /// believed who they are.
+    /// Like [`Cluster::start`], but with TLS. Callers are not authenticated.
     pub async fn start_proving(count: u64) -> anyhow::Result<Self> {
         Self::start_proving_with(count, &[]).await
     }
 
-    /// The same with further flags of `portcullis serve`.
+    /// Like [`Cluster::start_proving`], with additional flags for `portcullis serve`.
     pub async fn start_proving_with(count: u64, flags: &[&str]) -> anyhow::Result<Self> {
         Self::start_secured(count, &[&["--tls", "--insecure"], flags].concat()).await
     }
 
-    /// The same where callers have to prove who they are, too. Clients of the cluster are those of `user:root`, who administers
-    /// it.
+    /// Starts a cluster with TLS that also authenticates callers. Its clients act as the administrator `user:root`.
     pub async fn start_authenticated(count: u64, flags: &[&str]) -> anyhow::Result<Self> {
         let flags: Vec<&str> = ["--tls"].iter().chain(flags).copied().collect();
         Self::start_secured(count, &flags).await
@@ -31,7 +29,7 @@ impl Cluster {
         let mut cluster = Self::empty(flags).await?;
         cluster.launch(1, None)?;
         let authorities = cluster.authorities(1);
-        let pem = wait::until("node 1 to make an authority", PATIENCE, async || {
+        let pem = wait::until("node 1 to create a certificate authority", PATIENCE, async || {
             Ok(std::fs::read_to_string(&authorities).ok().filter(|pem| pem.ends_with("-----END CERTIFICATE-----\n")))
         })
         .await?;
@@ -53,7 +51,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts a node that asks node `join` to let it in by a token.
+    /// Starts a node that joins through node `join` with a join token.
     pub fn launch_with_token(&mut self, id: u64, join: u64, token: &str) -> anyhow::Result<()> {
         let file = self.folder().join(format!("token-{id}"));
         std::fs::write(&file, token).with_context(|| format!("`{}` cannot be written", file.display()))?;
@@ -67,13 +65,13 @@ impl Cluster {
         self.node_mut(id).set_credential(credential)
     }
 
-    /// Has the clients of a node take for nodes whomever the authorities have signed for that it knows now.
+    /// Makes a node's clients trust the certificate authorities that the node currently trusts.
     pub fn trust_what_is_known(&mut self, id: u64) -> anyhow::Result<()> {
         let pem = std::fs::read_to_string(self.authorities(id))?;
         self.node_mut(id).set_trust(Trust::Authorities(pem))
     }
 
-    /// The certificates of the authorities that a node knows, in a file for its clients.
+    /// Returns the path of the CA certificates that a node publishes for its clients.
     pub fn authorities(&self, id: u64) -> PathBuf {
         self.node(id).data_dir.join("tls/ca.crt")
     }

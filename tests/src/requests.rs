@@ -1,8 +1,8 @@
-//! Requests in the words of a test: texts in, a message out.
+//! Builds request messages from strings, for tests.
 
 use portcullis_client::v1;
 
-/// May the subject do this with the resource?
+/// Builds a check request.
 pub fn question(subject: &str, permission: &str, resource: &str) -> v1::CheckRequest {
     let item = v1::CheckItem {
         subject: subject.to_owned(),
@@ -13,19 +13,19 @@ pub fn question(subject: &str, permission: &str, resource: &str) -> v1::CheckReq
     v1::CheckRequest { item: Some(item), ..v1::CheckRequest::default() }
 }
 
-/// The same, answered from whatever the node has.
+/// Builds a check request with `minimize_latency` consistency.
 pub fn question_of_any_age(subject: &str, permission: &str, resource: &str) -> v1::CheckRequest {
     let mode = Some(v1::consistency::Mode::MinimizeLatency(true));
     v1::CheckRequest { consistency: Some(v1::Consistency { mode }), ..question(subject, permission, resource) }
 }
 
-/// A role with permissions such as `document#view`.
+/// Builds a request to create a role with permissions such as `document#view`.
 pub fn role<'a>(id: &str, permissions: impl IntoIterator<Item = &'a str>) -> v1::CreateRoleRequest {
     let permissions = permissions.into_iter().map(str::to_owned).collect();
     v1::CreateRoleRequest { id: id.to_owned(), permissions, ..v1::CreateRoleRequest::default() }
 }
 
-/// A grant for ever. With an empty id the cluster makes one.
+/// Builds a request to create a grant without an expiry. If `id` is empty, the cluster generates one.
 pub fn grant(id: &str, subject: &str, role: &str, scope: &str) -> v1::CreateGrantRequest {
     v1::CreateGrantRequest {
         id: id.to_owned(),
@@ -36,22 +36,22 @@ pub fn grant(id: &str, subject: &str, role: &str, scope: &str) -> v1::CreateGran
     }
 }
 
-/// The end of one grant.
+/// Builds a request to revoke one grant.
 pub fn revoke(id: &str) -> v1::RevokeGrantsRequest {
     v1::RevokeGrantsRequest { ids: vec![id.to_owned()], ..v1::RevokeGrantsRequest::default() }
 }
 
-/// A lock until it is deleted. With an empty id the cluster makes one.
+/// Builds a request to create a lock without an expiry. If `id` is empty, the cluster generates one.
 pub fn lock(id: &str, target: &str) -> v1::CreateLockRequest {
     v1::CreateLockRequest { id: id.to_owned(), target: target.to_owned(), ..v1::CreateLockRequest::default() }
 }
 
-/// The end of a lock.
+/// Builds a request to delete a lock.
 pub fn unlock(id: &str) -> v1::DeleteLockRequest {
     v1::DeleteLockRequest { id: id.to_owned(), ..v1::DeleteLockRequest::default() }
 }
 
-/// The options of a write that is known by a key.
+/// Builds write options with an idempotency key.
 pub fn under_key(key: &str) -> Option<v1::WriteOptions> {
     Some(v1::WriteOptions { idempotency_key: key.to_owned(), ..v1::WriteOptions::default() })
 }

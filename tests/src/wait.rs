@@ -1,13 +1,13 @@
-//! Waiting for a condition. The only file that sleeps, and only between two looks.
+//! Polls for a condition. This is the only file that sleeps, and only between polls.
 
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
 
-/// The pause between two looks.
+/// The interval between polls.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Looks until there is something to see, and returns it; fails when `timeout` has passed before.
+/// Polls until `look` returns a value. Fails after `timeout`.
 pub async fn until<T>(
     what: &str,
     timeout: Duration,
@@ -25,7 +25,7 @@ pub async fn until<T>(
     }
 }
 
-/// Looks until it holds.
+/// Polls until `look` returns true. Fails after `timeout`.
 pub async fn until_true(
     what: &str,
     timeout: Duration,

@@ -1,25 +1,25 @@
-//! What both sides answer with.
+//! The result type shared by Portcullis and SpiceDB.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::Deserialize;
 
-/// What is said to one question.
+/// The result of one query.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(crate) enum Answer {
-    /// It is so; of a schema or relationships, they are taken.
+    /// Allowed or, for a schema or relationships, accepted.
     Yes,
-    /// It is not so.
+    /// Denied.
     No,
-    /// It depends on these parameters.
+    /// Conditional on these missing parameters.
     Missing(BTreeSet<String>),
-    /// There is no answer.
+    /// The query failed.
     Error(String),
 }
 
 impl Answer {
-    /// Whether both say the same. Errors need not be worded alike.
+    /// Returns whether the results match. Error messages may differ.
     pub(crate) fn agrees(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Error(_), Self::Error(_)) => true,

@@ -1,4 +1,4 @@
-//! Both sides, question by question.
+//! Compares the results of Portcullis and SpiceDB for each query.
 
 use std::collections::BTreeSet;
 
@@ -14,25 +14,25 @@ use crate::questions::{Question, Questions, ResourceLookup, STRANGER, SubjectLoo
 use crate::spicedb::{Answers, Lookup, Row, SpiceDb};
 use crate::world::World;
 
-/// A question with both answers.
+/// A query and both results.
 #[derive(Clone, Debug)]
 pub(crate) struct Compared {
     pub(crate) question: Question,
     pub(crate) ours: Answer,
     pub(crate) theirs: Answer,
-    /// What SpiceDB says to the check that should have the same answer, asked alone, where a lookup or a check differs.
+    /// If the results differ, SpiceDB's result for the equivalent check, sent on its own.
     pub(crate) their_check: Option<Answer>,
 }
 
-/// What came of a world.
+/// The results for one fixture.
 pub(crate) struct Comparison {
     pub(crate) ours: Ours,
     pub(crate) compared: Vec<Compared>,
-    /// Of a schema that only we take: whether SpiceDB takes what our printer makes of it.
+    /// For a schema that only Portcullis accepts: whether SpiceDB accepts its pretty-printed form.
     pub(crate) takes_printed: bool,
 }
 
-/// Asks both sides.
+/// Runs the queries against both implementations.
 pub(crate) fn compare(
     spicedb: &mut SpiceDb,
     world: &World,
@@ -132,12 +132,12 @@ impl Comparison {
 }
 
 fn row_of(rows: &[Row], id: &str) -> Answer {
-    // One may be there twice, the second time for certain.
+    // An id may appear twice, the second time unconditionally.
     let rows = rows.iter().filter(|(known, _, _)| known == id);
     rows.fold(Answer::No, |known, (_, answer, _)| either(&known, answer))
 }
 
-/// What the wildcard among the rows says of an id.
+/// Returns the result that the wildcard row implies for an id.
 fn wildcard_of(rows: &[Row], id: &str) -> Answer {
     let Some((_, answer, exceptions)) = rows.iter().find(|(known, _, _)| known == "*") else { return Answer::No };
     match (exceptions.iter().find(|(known, _)| known == id).map(|(_, answer)| answer), answer) {
@@ -163,7 +163,7 @@ fn one_of(found: &Result<Vec<Answer>, String>, place: usize) -> Answer {
     }
 }
 
-/// The ids that worlds have, and those that were found besides.
+/// Returns the ids that fixtures use, plus any others that the lookup found.
 fn ids(found: &Lookup) -> Result<Vec<ObjectKey>> {
     let rows = match found {
         Lookup::Found(rows) => rows.as_slice(),

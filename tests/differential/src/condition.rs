@@ -1,4 +1,4 @@
-//! Expressions of caveats, as trees that can be cut.
+//! Caveat expressions, as trees that can be shrunk.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,7 +7,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
-/// A parameter, and JSON values that it may have.
+/// A parameter and its possible JSON values.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Parameter {
     pub(crate) name: &'static str,
@@ -34,7 +34,7 @@ const PARAMETERS: &[Parameter] = &[
     Parameter { name: "extra", kind: "any", values: &["true", "\"mon\"", "2.5", "[\"mon\"]"] },
 ];
 
-/// Conditions on parameters, of which each uses those that its text names.
+/// Atomic conditions. Each uses the parameters named in its text.
 const ATOMS: &[&str] = &[
     "flag",
     "!other",
@@ -59,10 +59,10 @@ const ATOMS: &[&str] = &[
     "extra == \"mon\"",
 ];
 
-/// Conditions that cannot be evaluated with some values.
+/// Conditions that fail to evaluate for some values.
 const FAILING: &[&str] = &["quota.mon > 1", "4 / level > 1", "days[0] == day"];
 
-/// How often one of them is taken.
+/// The probability of choosing a failing condition.
 const FAILING_SHARE: f64 = 0.03;
 
 #[derive(Clone, Debug)]
@@ -89,14 +89,14 @@ impl Condition {
         }
     }
 
-    /// The parameters that it uses, by name.
+    /// Returns the parameters that the condition uses.
     pub(crate) fn parameters(&self) -> Vec<Parameter> {
         let text = self.to_string();
         let words: Vec<&str> = text.split(|letter: char| !letter.is_alphanumeric() && letter != '"').collect();
         PARAMETERS.iter().filter(|parameter| words.contains(&parameter.name)).copied().collect()
     }
 
-    /// What may stand in its place and is smaller.
+    /// Returns smaller conditions that can replace this one.
     pub(crate) fn smaller(&self) -> Vec<Self> {
         let boxed = |made: &dyn Fn(Box<Self>) -> Self, part: &Self| {
             part.smaller().into_iter().map(|part| made(Box::new(part))).collect::<Vec<_>>()
@@ -138,7 +138,7 @@ pub(crate) fn context(dice: &mut StdRng, parameters: &[Parameter], share: f64) -
     fields
 }
 
-/// A context as JSON.
+/// Formats a context as JSON.
 pub(crate) fn json(fields: &BTreeMap<&str, &str>) -> String {
     let fields: Vec<String> = fields.iter().map(|(name, value)| format!("\"{name}\": {value}")).collect();
     format!("{{{}}}", fields.join(", "))
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_are_sound_and_name_their_parameters() {
+    fn conditions_compile_and_declare_their_parameters() {
         for atom in ATOMS.iter().chain(FAILING) {
             check(&Condition::Atom(atom));
         }

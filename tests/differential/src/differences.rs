@@ -1,4 +1,4 @@
-//! Where the two differ on purpose. `docs/spicedb.md` lists the same, with what follows from it.
+//! Intentional differences from SpiceDB. `docs/spicedb.md` lists them with their consequences.
 
 use portcullis_model::{Subject, Tuple};
 use portcullis_schema::{Definition, Expression, Problem, ProblemKind, Schema};
@@ -10,43 +10,43 @@ use crate::ours::Ours;
 use crate::questions::Question;
 use crate::world::{Source, World};
 
-/// A difference that is meant to be.
+/// An intentional difference.
 pub(crate) struct Difference {
     pub(crate) name: &'static str,
-    /// Why it is so.
+    /// How the implementations differ.
     pub(crate) reason: &'static str,
     is_it: fn(&World, &Comparison, &Compared) -> bool,
 }
 
-/// All of them. The first that explains a disagreement counts.
+/// All intentional differences. The first that explains a mismatch applies.
 pub(crate) const DIFFERENCES: &[Difference] = &[
     Difference {
-        name: "everyone may be asked about",
-        reason: "`user:*` as the subject of a check asks about whoever is not named",
+        name: "a wildcard can be checked",
+        reason: "`user:*` as the subject of a check stands for any user who is not named",
         is_it: |_, _, compared| {
             matches!(&compared.question, Question::Check { subject: Subject::Wildcard(_), .. })
                 && is_error(&compared.theirs, "wildcard")
         },
     },
     Difference {
-        name: "a batch says what its checks say",
-        reason: "there a check may be answered otherwise together with others than alone",
+        name: "batch checks match single checks",
+        reason: "in SpiceDB a check may have a different result in a batch than alone",
         is_it: |_, _, compared| {
             matches!(compared.question, Question::Check { .. })
                 && compared.their_check.as_ref().is_some_and(|check| says_the_same(&compared.ours, check))
         },
     },
     Difference {
-        name: "lookups say what checks say",
-        reason: "there a lookup may say something else than a check, most often under `self` and `.all`",
+        name: "lookups match checks",
+        reason: "in SpiceDB a lookup may disagree with a check, most often under `self` and `.all`",
         is_it: |_, _, compared| {
             !matches!(compared.question, Question::Check { .. })
                 && compared.their_check.as_ref().is_some_and(|check| says_the_same(&compared.ours, check))
         },
     },
     Difference {
-        name: "a wildcard stands for objects",
-        reason: "`user:*` holds no usersets such as `user:alice#friend`, and there it does",
+        name: "a wildcard matches only objects",
+        reason: "`user:*` does not include usersets such as `user:alice#friend`; in SpiceDB it does",
         is_it: |world, comparison, compared| {
             let Some(Question::Check { resource, permission, subject, context }) = compared.question.as_check() else {
                 return false;
@@ -60,13 +60,13 @@ pub(crate) const DIFFERENCES: &[Difference] = &[
         },
     },
     Difference {
-        name: "subjects with different relations are told apart",
-        reason: "where a relation allows `user with x` and `user#y`, there one is taken to carry what the other does",
+        name: "subjects with different relations are distinct",
+        reason: "if a relation allows `user with x` and `user#y`, SpiceDB applies the caveat of one to the other",
         is_it: |world, _, compared| is_answer(&compared.question) && confuses(world),
     },
     Difference {
-        name: "wildcards are always seen",
-        reason: "there one under an arrow or userset may be missed where two definitions have relations of one name",
+        name: "wildcards are always detected",
+        reason: "SpiceDB may miss one under an arrow or userset if two definitions have relations of the same name",
         is_it: |_, comparison, compared| {
             is_only_there(compared)
                 && has_problem(comparison, |problem| {
@@ -78,8 +78,8 @@ pub(crate) const DIFFERENCES: &[Difference] = &[
         },
     },
     Difference {
-        name: "loops in the data end",
-        reason: "what repeats is no; there it is an error once the depth is exceeded, or a lookup that does not end",
+        name: "cycles in the data terminate",
+        reason: "a repeated step is a denial; SpiceDB fails at its maximum depth, or its lookup does not terminate",
         is_it: |world, _, compared| {
             is_answer(&compared.question)
                 && ["max depth exceeded", "timed out"].iter().any(|text| is_error(&compared.theirs, text))
@@ -87,33 +87,33 @@ pub(crate) const DIFFERENCES: &[Difference] = &[
         },
     },
     Difference {
-        name: "line breaks mean nothing",
-        reason: "there they end a member",
+        name: "line breaks are not significant",
+        reason: "in SpiceDB they end a relation or permission",
         is_it: |_, comparison, compared| is_only_here(compared) && comparison.takes_printed,
     },
     Difference {
-        name: "arrows may follow each other",
-        reason: "there each needs a permission of its own",
+        name: "arrows can be chained",
+        reason: "in SpiceDB each needs its own permission",
         is_it: |_, comparison, compared| {
             is_only_here(compared) && comparison.ours.schema.as_ref().is_ok_and(has_long_arrows)
         },
     },
     Difference {
         name: "names may be short",
-        reason: "there they have at least three letters, and do not end in `_`",
+        reason: "in SpiceDB they have at least three characters and do not end in `_`",
         is_it: |_, _, compared| is_only_here(compared) && is_error(&compared.theirs, "does not match regex"),
     },
     Difference {
-        name: "no permission is computed from itself",
-        reason: "there it is an error when it is asked for",
+        name: "cyclic permissions are rejected",
+        reason: "in SpiceDB they fail when they are checked",
         is_it: |_, comparison, compared| {
             is_only_there(compared)
                 && has_problem(comparison, |problem| matches!(problem.kind, ProblemKind::CyclicPermission { .. }))
         },
     },
     Difference {
-        name: "something follows `and`",
-        reason: "there `with when and` may end so, and means `with when`",
+        name: "a trailing `and` is rejected",
+        reason: "SpiceDB reads `with when and` as `with when`",
         is_it: |_, comparison, compared| {
             let after_and =
                 |problem: &Problem| matches!(problem.kind, ProblemKind::Unexpected { expected: "`expiration`", .. });
@@ -121,8 +121,8 @@ pub(crate) const DIFFERENCES: &[Difference] = &[
         },
     },
     Difference {
-        name: "what fails every time in a caveat is refused",
-        reason: "there it is an error when it is evaluated",
+        name: "a caveat expression that always fails is rejected",
+        reason: "in SpiceDB it fails when it is evaluated",
         is_it: |_, comparison, compared| {
             is_only_there(compared)
                 && has_problem(
@@ -133,12 +133,12 @@ pub(crate) const DIFFERENCES: &[Difference] = &[
     },
     Difference {
         name: "all missing parameters are named",
-        reason: "there some of them may be named only once others are given",
+        reason: "SpiceDB may name some only after others are supplied",
         is_it: |_, _, compared| says_the_same(&compared.ours, &compared.theirs),
     },
     Difference {
-        name: "a condition that fails counts where it matters",
-        reason: "there it is an error wherever it is met",
+        name: "a failing caveat is an error only if it affects the result",
+        reason: "in SpiceDB it is an error whenever it is evaluated",
         is_it: |_, _, compared| {
             is_answer(&compared.question)
                 && (is_error(&compared.theirs, "evaluat") && is_error(&compared.theirs, "caveat"))
@@ -146,12 +146,12 @@ pub(crate) const DIFFERENCES: &[Difference] = &[
     },
 ];
 
-/// The difference that explains why two answers are not the same.
+/// Returns the intentional difference that explains a mismatch.
 pub(crate) fn explain(world: &World, comparison: &Comparison, compared: &Compared) -> Option<&'static Difference> {
     DIFFERENCES.iter().find(|one| (one.is_it)(world, comparison, compared))
 }
 
-/// Whether two answers are the same but for missing parameters that are not named there.
+/// Returns whether two results match, ignoring missing parameters that SpiceDB does not name.
 pub(crate) fn says_the_same(ours: &Answer, theirs: &Answer) -> bool {
     match (ours, theirs) {
         (Answer::Missing(ours), Answer::Missing(theirs)) => theirs.is_subset(ours),
@@ -179,8 +179,9 @@ fn has_problem(comparison: &Comparison, is_it: impl Fn(&Problem) -> bool) -> boo
     comparison.ours.schema.as_ref().is_err_and(|problems| problems.iter().any(is_it))
 }
 
-/// Worlds in which whatever is said of all objects of a userset's type is said of that userset, too: as it is said, and, since
-/// SpiceDB does not expect a userset to carry what a wildcard does, without an end, and only what has no caveat.
+/// Returns fixtures in which the wildcard relationships of a userset's type are copied to that userset. The copies are
+/// unchanged, without expiration, or also limited to those without a caveat, since SpiceDB does not expect a userset to
+/// have a wildcard's qualifiers.
 fn wildcards_name(world: &World, subject: &Subject) -> Vec<World> {
     let Subject::Userset { object, .. } = subject else { return Vec::new() };
     let everyone = Subject::Wildcard(object.object_type.clone());

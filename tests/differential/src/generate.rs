@@ -1,4 +1,4 @@
-//! Worlds at random. A seed makes the same one every time.
+//! Generates random fixtures, deterministically from a seed.
 
 mod damage;
 mod schema;
@@ -14,14 +14,14 @@ pub(crate) use tuples::IDS;
 use crate::questions::Questions;
 use crate::world::{Source, World};
 
-/// The share of worlds whose schema is damaged. Of those only the verdict on the schema is compared.
+/// The share of fixtures with a corrupted schema. For those, only acceptance of the schema is compared.
 const DAMAGED_SHARE: f64 = 0.15;
-/// The share of worlds in which relationships may lead back to where they came from.
+/// The share of fixtures whose relationships may form cycles.
 const LOOPING_SHARE: f64 = 0.02;
-/// How often another schema is made while those made so far are refused. Then one that is refused is taken.
+/// The maximum number of attempts to generate a valid schema. The last is used even if it is invalid.
 const ATTEMPTS: usize = 12;
 
-/// The world of a seed, and what is asked about it.
+/// Returns the fixture and the queries for a seed.
 pub(crate) fn case(seed: u64) -> (World, Questions) {
     let mut dice = StdRng::seed_from_u64(seed);
     let mut made = schema::random(&mut dice);
@@ -51,7 +51,7 @@ mod tests {
     const WORLDS: u64 = 300;
 
     #[test]
-    fn a_seed_makes_the_same_world() {
+    fn a_seed_generates_the_same_fixture() {
         for seed in 0..WORLDS {
             let made = || {
                 let (world, questions) = case(seed);
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn most_worlds_are_sound_and_dense() {
+    fn most_fixtures_are_valid_and_dense() {
         let (mut sound, mut tuples, mut refused) = (0, 0, 0);
         for seed in 0..WORLDS {
             let (world, _) = case(seed);
@@ -73,7 +73,7 @@ mod tests {
                 tuples += world.tuples.len() as u64;
             }
         }
-        assert!(sound * 4 > WORLDS * 3, "{sound} schemas of {WORLDS} are sound");
+        assert!(sound * 4 > WORLDS * 3, "{sound} schemas of {WORLDS} are valid");
         assert!(tuples > sound * 20, "{tuples} relationships in {sound} worlds");
         assert!(
             refused > 0 && refused * 10 < sound,

@@ -1,12 +1,12 @@
-//! Random worlds, asked of our evaluator and of a real SpiceDB.
+//! Differential testing of the evaluator against a real SpiceDB.
 //!
-//! What the schema language means is what SpiceDB makes of it, except where we differ on purpose. So a schema and
-//! relationships are made at random (`generate`), both sides are asked the same (`questions`), and whatever differs is
-//! either one of the differences that are meant to be (`differences`), or a disagreement: then the world is made as small
-//! as can be (`shrink`), and printed as a validation file.
+//! SpiceDB defines the semantics of the schema language, apart from intentional differences. A random schema and
+//! relationships are generated (`generate`), and both implementations run the same queries (`questions`). A mismatch is
+//! either intentional (`differences`) or a failure, in which case the fixture is minimized (`shrink`) and printed as a
+//! validation file.
 //!
-//! Our side is the evaluator in this process, over its plain maps; that nodes say what it says is for other tests to
-//! show. SpiceDB runs in another process, which `driver.py` describes. The same seed makes the same world.
+//! The evaluator runs in this process over plain maps; other tests show that nodes agree with it. SpiceDB runs in
+//! another process, described in `driver.py`. The same seed generates the same fixture.
 
 mod answer;
 mod compare;
@@ -34,23 +34,23 @@ use crate::differences::explain;
 use crate::report::Report;
 use crate::spicedb::SpiceDb;
 
-/// How many worlds lie between two lines that tell how far a run is.
+/// The number of fixtures between progress lines.
 const WORLDS_PER_LINE: u64 = 1_000;
 
-/// Compares our evaluator with a real SpiceDB, on worlds made at random.
+/// Compares the evaluator with a real SpiceDB on random fixtures.
 #[derive(Debug, Parser)]
 #[command(name = "differential")]
 struct Flags {
-    /// How many worlds.
+    /// The number of fixtures.
     #[arg(long, default_value_t = 1_000)]
     cases: u64,
-    /// The seed of the first; the next has the next seed.
+    /// The seed of the first fixture; later ones use consecutive seeds.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Go on after a disagreement.
+    /// Continue after a mismatch.
     #[arg(long)]
     keep_going: bool,
-    /// The Python that has the packages of `requirements.txt`.
+    /// A Python interpreter with the packages in `requirements.txt` installed.
     #[arg(long)]
     python: String,
 }
@@ -68,18 +68,18 @@ fn main() -> Result<ExitCode> {
         }
         let done = seed - flags.seed + 1;
         if done.is_multiple_of(WORLDS_PER_LINE) {
-            eprintln!("{done} worlds, {} with a disagreement", report.disagreed);
+            eprintln!("{done} fixtures, {} with a mismatch", report.disagreed);
         }
     }
     print!("{}", report.table());
     let missing = report.missing();
     for missing in &missing {
-        eprintln!("too little was covered to prove anything: {missing}");
+        eprintln!("insufficient coverage: {missing}");
     }
     Ok(if report.disagreed == 0 && missing.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Runs one world, and tells whether all answers agree or differ on purpose. The first disagreement is printed.
+/// Runs one fixture and returns whether all results match or differ intentionally. Prints the first mismatch.
 fn run(spicedb: &mut SpiceDb, report: &mut Report, seed: u64, now: Timestamp) -> Result<bool> {
     let (world, questions) = generate::case(seed);
     let comparison = compare(spicedb, &world, &questions, now)?;

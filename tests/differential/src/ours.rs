@@ -1,4 +1,4 @@
-//! What our evaluator says.
+//! Runs queries against the Portcullis evaluator.
 
 use portcullis_eval::memory::{Fact, Memory};
 use portcullis_eval::{
@@ -13,10 +13,10 @@ use crate::answer::Answer;
 use crate::questions::{ResourceLookup, SubjectLookup};
 use crate::world::World;
 
-/// A world, as far as it is one.
+/// A loaded fixture, or the reasons for rejecting it.
 pub(crate) struct Ours {
     pub(crate) schema: Result<Schema, Problems>,
-    /// Why relationships are refused, if they are.
+    /// Why the relationships were rejected, if they were.
     pub(crate) refused: Option<String>,
     memory: Memory,
     now: Timestamp,
@@ -60,12 +60,12 @@ impl Ours {
         }
     }
 
-    /// When it is asked.
+    /// Returns the evaluation time.
     pub(crate) fn now(&self) -> Timestamp {
         self.now
     }
 
-    /// What is found of these ids, or the error of the lookup.
+    /// Returns the result of a resource lookup for each of these ids, or its error.
     pub(crate) fn resources(
         &self,
         lookup: &ResourceLookup,
@@ -87,7 +87,7 @@ impl Ours {
         found().map(Iterator::collect).map_err(|error: Error| told(&error))
     }
 
-    /// What is found of these ids, or the error of the lookup.
+    /// Returns the result of a subject lookup for each of these ids, or its error.
     pub(crate) fn subjects(
         &self,
         lookup: &SubjectLookup,
@@ -109,7 +109,7 @@ impl Ours {
             } else {
                 Answer::No
             };
-            // Whoever is not listed is as anyone.
+            // An unlisted subject gets the wildcard's result.
             Ok(ids.iter().map(move |id| {
                 let place = candidates.ids.binary_search(id).ok();
                 place.map_or_else(|| others.clone(), |place| answer(&verdicts[place]))
@@ -127,7 +127,7 @@ fn answer(verdict: &Verdict) -> Answer {
     }
 }
 
-/// An error with its sources.
+/// Formats an error with its sources.
 fn told(error: &dyn std::error::Error) -> String {
     match error.source() {
         Some(source) => format!("{error}: {}", told(source)),

@@ -1,4 +1,4 @@
-//! What is asked about a world.
+//! The queries to run against a fixture.
 
 use std::fmt;
 
@@ -13,19 +13,19 @@ use crate::world::Schema;
 
 /// An id that no relationship names.
 pub(crate) const STRANGER: &str = "stranger";
-/// How many relations and permissions, of every object, and subjects other than users are asked about at most, each with
-/// each. SpiceDB takes the objects of a type together, so these cost little.
+/// The maximum numbers of relations and permissions, and of non-user subjects, that are checked against each other on
+/// every object. SpiceDB batches the objects of a type, so these are cheap.
 const MEMBERS: usize = 6;
 const OTHERS: usize = 3;
-/// How many lookups of each kind there are.
+/// The number of lookups of each kind.
 const LOOKUPS: usize = 2;
-/// The share of worlds that are asked about everyone. SpiceDB refuses that, which costs a call each.
+/// The share of fixtures that check a wildcard subject. SpiceDB rejects such checks, and each costs a call.
 const EVERYONE_SHARE: f64 = 0.02;
 
-/// Checks are of every resource, permission and subject in every context; lookups are some.
+/// Checks cover every combination of resource, permission, subject and context. Lookups are sampled.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Questions {
-    /// What is known for conditions. The first is nothing.
+    /// The caveat contexts. The first is empty.
     pub(crate) contexts: Vec<Context>,
     pub(crate) resources: Vec<(Object, PermissionName)>,
     pub(crate) subjects: Vec<Subject>,
@@ -33,39 +33,39 @@ pub(crate) struct Questions {
     pub(crate) subject_lookups: Vec<SubjectLookup>,
 }
 
-/// On which resources?
+/// A resource lookup.
 #[derive(Clone, Debug)]
 pub(crate) struct ResourceLookup {
     pub(crate) object_type: TypeName,
     pub(crate) permission: PermissionName,
     pub(crate) subject: Subject,
-    /// The place of its context.
+    /// The index of the lookup's context.
     pub(crate) context: usize,
 }
 
-/// Which subjects?
+/// A subject lookup.
 #[derive(Clone, Debug)]
 pub(crate) struct SubjectLookup {
     pub(crate) resource: Object,
     pub(crate) permission: PermissionName,
     pub(crate) subject_type: TypeName,
     pub(crate) subject_relation: Option<RelationName>,
-    /// The place of its context.
+    /// The index of the lookup's context.
     pub(crate) context: usize,
 }
 
-/// One question, as far as it has an answer of its own.
+/// A query with a single result.
 #[derive(Clone, Debug)]
 pub(crate) enum Question {
-    /// Is the schema sound?
+    /// Whether the schema is valid.
     Schema,
-    /// Are the relationships of the schema?
+    /// Whether the schema allows the relationships.
     Relationships,
-    /// May the subject?
+    /// Whether the subject has the permission.
     Check { resource: Object, permission: PermissionName, subject: Subject, context: Context },
-    /// Is the object found?
+    /// Whether the lookup finds the resource.
     Resource { lookup: ResourceLookup, context: Context, id: ObjectKey },
-    /// Is the subject found?
+    /// Whether the lookup finds the subject.
     Subject { lookup: SubjectLookup, context: Context, id: ObjectKey },
 }
 
@@ -128,7 +128,7 @@ impl Questions {
         }
     }
 
-    /// What has to be asked to answer this as it was answered: a check, with its siblings on the other objects.
+    /// Returns the queries needed to reproduce a result. A check is batched with the same check on the other objects.
     pub(crate) fn only(question: &Question) -> Self {
         let mut only = Self::alone(question);
         if let Question::Check { resource, permission, .. } = question {
@@ -138,7 +138,7 @@ impl Questions {
         only
     }
 
-    /// Nothing but this.
+    /// Returns only this query.
     pub(crate) fn alone(question: &Question) -> Self {
         let mut only = Self { contexts: vec![Context::default()], ..Self::default() };
         match question.clone() {
@@ -177,7 +177,7 @@ fn parsed<T: std::str::FromStr<Err: fmt::Debug>>(text: &str) -> T {
 }
 
 impl SubjectLookup {
-    /// The subject of an id.
+    /// Returns the subject with this id.
     pub(crate) fn subject(&self, id: &ObjectKey) -> Subject {
         let object = Object { object_type: self.subject_type.clone(), key: id.clone() };
         match self.subject_relation.clone() {
@@ -188,7 +188,7 @@ impl SubjectLookup {
 }
 
 impl Question {
-    /// The check that has the same answer.
+    /// Returns the equivalent check.
     pub(crate) fn as_check(&self) -> Option<Self> {
         let (resource, permission, subject, context) = match self.clone() {
             Self::Schema | Self::Relationships => return None,
@@ -205,7 +205,7 @@ impl Question {
         Some(Self::Check { resource, permission, subject, context })
     }
 
-    /// It in the form of assertions.
+    /// Formats the query as an assertion for a validation file.
     pub(crate) fn as_assertion(&self) -> Option<String> {
         match self {
             Self::Schema | Self::Relationships => None,
@@ -217,7 +217,7 @@ impl Question {
         }
     }
 
-    /// What kind of question it is.
+    /// Returns the kind of query.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Schema => "schema",

@@ -1,4 +1,4 @@
-//! What a run has covered, and what it found.
+//! The coverage and findings of a run.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,21 +9,21 @@ use crate::differences::{DIFFERENCES, Difference};
 use crate::questions::Question;
 use crate::world::{Source, World};
 
-/// Below this many worlds a run is for a look only, and may be thin.
+/// Runs with fewer fixtures are exempt from the coverage requirements.
 const MEANINGFUL_WORLDS: u64 = 200;
-/// The least shares of answers, in percent, that both sides have to agree on, so that a run means something.
+/// The minimum percentage of matching checks with each result for a run to be meaningful.
 const LEAST_PERCENT: [(&str, u64); 3] = [("yes", 10), ("no", 10), ("conditional", 1)];
 
-/// Counts of a run.
+/// The counters of a run.
 #[derive(Default)]
 pub(crate) struct Report {
     worlds: u64,
     damaged: u64,
-    /// Of answers that agree, by kind of question and by answer.
+    /// Matching results, by kind of query and result.
     agreed: BTreeMap<(&'static str, &'static str), u64>,
-    /// Of answers that differ on purpose, by name, with the number of worlds.
+    /// Intentional differences by name: the numbers of results and of fixtures.
     differed: BTreeMap<&'static str, (u64, u64)>,
-    /// Of worlds with a disagreement that nothing explains.
+    /// The number of fixtures with an unexplained mismatch.
     pub(crate) disagreed: u64,
 }
 
@@ -45,14 +45,14 @@ impl Report {
         *self.agreed.entry((compared.question.kind(), answer)).or_default() += 1;
     }
 
-    /// Counts answers of one world that differ for this reason.
+    /// Records the results of one fixture that this difference explains.
     pub(crate) fn count_differed(&mut self, difference: &Difference, answers: u64) {
         let (all, worlds) = self.differed.entry(difference.name).or_default();
         *all += answers;
         *worlds += 1;
     }
 
-    /// What is too little to prove anything.
+    /// Returns the coverage requirements that were not met.
     pub(crate) fn missing(&self) -> Vec<String> {
         let of_checks = |answer: &'static str| self.agreed.get(&("check", answer)).copied().unwrap_or_default();
         let all: u64 = LEAST_PERCENT.iter().map(|(answer, _)| of_checks(answer)).sum();
@@ -61,19 +61,19 @@ impl Report {
         if self.worlds < MEANINGFUL_WORLDS { Vec::new() } else { thin.collect() }
     }
 
-    /// All counts, as a table in Markdown.
+    /// Formats all counters as Markdown tables.
     pub(crate) fn table(&self) -> String {
         let mut table = String::new();
         let mut line = |text: String| writeln!(table, "{text}").expect("INVARIANT: a String grows");
         line(format!(
-            "{} worlds, of which {} with a damaged schema; {} with a disagreement",
+            "{} fixtures, {} with a corrupted schema, {} with a mismatch",
             self.worlds, self.damaged, self.disagreed
         ));
-        line("\n| both sides say the same | answer | count |\n|---|---|---:|".to_owned());
+        line("\n| matching query | result | count |\n|---|---|---:|".to_owned());
         for ((kind, answer), count) in &self.agreed {
             line(format!("| {kind} | {answer} | {count} |"));
         }
-        line("\n| they differ on purpose | worlds | answers |\n|---|---:|---:|".to_owned());
+        line("\n| intentional difference | fixtures | results |\n|---|---:|---:|".to_owned());
         for Difference { name, reason, .. } in DIFFERENCES {
             let (answers, worlds) = self.differed.get(name).copied().unwrap_or_default();
             line(format!("| {name}: {reason} | {worlds} | {answers} |"));

@@ -1,4 +1,4 @@
-//! The smallest world in which two answers still differ.
+//! Minimizes a fixture that produces a mismatch.
 
 use anyhow::Result;
 use portcullis_model::{Qualifier, Timestamp};
@@ -10,10 +10,10 @@ use crate::questions::{Question, Questions};
 use crate::spicedb::SpiceDb;
 use crate::world::{Expression, Permission, Schema, Source, Which, World};
 
-/// How many smaller worlds are tried at most.
+/// The maximum number of smaller fixtures to try.
 const TRIES_MAX: usize = 3_000;
 
-/// Makes a world smaller for as long as the answers to the question differ without an explanation.
+/// Shrinks a fixture while the query still has an unexplained mismatch.
 pub(crate) fn shrink(
     spicedb: &mut SpiceDb,
     world: &World,
@@ -51,14 +51,14 @@ fn still_differs(
             && std::mem::discriminant(&one.ours) == std::mem::discriminant(&compared.ours)
             && std::mem::discriminant(&one.theirs) == std::mem::discriminant(&compared.theirs)
             && !one.ours.agrees(&one.theirs)
-            // What is asked about is still there.
+            // The queried type and permission must still exist.
             && !matches!(&one.theirs, Answer::Error(message) if message.contains(" not found"))
     };
     let still = comparison.compared.iter().find(same);
     Ok(still.filter(|one| explain(world, &comparison, one).is_none()).cloned())
 }
 
-/// Worlds that are one step smaller, large steps first.
+/// Returns fixtures that are one step smaller, largest steps first.
 fn smaller(world: &World, question: &Question) -> Vec<World> {
     let mut found = Vec::new();
     let mut with_tuples = |tuples| found.push(World { source: world.source.clone(), tuples });
@@ -161,7 +161,7 @@ fn smaller_schemas(schema: &Schema) -> Vec<Schema> {
     found
 }
 
-/// Removes a relation or permission, and what mentions it as a userset.
+/// Removes a relation or permission and the references to it.
 fn remove_member(schema: &mut Schema, place: usize, name: &str, remove: impl Fn(&mut crate::world::Definition)) {
     remove(&mut schema.definitions[place]);
     let object_type = schema.definitions[place].name.clone();
@@ -175,7 +175,7 @@ fn remove_member(schema: &mut Schema, place: usize, name: &str, remove: impl Fn(
     }
 }
 
-/// Has an expression say `nil` where it names this.
+/// Replaces references to `name` with `nil`.
 fn forget(expression: &mut Expression, name: &str) {
     match expression {
         Expression::Nil | Expression::Itself => {}

@@ -1,4 +1,4 @@
-//! What SpiceDB says, through `driver.py`.
+//! Runs queries against SpiceDB through `driver.py`.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -14,37 +14,37 @@ use crate::world::{Source, World};
 
 const DRIVER: &str = include_str!("../driver.py");
 
-/// The driver, running. It ends when it is dropped.
+/// The running driver process. It exits when this is dropped.
 pub(crate) struct SpiceDb {
     process: Child,
-    /// There until it ends.
+    /// `None` only during drop.
     questions: Option<ChildStdin>,
     answers: BufReader<ChildStdout>,
 }
 
-/// What is said of a world. What is refused leaves nothing else to say.
+/// SpiceDB's results for a fixture. After a rejection, the remaining fields are empty.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Answers {
-    /// Why the schema is refused.
+    /// Why the schema was rejected.
     pub(crate) schema: Option<String>,
-    /// Why the relationships are refused.
+    /// Why the relationships were rejected.
     pub(crate) relationships: Option<String>,
-    /// By context, within that by subject, within that by resource.
+    /// Ordered by context, then subject, then resource.
     pub(crate) checks: Vec<Answer>,
     pub(crate) resource_lookups: Vec<Lookup>,
     pub(crate) subject_lookups: Vec<Lookup>,
 }
 
-/// What came of a lookup.
+/// The result of a lookup.
 #[derive(Debug, Deserialize)]
 pub(crate) enum Lookup {
-    /// What was found; one id may be there twice.
+    /// The rows found. An id may appear twice.
     Found(Vec<Row>),
     Error(String),
 }
 
-/// An id, what is said of it, and of a wildcard its exceptions.
+/// An id, its result and, for a wildcard, its exclusions.
 pub(crate) type Row = (String, Answer, Vec<(String, Answer)>);
 
 impl SpiceDb {
@@ -61,7 +61,7 @@ impl SpiceDb {
         self.ask_about(&world.text_for_spicedb(), world, questions)
     }
 
-    /// Asks about a world with another text of its schema.
+    /// Runs the queries with `text` in place of the fixture's schema.
     pub(crate) fn ask_about(&mut self, text: &str, world: &World, questions: &Questions) -> Result<Answers> {
         let resources = questions.resources.iter();
         let resources: Vec<Value> =
@@ -100,7 +100,7 @@ impl SpiceDb {
 impl Drop for SpiceDb {
     fn drop(&mut self) {
         drop(self.questions.take());
-        // One that has ended already is what is wanted.
+        // It does not matter if the driver has already exited.
         drop(self.process.wait());
     }
 }

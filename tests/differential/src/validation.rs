@@ -1,4 +1,4 @@
-//! A world with a disagreement as a validation file.
+//! Formats a fixture with a mismatch as a validation file.
 
 use std::fmt::Write as _;
 
@@ -6,7 +6,7 @@ use crate::answer::Answer;
 use crate::compare::Compared;
 use crate::world::World;
 
-/// The file. It asserts what we say; both answers stand in comments.
+/// Returns a file that asserts the result of Portcullis and shows both results in comments.
 pub(crate) fn file(seed: u64, world: &World, compared: &Compared) -> String {
     let mut file = String::new();
     let mut line = |text: &str| writeln!(file, "{text}").expect("INVARIANT: a String grows");

@@ -1,4 +1,4 @@
-//! A world: a schema, as a tree that can be cut, and relationships.
+//! A test fixture: relationships, and a schema as a tree that can be shrunk.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,19 +8,19 @@ use portcullis_schema::{compile, print};
 
 use crate::condition::Condition;
 
-/// A schema and relationships. All texts are made from these.
+/// A schema and relationships, from which all input text is generated.
 #[derive(Clone, Debug)]
 pub(crate) struct World {
     pub(crate) source: Source,
     pub(crate) tuples: Vec<Tuple>,
 }
 
-/// Where the text of a schema comes from.
+/// The source of a schema's text.
 #[derive(Clone, Debug)]
 pub(crate) enum Source {
-    /// It is meant to be sound.
+    /// A schema that is intended to be valid.
     Sound(Schema),
-    /// Words that were changed at random, with what stands between them.
+    /// Randomly corrupted tokens, including whitespace.
     Damaged(Vec<String>),
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct Schema {
     pub(crate) uses: BTreeSet<&'static str>,
     pub(crate) caveats: Vec<Caveat>,
     pub(crate) definitions: Vec<Definition>,
-    /// Whether SpiceDB is given the text that our printer makes of it.
+    /// Whether SpiceDB receives the output of the Portcullis schema printer.
     pub(crate) is_reprinted: bool,
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct Relation {
     pub(crate) subjects: Vec<Allowed>,
 }
 
-/// Who may be a subject.
+/// An allowed subject type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Allowed {
     pub(crate) object_type: String,
@@ -61,7 +61,7 @@ pub(crate) struct Allowed {
     pub(crate) expires: bool,
 }
 
-/// Which subjects of a type.
+/// The form of a subject: object, userset or wildcard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Which {
     One,
@@ -72,12 +72,12 @@ pub(crate) enum Which {
 #[derive(Clone, Debug)]
 pub(crate) struct Permission {
     pub(crate) name: String,
-    /// The types that it declares; none is no declaration.
+    /// The type annotation; empty if there is none.
     pub(crate) types: Vec<String>,
     pub(crate) expression: Expression,
 }
 
-/// An expression as it is written: what a row of operators means is for its readers to say.
+/// An expression as written. Operator precedence is left to the parsers under test.
 #[derive(Clone, Debug)]
 pub(crate) enum Expression {
     Nil,
@@ -88,7 +88,7 @@ pub(crate) enum Expression {
     Group(Box<Expression>),
 }
 
-/// How an arrow is written.
+/// The syntax of an arrow.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Mode {
     Arrow,
@@ -97,7 +97,7 @@ pub(crate) enum Mode {
 }
 
 impl World {
-    /// The text that is compiled here.
+    /// Returns the schema text for Portcullis.
     pub(crate) fn text(&self) -> String {
         match &self.source {
             Source::Sound(schema) => schema.to_string(),
@@ -105,7 +105,7 @@ impl World {
         }
     }
 
-    /// The text that SpiceDB is given.
+    /// Returns the schema text for SpiceDB.
     pub(crate) fn text_for_spicedb(&self) -> String {
         let text = self.text();
         match &self.source {
@@ -114,7 +114,7 @@ impl World {
         }
     }
 
-    /// Whether relationships lead from an object back to it.
+    /// Returns whether the relationships contain a cycle.
     pub(crate) fn has_loop(&self) -> bool {
         let edges = self.tuples.iter().filter_map(|tuple| {
             Some((tuple.relationship.resource.to_string(), object_of(&tuple.relationship.subject)?.to_string()))
@@ -132,7 +132,7 @@ impl World {
     }
 }
 
-/// The object that a subject is, or is a userset of.
+/// Returns the object of a subject or userset.
 pub(crate) fn object_of(subject: &portcullis_model::Subject) -> Option<&portcullis_model::Object> {
     match subject {
         portcullis_model::Subject::Object(object) | portcullis_model::Subject::Userset { object, .. } => Some(object),

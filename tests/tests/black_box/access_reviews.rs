@@ -1,4 +1,5 @@
-//! An access review ends when it is due, whichever node leads then, and what nobody decided on is revoked everywhere.
+//! An access review completes at its deadline, even after a leader change, and undecided grants are revoked on every
+//! node.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use v1::create_access_review_request::Until;
 use crate::asking::{VIEWER, assert_allowed, assert_denied, make_viewer, may_view, views};
 use crate::callers::{key_of, right};
 
-/// A review of all grants, by `user:lea`.
+/// A review of all grants, with `user:lea` as the reviewer.
 fn review(id: &str, lasts: Duration) -> anyhow::Result<v1::CreateAccessReviewRequest> {
     Ok(v1::CreateAccessReviewRequest {
         id: id.to_owned(),
@@ -76,7 +77,7 @@ async fn a_review_ends_when_it_is_due_although_the_leader_dies() -> anyhow::Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reviewers_need_the_right_and_to_be_asked() -> anyhow::Result<()> {
+async fn a_reviewer_needs_the_permission_and_an_assignment() -> anyhow::Result<()> {
     let cluster = Cluster::start_authenticated(1, &[]).await?;
     let root = cluster.client(1);
     make_viewer(root).await?;
@@ -95,7 +96,7 @@ async fn reviewers_need_the_right_and_to_be_asked() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_large_review_is_shown_in_pages_and_ends_at_once() -> anyhow::Result<()> {
+async fn a_large_review_is_paginated_and_completes_in_one_call() -> anyhow::Result<()> {
     const GRANTS: usize = 1_200;
     let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(1).await?;

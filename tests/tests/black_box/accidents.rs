@@ -1,4 +1,4 @@
-//! Accidents on the machine of a node: a broken log pipe, a panic, lost or unreadable files.
+//! Failures on a node's machine: a broken log pipe, a panic, lost or unreadable files.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
@@ -9,7 +9,7 @@ use portcullis_tests::{Cluster, wait};
 use crate::asking::{assert_allowed, make_viewer, may_view, views};
 use crate::shell::run_in;
 
-/// The exit status of a node that cannot go on.
+/// The exit status after a fatal error.
 const FAILED: i32 = 2;
 const NOBODY: u32 = 65_534;
 
@@ -47,7 +47,7 @@ async fn a_panic_in_a_core_task_ends_the_process() -> anyhow::Result<()> {
         command.env("PORTCULLIS_FAILPOINTS", tripwires.path());
     })?;
     assert_eq!(cluster.until_ended(1).await?.code(), Some(FAILED));
-    // A binary without fault hooks cannot be made to panic, and refuses the tripwire.
+    // A binary without fault hooks cannot be made to panic, and rejects the failpoint.
     let has_hooks = run_in(&[], &["version"]).await?.done().contains("planted faults");
     let expected: &[&str] =
         if has_hooks { &["asks for a panic", "one of its tasks panicked"] } else { &["it has no points"] };
@@ -136,7 +136,7 @@ async fn a_node_reports_the_files_that_it_cannot_read() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_locked_data_folder_is_not_called_damaged() -> anyhow::Result<()> {
+async fn a_locked_data_folder_is_not_reported_as_corrupt() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let data_dir = cluster.node(1).data_dir.display().to_string();
     let listeners = ["--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0"];

@@ -1,4 +1,5 @@
-//! When writes are answered: once they are visible everywhere, or, where they only add, once they cannot be lost.
+//! Writes are acknowledged once visible on every node. Additive writes can instead be acknowledged once durable on a
+//! quorum.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use v1::relationship_update::Operation::{Delete, Touch};
 use crate::asking::{assert_allowed, make_viewer, may_view, views};
 use crate::lease_config::lengthen_leases;
 
-/// Shorter than what is left of a lease when its holder is gone.
+/// Shorter than the remaining lease of a paused holder.
 const SHORT: Duration = Duration::from_secs(5);
 
 fn by_quorum() -> v1::WriteOptions {
@@ -23,7 +24,7 @@ fn update(operation: v1::relationship_update::Operation, relationship: &str) -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_that_only_adds_need_not_wait_for_holders() -> anyhow::Result<()> {
+async fn an_additive_write_need_not_wait_for_lease_holders() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
@@ -33,7 +34,7 @@ async fn a_write_that_only_adds_need_not_wait_for_holders() -> anyhow::Result<()
 
     lengthen_leases(&cluster).await?;
     let (leader, followers) = (cluster.leader().await?, cluster.followers().await?);
-    // Through the leader and through another node, while a holder keeps everything from becoming visible.
+    // Write through the leader and through a follower, while a paused holder keeps writes from becoming visible.
     let (frozen, gateway) = (followers[0], followers[1]);
     cluster.pause(frozen)?;
     for node in [leader, gateway] {
@@ -45,7 +46,7 @@ async fn a_write_that_only_adds_need_not_wait_for_holders() -> anyhow::Result<()
         assert_eq!((position.acked(), position.visible_after), (v1::Ack::Quorum, None));
         assert_eq!(created.grant.map(|grant| grant.id).as_deref(), Some(document.as_str()));
 
-        // The next one is decided by what came before it, shown or not.
+        // The outcome of a write depends on earlier writes, even those not yet visible.
         let again = client.create_grant(v1::CreateGrantRequest { role: "viewer".to_owned(), ..grant }).await;
         assert_eq!(again.expect_err("it exists").kind(), Kind::AlreadyExists);
         let nobody = v1::CreateGrantRequest {
@@ -55,7 +56,7 @@ async fn a_write_that_only_adds_need_not_wait_for_holders() -> anyhow::Result<()
         let missing = client.create_grant(nobody).await.expect_err("there is no such role");
         assert_eq!(missing.kind(), Kind::NotFound, "{missing}");
 
-        // Nothing shows it yet.
+        // The grant is not visible yet.
         let consistency = Some(v1::Consistency { mode: Some(v1::consistency::Mode::FailClosed(true)) });
         let closed = client.check(v1::CheckRequest { consistency, ..views("alice", &document) }).await?;
         assert_eq!(closed.decision(), Deny);
@@ -76,7 +77,7 @@ async fn a_write_that_only_adds_need_not_wait_for_holders() -> anyhow::Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_that_may_take_away_waits_for_holders_whatever_is_asked() -> anyhow::Result<()> {
+async fn a_write_that_may_remove_access_rejects_quorum_ack() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(1);
     make_viewer(client).await?;
@@ -93,7 +94,7 @@ async fn a_write_that_may_take_away_waits_for_holders_whatever_is_asked() -> any
         client.delete_tenant(tenant).await.map(|_| ()),
         client.update_role(role).await.map(|_| ()),
     ] {
-        let error = refused.expect_err("it may take away");
+        let error = refused.expect_err("the write may remove access");
         assert_eq!(error.kind(), Kind::Invalid, "{error}");
         assert!(error.to_string().contains("is for writes that only add"), "{error}");
     }

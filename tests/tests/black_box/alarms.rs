@@ -1,4 +1,4 @@
-//! What a node says about itself, and what it refuses when its disk is nearly full.
+//! A node's alarms and health endpoints, and the writes that it refuses when its disk is nearly full.
 
 use portcullis_client::v1;
 use portcullis_tests::cluster::PATIENCE;
@@ -7,12 +7,12 @@ use portcullis_tests::{Cluster, requests, wait};
 use crate::asking::{assert_denied, make_viewer, may_view, views};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_nearly_full_disk_refuses_grants_and_takes_revocations() -> anyhow::Result<()> {
+async fn a_nearly_full_disk_refuses_grants_and_accepts_revocations() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(1).await?;
     make_viewer(cluster.client(1)).await?;
     cluster.client(1).create_grant(may_view("alice", "plan")).await?;
 
-    // No disk has so much to spare, and no state fits into nothing.
+    // No disk meets this reserve, and no state fits this budget.
     cluster.kill(1)?;
     cluster.set_flags(1, &["--disk-reserve-mib", "1000000000000", "--memory-budget-mib", "0"]);
     cluster.restart(1).await?;
@@ -42,16 +42,16 @@ async fn a_nearly_full_disk_refuses_grants_and_takes_revocations() -> anyhow::Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_clock_that_nothing_keeps_right_is_an_alarm_and_may_be_required_to_be() -> anyhow::Result<()> {
-    // No clock is right to the millisecond, whatever keeps it, and some machines do not say.
+async fn an_unsynchronized_clock_fails_readiness_if_sync_is_required() -> anyhow::Result<()> {
+    // No clock is accurate to the millisecond, and some machines do not report their error.
     let require = ["--clock-sync", "require", "--max-clock-error-ms", "0"];
     let cluster = Cluster::start_with(1, &require).await?;
-    wait::until_true("the clock to be doubted", PATIENCE, async || {
+    wait::until_true("the clock alarm to be raised", PATIENCE, async || {
         let (status, body) = cluster.node(1).http("/readyz").await?;
         Ok(status == 503 && body.starts_with("CLOCK_"))
     })
     .await?;
-    // It answers all the same.
+    // The node still serves requests.
     make_viewer(cluster.client(1)).await?;
     assert_denied(&cluster, &views("alice", "plan")).await;
     cluster.finish()
@@ -76,7 +76,7 @@ async fn a_node_is_alive_before_it_is_ready() -> anyhow::Result<()> {
     ] {
         assert!(metrics.contains(line), "{line} in {metrics}");
     }
-    // One of two is no majority.
+    // One node of two is not a majority.
     cluster.kill(1)?;
     assert_eq!(cluster.node(2).http("/livez").await?, (200, "ok\n".to_owned()));
     wait::until_true("the lease to run out", PATIENCE, async || Ok(cluster.node(2).http("/readyz").await?.0 == 503))

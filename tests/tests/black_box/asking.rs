@@ -1,34 +1,34 @@
-//! Questions that several tests ask, and what they expect.
+//! Check requests and assertions shared by several tests.
 
 use portcullis_client::{Client, v1};
 use portcullis_tests::{Cluster, requests};
 use v1::Decision::{Allow, Deny};
 
-/// A role that lets see documents.
+/// A role that allows viewing documents.
 pub(crate) const VIEWER: &str = "viewer";
 
-/// Makes the role [`VIEWER`].
+/// Creates the role [`VIEWER`].
 pub(crate) async fn make_viewer(client: &Client) -> anyhow::Result<()> {
     client.create_role(requests::role(VIEWER, ["document#view"])).await?;
     Ok(())
 }
 
-/// Grants a user the sight of a document, under the document's name.
+/// Builds a request that grants a user `view` on a document. The grant id is the document's name.
 pub(crate) fn may_view(user: &str, document: &str) -> v1::CreateGrantRequest {
     requests::grant(document, &format!("user:{user}"), VIEWER, &format!("document:{document}"))
 }
 
-/// May the user see the document?
+/// Builds a check of whether the user can view the document.
 pub(crate) fn views(user: &str, document: &str) -> v1::CheckRequest {
     requests::question(&format!("user:{user}"), "view", &format!("document:{document}"))
 }
 
-/// Asks all nodes at once; each has to say yes.
+/// Checks on all nodes concurrently and asserts that each allows.
 pub(crate) async fn assert_allowed(cluster: &Cluster, question: &v1::CheckRequest) {
     assert_all(cluster, question, Allow).await;
 }
 
-/// Asks all nodes at once; each has to say no.
+/// Checks on all nodes concurrently and asserts that each denies.
 pub(crate) async fn assert_denied(cluster: &Cluster, question: &v1::CheckRequest) {
     assert_all(cluster, question, Deny).await;
 }
@@ -39,7 +39,7 @@ async fn assert_all(cluster: &Cluster, question: &v1::CheckRequest, expected: v1
     }
 }
 
-/// The ids of all grants that match, as one node lists them.
+/// Returns the ids of all matching grants, as listed by one node.
 pub(crate) async fn grant_ids(client: &Client, filter: v1::GrantFilter) -> anyhow::Result<Vec<String>> {
     let mut request = v1::ListGrantsRequest { filter: Some(filter), ..v1::ListGrantsRequest::default() };
     let mut ids = Vec::new();

@@ -1,4 +1,4 @@
-//! `authzed.api.v1`, called by a client that is not ours.
+//! Tests `authzed.api.v1` with a third-party client.
 
 use anyhow::Context as _;
 use futures::{TryStreamExt, stream};
@@ -97,14 +97,14 @@ fn texts<'a>(read: impl IntoIterator<Item = &'a v1::ReadRelationshipsResponse>) 
     read.into_iter().map(text).collect()
 }
 
-/// The code of an error, and its reason without what all have in common.
+/// Returns an error's code, and its reason without the common prefix.
 pub(crate) fn told(status: &Status) -> (Code, String) {
     let reason = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
     (status.code(), reason.trim_start_matches("ERROR_REASON_").to_owned())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_is_seen_at_every_node_and_told_to_those_who_watch() -> anyhow::Result<()> {
+async fn a_write_is_visible_on_every_node_and_reaches_watchers() -> anyhow::Result<()> {
     let cluster = Cluster::start(3).await?;
     let mut first = services(&cluster, 1).await?;
     first.write_schema(SCHEMA).await?;
@@ -143,7 +143,7 @@ async fn a_write_is_seen_at_every_node_and_told_to_those_who_watch() -> anyhow::
     assert_eq!(event.updates, [update(Touch, "document:plan#viewer@group:eng#member")]);
     assert_eq!((event.changes_through, event.optional_transaction_metadata), (written_at, Some(metadata)));
 
-    // Once a write has taken it away, no node says yes.
+    // Once the deletion has returned, no node allows.
     first.write(&[(Delete, "group:eng#member@user:alice")]).await?;
     for node in 1..=3 {
         let answer = services(&cluster, node).await?.check(question("user:alice", "view", "document:plan")).await?;
@@ -158,7 +158,7 @@ async fn a_write_is_seen_at_every_node_and_told_to_those_who_watch() -> anyhow::
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn relationships_are_read_exported_and_deleted_by_parts() -> anyhow::Result<()> {
+async fn relationships_are_read_exported_and_deleted_in_pages() -> anyhow::Result<()> {
     let cluster = Cluster::start(3).await?;
     let mut first = services(&cluster, 1).await?;
     let mut second = services(&cluster, 2).await?;
@@ -180,7 +180,7 @@ async fn relationships_are_read_exported_and_deleted_by_parts() -> anyhow::Resul
     let exported: Vec<_> = exported.into_inner().try_collect().await?;
     assert_eq!(exported.iter().map(|message| message.relationships.len()).sum::<usize>(), 2_500);
 
-    // Page by page, from what was there when the first was read.
+    // All pages are read at the revision of the first.
     let of_u3 = v1::SubjectFilter {
         subject_type: "user".to_owned(),
         optional_subject_id: "u3".to_owned(),
@@ -217,7 +217,7 @@ async fn relationships_are_read_exported_and_deleted_by_parts() -> anyhow::Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_wrong_is_told_as_clients_of_spicedb_know_it() -> anyhow::Result<()> {
+async fn errors_have_the_codes_and_reasons_of_spicedb() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let mut services = services(&cluster, 1).await?;
     assert_eq!(services.schemas.read_schema(v1::ReadSchemaRequest {}).await.unwrap_err().code(), Code::NotFound);
@@ -342,7 +342,7 @@ async fn schemas_are_reflected_and_permissions_expanded() -> anyhow::Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_does_not_know_the_key_is_turned_away() -> anyhow::Result<()> {
+async fn a_caller_without_the_preshared_key_is_rejected() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(1, &["--authzed-key", "sesame"]).await?;
     let mut services = services(&cluster, 1).await?;
     for (given, expected) in [

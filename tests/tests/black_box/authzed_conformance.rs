@@ -1,5 +1,5 @@
-//! What validation files say, asked through `authzed.api.v1` by a client that is not ours: of every node, what the files assert
-//! and whatever else can be asked; and lookups find what checks allow, all at once and two at a time.
+//! Runs validation files through `authzed.api.v1` with a third-party client. Every node runs the files' assertions, and
+//! one runs all other possible checks. Lookups must match checks, both unpaginated and in pages of two.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
@@ -20,18 +20,18 @@ use tonic::transport::Channel;
 
 use crate::conformance::{Answer, FOLDER, File, Question, World, files, ours, question};
 
-/// How many checks a call makes.
+/// The number of checks per call.
 const BATCH: usize = 1_000;
-/// How many differences of one file are shown.
+/// The maximum number of differences shown per file.
 const SHOWN_MAX: usize = 10;
 
-/// A tenant, as the nodes show it.
+/// A tenant, and a client of each node.
 struct Asked {
     tenant: String,
     nodes: Vec<PermissionsServiceClient<Channel>>,
 }
 
-/// What lookups are about: a resource and a permission, or a kind of subjects.
+/// A subject type with an optional relation.
 type Kind = (TypeName, Option<RelationName>);
 
 impl Asked {
@@ -61,7 +61,7 @@ impl Asked {
         Ok(())
     }
 
-    /// What one node says to one question.
+    /// Runs one check on one node.
     async fn one(&self, node: usize, question: &Question) -> anyhow::Result<Answer> {
         let item = item(question)?;
         let message = v1::CheckPermissionRequest {
@@ -75,7 +75,7 @@ impl Asked {
         Ok(said(answer.permissionship(), answer.partial_caveat_info))
     }
 
-    /// What one node says, question by question.
+    /// Runs bulk checks on one node.
     async fn many(&self, node: usize, questions: &[Question]) -> anyhow::Result<Vec<Answer>> {
         let mut answers = Vec::new();
         for questions in questions.chunks(BATCH) {
@@ -90,7 +90,7 @@ impl Asked {
         Ok(answers)
     }
 
-    /// The resources that a subject has a permission on, by their ids, so many at a time.
+    /// Looks up the resources on which a subject has a permission, in pages of `limit`.
     async fn resources(
         &self,
         node: usize,
@@ -119,7 +119,7 @@ impl Asked {
         }
     }
 
-    /// What a lookup says of these subjects, wildcards counted in, so many at a time.
+    /// Looks up subjects in pages of `limit`, and returns the results for the ids in `of` with wildcards expanded.
     async fn subjects(
         &self,
         node: usize,
@@ -157,7 +157,7 @@ impl Asked {
             let others = of.iter().map(ToString::to_string).filter(|id| !excluded.contains(id));
             others.for_each(|id| _ = found.entry(id).or_insert_with(|| answer.clone()));
         }
-        // A userset is in itself, also where nothing mentions it.
+        // A userset contains itself, even if no relationship mentions it.
         found.retain(|id, _| of.iter().any(|one| one.as_str() == id));
         Ok(found)
     }
@@ -193,7 +193,7 @@ fn looked_up(permissionship: v1::LookupPermissionship, partial: Option<v1::Parti
     }
 }
 
-/// The kind of a subject, and its id.
+/// Returns a subject's type and id.
 fn kind(subject: &Subject) -> (Kind, ObjectKey) {
     match subject {
         Subject::Object(object) => ((object.object_type.clone(), None), object.key.clone()),
@@ -204,7 +204,7 @@ fn kind(subject: &Subject) -> (Kind, ObjectKey) {
     }
 }
 
-/// Where the nodes differ from what a file asserts, and from what the evaluator says.
+/// Returns the results that differ from the file's assertions or from the in-process evaluator.
 async fn differences(asked: &Asked, file: &File, world: &World, nth: usize) -> anyhow::Result<Vec<String>> {
     let mut differences = Vec::new();
     let asserted = [&file.assertions.allowed, &file.assertions.denied, &file.assertions.conditional];
@@ -237,7 +237,7 @@ async fn differences(asked: &Asked, file: &File, world: &World, nth: usize) -> a
     Ok(differences)
 }
 
-/// Where lookups differ from checks.
+/// Returns the lookups that disagree with checks.
 async fn lookups(
     asked: &Asked,
     questions: &[Question],
@@ -277,7 +277,7 @@ async fn lookups(
     Ok(differences)
 }
 
-/// A lookup among whose candidates one cannot be checked has no answer either.
+/// A lookup may fail only if the check of one of its candidates fails.
 fn differs(found: &anyhow::Result<BTreeMap<String, Answer>>, expected: &BTreeMap<String, Answer>) -> bool {
     match found {
         Ok(found) => found != expected,
@@ -318,7 +318,7 @@ async fn our_validation_files_hold_for_other_clients() -> anyhow::Result<()> {
 async fn further_validation_files_hold_for_other_clients() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let Some(folder) = std::env::var_os(FOLDER) else {
-        // Not by `eprintln`, which is not shown of tests that pass.
+        // `eprintln` output is hidden for passing tests.
         writeln!(std::io::stderr(), "SKIPPED: further validation files: {FOLDER} does not name their folder")?;
         return Ok(());
     };

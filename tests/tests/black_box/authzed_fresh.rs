@@ -1,4 +1,4 @@
-//! What `authzed.api.v1` says is no older than what was acknowledged, however slowly it is read, and by whichever node.
+//! Responses of `authzed.api.v1` reflect all acknowledged writes, on every node and however slowly they are read.
 
 use std::time::Duration;
 
@@ -14,20 +14,20 @@ use v1::relationship_update::Operation::{Create, Delete};
 
 use crate::authzed::{SCHEMA, filter, reading, services, told};
 
-/// How many a lookup finds: fewer than a node looks for in one go.
+/// The number of lookup results; fewer than a node evaluates in one batch.
 const FOUND: usize = 200;
-/// How long their ids are, so that most of them have to wait in the node until a caller takes them.
+/// Ids are long, so that most results stay buffered in the node until the caller reads them.
 const ID_BYTES: usize = 900;
-/// How much a node may send to a slow caller before that takes some of it, in bytes.
+/// The slow caller's flow-control window, in bytes.
 const WINDOW: u32 = 1_024;
-/// How long a node that is alone is asked.
+/// The timeout of calls to an isolated node.
 const SHORT: Duration = Duration::from_secs(1);
 
 fn id(nth: usize) -> String {
     format!("{nth:0>ID_BYTES$}")
 }
 
-/// Takes the first answer, has what the last one rests on taken away, and takes the others.
+/// Reads the first result, revokes the access behind the last one, then reads the rest.
 async fn read_slowly<T>(
     mut answers: impl Stream<Item = Result<T, Status>> + Unpin,
     take_away: impl AsyncFnOnce() -> anyhow::Result<()>,
@@ -45,7 +45,7 @@ async fn read_slowly<T>(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_waits_for_a_slow_caller_is_not_told_once_it_is_taken_away() -> anyhow::Result<()> {
+async fn a_result_buffered_for_a_slow_caller_is_not_sent_after_revocation() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     let mut writer = services(&cluster, 2).await?;
@@ -71,7 +71,7 @@ async fn what_waits_for_a_slow_caller_is_not_told_once_it_is_taken_away() -> any
     let take_away = async || Ok(writer.write(&[(Delete, &of_alice(FOUND - 1))]).await.map(|_| ())?);
     let (taken, status) = read_slowly(answers, take_away).await?;
     let taken: Vec<String> = taken.into_iter().map(|answer| answer.resource_object_id).collect();
-    assert!(taken == all_but_the_last, "{} of {FOUND} were told", taken.len());
+    assert!(taken == all_but_the_last, "{} of {FOUND} were sent", taken.len());
     assert_eq!(told(&status), (Code::Unavailable, "ANSWER_CHANGING".to_owned()), "{status}");
 
     let request = v1::LookupSubjectsRequest {
@@ -85,15 +85,14 @@ async fn what_waits_for_a_slow_caller_is_not_told_once_it_is_taken_away() -> any
     let (taken, status) = read_slowly(answers, take_away).await?;
     let taken = taken.into_iter().map(|answer| answer.subject.unwrap_or_default().subject_object_id);
     let taken: Vec<String> = taken.collect();
-    assert!(taken == all_but_the_last, "{} of {FOUND} were told", taken.len());
+    assert!(taken == all_but_the_last, "{} of {FOUND} were sent", taken.len());
     assert_eq!(told(&status), (Code::Unavailable, "ANSWER_CHANGING".to_owned()), "{status}");
     cluster.finish()
 }
 
-/// A node that was away while the schema was written, and cannot reach those who know it, shows none. It cannot know that
-/// names are wrong, and must not say so.
+/// A node that missed the schema write and cannot reach its peers has no schema. It must not reject names as unknown.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_filter_is_not_refused_by_a_schema_that_is_older_than_what_was_acknowledged() -> anyhow::Result<()> {
+async fn a_filter_is_not_validated_against_a_stale_schema() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     let leader = cluster.leader().await?;
@@ -137,10 +136,10 @@ async fn a_filter_is_not_refused_by_a_schema_that_is_older_than_what_was_acknowl
     cluster.finish()
 }
 
-/// Asks until the node says something, and holds it to that. A call that the caller's own timer ended says nothing.
+/// Asserts that the node responds with `NOT_FRESH`. Calls cancelled by the client's own timeout are retried.
 async fn assert_not_fresh(what: &str, ask: impl AsyncFn() -> Result<(), Status>) -> anyhow::Result<()> {
     let status = wait::until(&format!("the node to refuse to {what}"), PATIENCE, async || {
-        let status = ask().await.expect_err("a node that is alone knows nothing");
+        let status = ask().await.expect_err("an isolated node cannot serve fresh reads");
         Ok(Some(status).filter(|status| status.code() != Code::Cancelled))
     })
     .await?;
@@ -148,7 +147,7 @@ async fn assert_not_fresh(what: &str, ask: impl AsyncFn() -> Result<(), Status>)
     Ok(())
 }
 
-/// A request that is answered in a moment or not at all.
+/// Wraps a message in a request with a short timeout.
 fn soon<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(SHORT);

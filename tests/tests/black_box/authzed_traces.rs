@@ -1,4 +1,4 @@
-//! What the answers of `authzed.api.v1` were put together from, and when they end.
+//! Debug traces and expiry times in `authzed.api.v1` check responses.
 
 use std::fmt::Write as _;
 
@@ -32,7 +32,7 @@ const SCHEMA: &str = "
 /// 2100-01-01T00:00:00Z.
 const END: i64 = 4_102_444_800;
 
-/// A trace as people would write it.
+/// Formats a trace as an indented tree.
 fn drawn(trace: &v1::CheckDebugTrace, depth: usize) -> String {
     let resource = trace.resource.clone().unwrap_or_default();
     let mark = match trace.result() {
@@ -74,7 +74,7 @@ async fn prepared() -> anyhow::Result<Cluster> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_trace_says_what_an_answer_was_put_together_from() -> anyhow::Result<()> {
+async fn a_trace_shows_how_a_decision_was_derived() -> anyhow::Result<()> {
     let cluster = prepared().await?;
     let context = |ip: &str| Some(wire::struct_of(&format!(r#"{{"ip":"{ip}"}}"#).parse().unwrap()));
     for (subject, context, answer, expected) in [
@@ -128,7 +128,7 @@ async fn a_trace_says_what_an_answer_was_put_together_from() -> anyhow::Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_answer_says_when_it_may_end_by_itself() -> anyhow::Result<()> {
+async fn a_check_response_reports_when_it_may_expire() -> anyhow::Result<()> {
     let cluster = prepared().await?;
     let mut first = services(&cluster, 1).await?;
     let asked = question("user:carol", "view", "document:plan");

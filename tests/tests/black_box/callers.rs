@@ -1,4 +1,4 @@
-//! Callers that have to prove who they are, and may do what was granted to them.
+//! Authentication and authorization of callers.
 
 use futures::future::{join, join_all};
 use portcullis_client::{Client, Credential, Error, v1};
@@ -10,27 +10,27 @@ use crate::asking::{make_viewer, may_view, views};
 use crate::revocation::touch;
 use crate::shell::{Ran, run_in};
 
-/// How often somebody loses what it grants at that moment.
+/// The number of times that a revocation races with grants of the same role.
 const ROUNDS: usize = 50;
 
-/// A grant of a right over a tenant.
+/// Builds a request that grants a role on a tenant.
 pub(crate) fn right(subject: &str, role: &str, tenant: &str) -> v1::CreateGrantRequest {
     let scope = format!("tenant:{tenant}");
     v1::CreateGrantRequest { tenant: "system".to_owned(), ..requests::grant("", subject, role, &scope) }
 }
 
-/// An API key of a subject that may be used for whatever that may do.
+/// Creates an API key with all of the subject's permissions.
 pub(crate) async fn key_of(admin: &Client, subject: &str) -> Result<v1::CreateApiKeyResponse, Error> {
     let request = v1::CreateApiKeyRequest { subject: subject.to_owned(), ..v1::CreateApiKeyRequest::default() };
     admin.create_api_key(request).await
 }
 
-/// Asserts that no node has written the secret of a key anywhere: not to its log, and not to its data folder.
+/// Asserts that no node has written a key's secret to its log or data folder.
 fn assert_kept_nowhere(cluster: &Cluster, key: &str) -> anyhow::Result<()> {
     assert_on_no_disk(cluster, key.rsplit('_').next().unwrap_or_default().as_bytes())
 }
 
-/// The same of a secret as it is.
+/// Asserts that no node has written these bytes to its log or data folder.
 pub(crate) fn assert_on_no_disk(cluster: &Cluster, secret: &[u8]) -> anyhow::Result<()> {
     let finder = |bytes: &[u8]| memchr::memmem::find(bytes, secret).is_some();
     for id in cluster.up() {
@@ -43,7 +43,7 @@ pub(crate) fn assert_on_no_disk(cluster: &Cluster, secret: &[u8]) -> anyhow::Res
                     folders.push(path);
                     continue;
                 }
-                // A table may be merged away meanwhile.
+                // Compaction may delete a table file meanwhile.
                 let found = std::fs::read(&path).is_ok_and(|bytes| finder(&bytes));
                 assert!(!found, "{} holds a secret", path.display());
             }
@@ -52,7 +52,7 @@ pub(crate) fn assert_on_no_disk(cluster: &Cluster, secret: &[u8]) -> anyhow::Res
     Ok(())
 }
 
-/// Asserts that every node says of a key that it is none.
+/// Asserts that every node rejects a key.
 async fn assert_unknown_everywhere(cluster: &Cluster, key: &str) -> anyhow::Result<()> {
     for id in cluster.up() {
         let refused = cluster.node(id).client_of(key)?.check(views("alice", "plan")).await.unwrap_err();
@@ -63,7 +63,7 @@ async fn assert_unknown_everywhere(cluster: &Cluster, key: &str) -> anyhow::Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_counts_at_every_node_until_it_is_revoked() -> anyhow::Result<()> {
+async fn a_key_is_valid_on_every_node_until_it_is_revoked() -> anyhow::Result<()> {
     let cluster = Cluster::start_authenticated(3, &[]).await?;
     let root = cluster.client(1);
     make_viewer(root).await?;
@@ -72,7 +72,7 @@ async fn a_key_counts_at_every_node_until_it_is_revoked() -> anyhow::Result<()> 
     let made = key_of(root, "service:web").await?;
     let id = made.api_key.clone().unwrap_or_default().id;
 
-    // Nobody is let in without one, or with one that is mistyped.
+    // A missing or mistyped key is rejected.
     let refused = cluster.node(2).client_of_nobody()?.check(views("alice", "plan")).await.unwrap_err();
     assert!(refused.to_string().contains("no credential was presented"), "{refused}");
     let mistyped = made.key.replace(&made.key[40..42], "__");
@@ -88,12 +88,12 @@ async fn a_key_counts_at_every_node_until_it_is_revoked() -> anyhow::Result<()> 
         assert!(refused.to_string().contains("may not `grant` in tenant `default`"), "{refused}");
     }
 
-    // One connection serves several callers, each with its own rights.
+    // One connection serves several callers, each with its own permissions.
     let web = root.with_credential(Credential::new(made.key.clone()))?;
     assert_eq!(web.create_grant(may_view("bob", "plan")).await.unwrap_err().reason(), "PERMISSION_DENIED");
     assert_eq!(web.check(views("alice", "plan")).await?.decision(), Allow);
 
-    // Its holder replaces it: both secrets count, and then the old one does not.
+    // After rotation both secrets are valid, until the old one is revoked.
     let web = cluster.node(2).client_of(&made.key)?;
     let rotate = v1::RotateApiKeyRequest { id: id.clone(), options: None };
     let next = web.rotate_api_key(rotate.clone()).await?.key;
@@ -117,9 +117,9 @@ async fn a_key_counts_at_every_node_until_it_is_revoked() -> anyhow::Result<()> 
     cluster.finish()
 }
 
-/// Whoever loses a role while it grants it to others has granted it before that, or not at all.
+/// If a caller loses a role while granting it to others, each grant either precedes the revocation or fails.
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_gives_what_it_has_just_lost() -> anyhow::Result<()> {
+async fn a_caller_cannot_grant_a_role_that_it_has_just_lost() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let cluster = Cluster::start_authenticated(3, &[]).await?;
     let root = cluster.client(1);
@@ -154,7 +154,7 @@ async fn nobody_gives_what_it_has_just_lost() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_gives_what_it_does_not_hold() -> anyhow::Result<()> {
+async fn a_caller_cannot_grant_a_role_that_it_does_not_hold() -> anyhow::Result<()> {
     let cluster = Cluster::start_authenticated(1, &[]).await?;
     let root = cluster.client(1);
     make_viewer(root).await?;
@@ -167,14 +167,14 @@ async fn nobody_gives_what_it_does_not_hold() -> anyhow::Result<()> {
         let refused = gina.create_grant(requests::grant("", "user:bob", role, scope)).await.unwrap_err();
         assert!(refused.to_string().contains("may not grant what it does not hold"), "{refused}");
     }
-    // Nor does she make herself an administrator, or a key of one.
+    // Nor can she make herself an administrator or create a key for one.
     let refused = gina.create_grant(right("user:gina", "admin", "default")).await.unwrap_err();
     assert_eq!(refused.reason(), "PERMISSION_DENIED", "{refused}");
     assert_eq!(key_of(&gina, "user:root").await.unwrap_err().reason(), "PERMISSION_DENIED");
     root.create_grant(right("user:gina", "escalate", "default")).await?;
     gina.create_grant(requests::grant("", "user:bob", "editor", "folder:q3")).await?;
 
-    // Who acts for somebody else has the rights of that one, and needs a right to do so.
+    // Impersonation needs a permission, and acts with the permissions of the impersonated subject.
     let for_gina = |client: &Client| client.on_behalf_of(&"user:gina".parse().unwrap());
     assert_eq!(
         for_gina(&gina)?.revoke_grants(requests::revoke("held")).await.unwrap_err().reason(),
@@ -186,7 +186,7 @@ async fn nobody_gives_what_it_does_not_hold() -> anyhow::Result<()> {
     assert_eq!((by.caller.as_str(), by.on_behalf_of.as_str()), ("user:root", "user:gina"));
     assert!(by.verified.starts_with("api-key:"), "{by:?}");
 
-    // The last administrator stays.
+    // The last administrator cannot be revoked.
     let filter = v1::GrantFilter { role: "admin".to_owned(), scope: "tenant:system".to_owned(), ..<_>::default() };
     let everybody =
         v1::RevokeGrantsByFilterRequest { tenant: "system".to_owned(), filter: Some(filter), ..<_>::default() };
@@ -194,9 +194,9 @@ async fn nobody_gives_what_it_does_not_hold() -> anyhow::Result<()> {
     cluster.finish()
 }
 
-/// A key that was made for less than its holder may do serves for no way around that.
+/// A key that is limited to some of its holder's permissions cannot be used to obtain the others.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_gives_no_more_than_it_was_made_for() -> anyhow::Result<()> {
+async fn a_limited_key_cannot_escalate_its_privileges() -> anyhow::Result<()> {
     let cluster = Cluster::start_authenticated(1, &[]).await?;
     let root = cluster.client(1);
     let of_role = async |role: &str| {
@@ -220,7 +220,7 @@ async fn a_key_gives_no_more_than_it_was_made_for() -> anyhow::Result<()> {
     let revoke = v1::RevokeApiKeyRequest { id: narrow.api_key.unwrap_or_default().id, secret: 0, options: None };
     assert_eq!(wide.revoke_api_key(revoke).await?.secrets, [1]);
 
-    // Nobody makes one by a grant that looks like it.
+    // A grant that imitates a key's secret is rejected.
     let like_a_secret =
         v1::CreateGrantRequest { id: format!("api_key.{id}.2"), ..right("user:bob", "reader", "default") };
     for grant in [like_a_secret, right("api_key:a.b", "reader", "default")] {
@@ -229,9 +229,9 @@ async fn a_key_gives_no_more_than_it_was_made_for() -> anyhow::Result<()> {
     cluster.finish()
 }
 
-/// Relationships in `system` are groups and scopes of rights.
+/// Relationships in `system` define the groups and scopes of caller permissions.
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_writes_relationships_gets_no_rights_by_them() -> anyhow::Result<()> {
+async fn writing_relationships_cannot_escalate_privileges() -> anyhow::Result<()> {
     let cluster = Cluster::start_authenticated(1, &[]).await?;
     let root = cluster.client(1);
     let role = v1::CreateRoleRequest { tenant: "system".to_owned(), ..requests::role("importer", ["tenant#write"]) };
@@ -247,7 +247,7 @@ async fn whoever_writes_relationships_gets_no_rights_by_them() -> anyhow::Result
     cluster.finish()
 }
 
-/// Has a node that is stopped ask for another administrator.
+/// Requests a new administrator in the data folder of a stopped node.
 async fn recover(cluster: &Cluster, id: u64, further: &[&str]) -> anyhow::Result<Ran> {
     let data_dir = cluster.node(id).data_dir.display().to_string();
     let args = ["cluster", "recover", "--data-dir", &data_dir, "--admin", "user:eve"];
@@ -255,7 +255,7 @@ async fn recover(cluster: &Cluster, id: u64, further: &[&str]) -> anyhow::Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_has_most_data_folders_makes_an_administrator() -> anyhow::Result<()> {
+async fn a_majority_of_data_folders_can_recover_an_administrator() -> anyhow::Result<()> {
     let mut cluster = Cluster::start_authenticated(3, &[]).await?;
     (1..=3).try_for_each(|id| cluster.kill(id))?;
     let folder = tempfile::tempdir()?;
@@ -286,7 +286,7 @@ async fn whoever_has_most_data_folders_makes_an_administrator() -> anyhow::Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_administrator_who_was_revoked_elsewhere_is_none_at_a_node_that_was_cut_off() -> anyhow::Result<()> {
+async fn a_revoked_administrator_is_rejected_by_a_node_that_was_cut_off() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start_authenticated(3, &[]).await?;
     let root = cluster.client(1).clone();
@@ -298,7 +298,7 @@ async fn an_administrator_who_was_revoked_elsewhere_is_none_at_a_node_that_was_c
     let mallory = cluster.node(cut_off).client_of(&made.key)?;
     assert_eq!(mallory.check(views("alice", "plan")).await?.decision(), Allow);
 
-    // The node hears nothing of it: it is frozen with its lease, and with calls of hers that it has taken.
+    // The node misses the revocation: it is paused while it holds a lease and one of her calls is in flight.
     cluster.pause(cut_off)?;
     let under_way = tokio::spawn({
         let mallory = mallory.clone();
@@ -308,7 +308,7 @@ async fn an_administrator_who_was_revoked_elsewhere_is_none_at_a_node_that_was_c
     root.revoke_api_key(v1::RevokeApiKeyRequest { id, secret: 0, options: None }).await?;
     cluster.resume(cut_off)?;
     assert_eq!(mallory.check(views("alice", "plan")).await.unwrap_err().reason(), "UNAUTHENTICATED");
-    assert!(under_way.await?.is_err(), "what was asked with the key took place after it was revoked");
+    assert!(under_way.await?.is_err(), "a request took effect after its key was revoked");
     let tenants = root.list_tenants(v1::ListTenantsRequest::default()).await?.tenants;
     assert!(tenants.iter().all(|tenant| tenant.id != "hers"), "{tenants:?}");
     cluster.finish()

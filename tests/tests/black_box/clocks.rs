@@ -63,7 +63,7 @@ fn in_days(days: i64) -> anyhow::Result<Timestamp> {
     Ok(Timestamp(now_ms + days * DAY_S * 1_000))
 }
 
-/// Stores a lock and a grant that end in a week, and a grant that starts in ten days.
+/// Creates a lock and a grant that expire in a week, and a grant that starts in ten days.
 async fn schedule(cluster: &Cluster) -> anyhow::Result<()> {
     make_viewer(cluster.client(1)).await?;
     run(cluster, "grant user:locked viewer document:plan").await?.done();
@@ -99,7 +99,7 @@ async fn until_alarm(cluster: &Cluster, alarm: &str, is_raised: bool) -> anyhow:
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_step_of_the_leaders_clock_leaves_nothing_behind() -> anyhow::Result<()> {
+async fn a_step_of_the_leaders_clock_has_no_lasting_effect() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let clock = WallClock::attach(&mut cluster, 1, 0).await?;
     schedule(&cluster).await?;

@@ -1,6 +1,6 @@
-//! The client commands, with right and wrong input.
+//! The client commands, with valid and invalid input.
 //!
-//! Wrong input ends with status 2 and an error that names the value and the remedy, and changes nothing.
+//! Invalid input changes nothing, and exits with status 2 and an error that names the value and the remedy.
 
 use portcullis_client::v1;
 use portcullis_model::limit;
@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::asking::views;
 use crate::shell::{Ran, run_in};
 
-/// Somebody at a terminal.
+/// Runs client commands against one endpoint.
 struct Shell {
     endpoint: String,
 }
@@ -24,7 +24,7 @@ impl Shell {
         run_in(&[("PORTCULLIS_ENDPOINT", &self.endpoint)], args).await.expect("the command runs")
     }
 
-    /// Runs a line of words.
+    /// Runs a command line, split at whitespace.
     async fn line(&self, line: &str) -> Ran {
         self.run(&line.split_whitespace().collect::<Vec<_>>()).await
     }
@@ -34,7 +34,7 @@ impl Shell {
         serde_json::from_str(&printed).expect("one JSON document")
     }
 
-    /// A small world.
+    /// Creates a small fixture.
     async fn settle(&self) {
         for line in [
             "role create viewer --permission document#view folder#view",
@@ -46,12 +46,12 @@ impl Shell {
         }
     }
 
-    /// Everything that can be listed.
+    /// Returns the output of the list commands.
     async fn everything(&self) -> Vec<String> {
         let mut lists = Vec::new();
         for line in ["tenant list", "role list", "grants list", "lock list", "relationship read *"] {
             let listed = self.line(&format!("{line} -o json")).await.done();
-            // How much was asked is not part of it.
+            // Usage counters change with every request.
             lists.extend(listed.lines().map(|line| {
                 let mut item: Value = serde_json::from_str(line).expect("a JSON document a line");
                 item.as_object_mut().and_then(|item| item.remove("usage"));
@@ -150,7 +150,7 @@ async fn wrong_input_is_refused_by_name_and_changes_nothing() -> anyhow::Result<
     let long = "a".repeat(limit::ROLE_BYTES_MAX + 1);
     let create_long = format!("role create {long} --permission document#view");
     for (line, says) in [
-        // What does not exist.
+        // Missing objects.
         ("grant user:bob nosuch folder:q3", &["role `nosuch` does not exist", "create it first"][..]),
         ("role get nosuch", &["role `nosuch` does not exist", "see `role list`"]),
         ("role create heir --inherits nosuch", &["role `nosuch` does not exist"]),
@@ -164,12 +164,12 @@ async fn wrong_input_is_refused_by_name_and_changes_nothing() -> anyhow::Result<
             "grant user:bob viewer folder:q3 --tenant nosuch",
             &["tenant `nosuch` does not exist", "tenant create nosuch"],
         ),
-        // What exists already, or is in use.
+        // Objects that already exist or are in use.
         ("role create viewer --permission document#view", &["role `viewer` exists already", "choose another id"]),
         ("grant user:bob viewer folder:q3 --id g1", &["grant `g1` exists already", "choose another id"]),
         ("relationship create document:plan#parent@folder:q3", &["`document:plan#parent@folder:q3` exists", "touch"]),
         ("role delete viewer", &["role `viewer`", "first"]),
-        // What is malformed.
+        // Malformed values.
         ("grant bob viewer folder:q3", &["bob", "`type:id`"]),
         ("grant user:bob viewer q3", &["q3", "`type:id`, for example `document:plan`"]),
         ("grant user:bob viewer Folder:q3", &["Folder", "lower-case letters"]),
@@ -190,7 +190,7 @@ async fn wrong_input_is_refused_by_name_and_changes_nothing() -> anyhow::Result<
         ("tenant quota default --grants many", &["`many` is no limit", "`none`"]),
         ("grants list --at yesterday", &["`yesterday`", "token"]),
         ("whoami --as bob", &["bob", "`type:id`"]),
-        // What is too long.
+        // Values that are too long.
         (&create_long, &["129 bytes long", "the most is 128"]),
         // Times.
         ("grant user:bob viewer folder:q3 --for -5s", &["-5s", "is not a duration", "`2h`"]),
@@ -218,10 +218,10 @@ async fn wrong_input_is_refused_by_name_and_changes_nothing() -> anyhow::Result<
         ),
         ("lock add user:eve --reason theft --tenant nosuch", &["tenant `nosuch` does not exist"]),
         ("lock add user:eve --reason theft --ack quorum", &["`ack = quorum`", "leave it out"]),
-        // Roles that inherit themselves.
+        // Inheritance cycles.
         ("role update viewer --inherits editor", &["`viewer` → `editor` → `viewer`", "remove one"]),
         ("role update viewer --inherits viewer", &["`viewer` → `viewer`", "remove one"]),
-        // Values that are no options.
+        // Invalid arguments.
         ("grants list --nosuch", &["--nosuch"]),
         ("revoke", &["GRANT_ID"]),
         ("check user:alice view document:plan --endpoint localhost", &["`localhost`", "`host:port`"]),
@@ -236,7 +236,7 @@ async fn wrong_input_is_refused_by_name_and_changes_nothing() -> anyhow::Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_exported_can_be_imported() -> anyhow::Result<()> {
+async fn exported_relationships_can_be_imported() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let shell = Shell::of(&cluster);
     let folder = tempfile::tempdir()?;
@@ -252,7 +252,7 @@ async fn what_is_exported_can_be_imported() -> anyhow::Result<()> {
     let exported = shell.line("relationship export").await.done();
     assert_eq!(exported.lines().collect::<Vec<_>>(), lines);
 
-    // One wrong line, and nothing is written.
+    // One invalid line prevents the whole import.
     std::fs::write(&file, "group:ops#member@user:alice\ngroup:ops@user:bob\n")?;
     shell.run(&["relationship", "import", &path]).await.assert_refused(&["line 2, `group:ops@user:bob`", "nothing"]);
     shell.run(&["relationship", "import", "/nosuch"]).await.assert_refused(&["`/nosuch` cannot be read"]);
@@ -261,7 +261,7 @@ async fn what_is_exported_can_be_imported() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn too_much_at_once_is_refused() -> anyhow::Result<()> {
+async fn oversized_requests_are_refused() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let shell = Shell::of(&cluster);
     shell.settle().await;

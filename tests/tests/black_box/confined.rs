@@ -1,4 +1,4 @@
-//! What a node knows stays with its user.
+//! A node's files and memory are private to its operating system user.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
@@ -13,10 +13,10 @@ use portcullis_tests::{Cluster, binary, schedule, wait};
 use crate::asking::{make_viewer, may_view};
 use crate::shell::run_in;
 
-/// Somebody without rights, on every Linux.
+/// The id of the unprivileged user `nobody` on Linux.
 const NOBODY: u32 = 65_534;
 
-/// Everything below a folder, and itself.
+/// Returns a folder and all paths below it.
 fn all_below(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut found = vec![folder.to_owned()];
     for entry in fs::read_dir(folder)? {
@@ -31,7 +31,7 @@ fn all_below(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whatever_a_node_writes_is_its_users_alone() -> anyhow::Result<()> {
+async fn the_files_of_a_node_are_accessible_only_to_its_user() -> anyhow::Result<()> {
     let cluster = Cluster::start_proving(1).await?;
     make_viewer(cluster.client(1)).await?;
     cluster.client(1).create_grant(may_view("alice", "plan")).await?;
@@ -39,7 +39,7 @@ async fn whatever_a_node_writes_is_its_users_alone() -> anyhow::Result<()> {
     let named = |name: &str| all.iter().any(|path| path.ends_with(name));
     assert!(named("tls/papers.json") && named("log/entries/CURRENT") && named("log/ACKED"), "{all:?}");
     for path in &all {
-        // Databases come and go with their files.
+        // A database may delete files meanwhile.
         let Ok(found) = fs::metadata(path) else { continue };
         let mode = found.permissions().mode();
         assert_eq!(mode & 0o077, 0, "{} has mode {mode:o}", path.display());
@@ -47,18 +47,18 @@ async fn whatever_a_node_writes_is_its_users_alone() -> anyhow::Result<()> {
     cluster.finish()
 }
 
-/// A node that is not one of a cluster yet, and is killed when this is dropped.
+/// A node outside any cluster, killed on drop.
 struct Alone(Child);
 
 impl Drop for Alone {
     fn drop(&mut self) {
-        // One that has ended meanwhile needs no signal.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// What the system shows of a process belongs to its user, or to root where the process keeps it to itself.
+/// A process's `/proc` files belong to its user, or to root if the process is not dumpable.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_keys_of_a_node_are_in_no_core_dump() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
@@ -71,7 +71,7 @@ async fn the_keys_of_a_node_are_in_no_core_dump() -> anyhow::Result<()> {
         fs::set_permissions(&data, Permissions::from_mode(0o700))?;
         chown(&data, Some(NOBODY), None)?;
     }
-    // Where others cannot get at the binary that is tested.
+    // The binary under test may be in a folder that other users cannot read.
     let program = folder.path().join("portcullis");
     fs::copy(binary::portcullis()?, &program)?;
     let mut command = Command::new(&program);
@@ -89,7 +89,7 @@ async fn the_keys_of_a_node_are_in_no_core_dump() -> anyhow::Result<()> {
     let files = limits.lines().find(|line| line.starts_with("Max open files")).unwrap_or_default();
     let files: Vec<_> = files.split_whitespace().collect();
     assert_eq!(files[3], files[4], "a node opens as many files as it may");
-    // What is on the command line, everybody sees.
+    // Every user can see the command line.
     let said = fs::read_to_string(process.join("cmdline"))?;
     assert!(!said.contains("pclj_"), "{said}");
     Ok(())

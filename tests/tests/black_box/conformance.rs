@@ -1,8 +1,8 @@
-//! What schemas and relationships mean, by validation files: each holds both and says what is to come of them.
+//! Tests the semantics of schemas and relationships with validation files, which contain both and the expected results.
 //!
-//! The files of `tests/conformance` are our own. `portcullis validate` has to agree with each of them, and so has every
-//! node of a cluster, which is asked more: whatever can be asked about the objects of a file, as the evaluator answers it
-//! without a cluster. What lies in `refused` beside them is wrong in one way each.
+//! The files in `tests/conformance` belong to this project. `portcullis validate` and every node of a cluster must
+//! satisfy them. Nodes must also match the in-process evaluator on every possible check of a file's objects. Each file
+//! in `refused` contains one error.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -24,15 +24,15 @@ use serde::{Deserialize, Deserializer};
 
 use crate::shell::run_in;
 
-/// Names the folder that holds a folder `spicedb` with further validation files.
+/// The environment variable that names a folder whose `spicedb` subfolder has more validation files.
 pub(crate) const FOLDER: &str = "PORTCULLIS_CONFORMANCE";
-/// How many lines a file has at most, so that it can be seen as a whole.
+/// The maximum length of a file, so that it stays easy to read.
 const LINES_MAX: usize = 100;
-/// How many differences of one file are shown.
+/// The maximum number of differences shown per file.
 const SHOWN_MAX: usize = 10;
-/// The reason of an answer that there is not because a condition could not be evaluated.
+/// The error reason when a caveat cannot be evaluated.
 const CAVEAT_FAILED: &str = "CAVEAT_EVALUATION_FAILED";
-/// An object of each type that no relationship names.
+/// An object id that no relationship uses.
 const STRANGER: &str = "a-stranger";
 
 /// A validation file.
@@ -56,7 +56,7 @@ pub(crate) struct Assertions {
     pub(crate) conditional: Vec<String>,
 }
 
-/// A file may say that there are no assertions by saying nothing after the word.
+/// Treats an empty `assertions:` key as no assertions.
 fn or_none<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Assertions, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
@@ -67,7 +67,7 @@ impl File {
     }
 }
 
-/// What can be asked, with the text of what is known for conditions.
+/// A check, with its caveat context as text.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Question {
     pub(crate) resource: Object,
@@ -76,14 +76,14 @@ pub(crate) struct Question {
     pub(crate) context: String,
 }
 
-/// What comes of it.
+/// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
     Allow,
     Deny,
-    /// With the names of what is missing.
+    /// Conditional on these missing parameters.
     Conditional(Vec<String>),
-    /// A condition could not be evaluated.
+    /// A caveat could not be evaluated.
     Error,
 }
 
@@ -93,10 +93,10 @@ impl fmt::Display for Question {
     }
 }
 
-/// The schema and relationships of a file, as they are now.
+/// The schema and unexpired relationships of a file.
 pub(crate) struct World {
     schema: Schema,
-    /// As they are written in the file.
+    /// The relationships as written in the file.
     lines: Vec<String>,
     pub(crate) tuples: Vec<Tuple>,
     memory: Memory,
@@ -114,7 +114,7 @@ impl World {
         let said = file.relationships.lines().map(str::trim);
         for line in said.filter(|line| !line.is_empty() && !line.starts_with("//")) {
             let tuple: Tuple = line.parse().with_context(|| format!("relationship `{line}`"))?;
-            // A store takes away what has ended.
+            // A store removes expired relationships.
             if tuple.qualifier.expires.is_none_or(|expires| expires > now) {
                 memory.put(&Fact::Tuple(tuple.clone()));
                 lines.push(line.to_owned());
@@ -124,7 +124,7 @@ impl World {
         Ok(Self { schema, lines, tuples, memory, now })
     }
 
-    /// Whatever can be asked about the objects and usersets that the relationships name, under each of these contexts.
+    /// Returns every possible check of the objects and usersets in the relationships, under each context.
     pub(crate) fn questions(&self, contexts: &BTreeSet<String>) -> anyhow::Result<Vec<Question>> {
         let mut objects = BTreeSet::new();
         for definition in self.schema.definitions() {
@@ -165,7 +165,7 @@ impl World {
         members.map(|member| Ok(PermissionName::new(member.name())?)).collect()
     }
 
-    /// What the evaluator says.
+    /// Returns the result of the in-process evaluator.
     pub(crate) fn answer(&self, question: &Question) -> anyhow::Result<Answer> {
         let clock = Some(Clock { reading: self.now, error_ms: 0 });
         let context: Option<Context> =
@@ -186,7 +186,7 @@ impl World {
     }
 }
 
-/// The question of an assertion, `document:plan#view@user:alice with {"ip": "10.0.0.1"}`.
+/// Parses an assertion such as `document:plan#view@user:alice with {"ip": "10.0.0.1"}`.
 pub(crate) fn question(assertion: &str) -> anyhow::Result<Question> {
     let (asked, context) = assertion.split_once(" with ").unwrap_or((assertion, ""));
     let asked: Tuple = asked.trim().parse().with_context(|| format!("assertion `{assertion}`"))?;
@@ -209,7 +209,7 @@ pub(crate) fn ours() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance")
 }
 
-/// `portcullis validate` agrees with every file of a folder.
+/// Asserts that `portcullis validate` passes every file in a folder.
 async fn assert_valid(folder: &Path) -> anyhow::Result<()> {
     let mut failed = Vec::new();
     for path in files(folder) {
@@ -242,7 +242,7 @@ impl Asked<'_> {
         Ok(())
     }
 
-    /// What one node says, question by question.
+    /// Runs the checks on one node.
     async fn answers(&self, client: &Client, questions: &[Question]) -> anyhow::Result<Vec<Answer>> {
         let mut answers = Vec::new();
         for asked in questions.chunks(limit::BATCH_CHECKS_MAX) {
@@ -268,7 +268,7 @@ impl Asked<'_> {
         Ok(answers)
     }
 
-    /// Where the nodes differ from what a file asserts, and from what the evaluator says.
+    /// Returns the results that differ from the file's assertions or from the in-process evaluator.
     async fn differences(&self, file: &File, world: &World) -> anyhow::Result<Vec<String>> {
         let mut asserted = Vec::new();
         for (wanted, assertions) in [
@@ -317,7 +317,7 @@ async fn our_validation_files_are_valid() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn further_validation_files_are_valid() -> anyhow::Result<()> {
     let Some(folder) = std::env::var_os(FOLDER) else {
-        // Not by `eprintln`, which is not shown of tests that pass.
+        // `eprintln` output is hidden for passing tests.
         writeln!(std::io::stderr(), "SKIPPED: further validation files: {FOLDER} does not name their folder")?;
         return Ok(());
     };
@@ -325,7 +325,7 @@ async fn further_validation_files_are_valid() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_wrong_is_refused() -> anyhow::Result<()> {
+async fn invalid_validation_files_are_refused() -> anyhow::Result<()> {
     for path in files(&ours().join("refused")) {
         let text = fs::read_to_string(&path)?;
         let first = text.lines().next().unwrap_or_default();
@@ -336,7 +336,7 @@ async fn what_is_wrong_is_refused() -> anyhow::Result<()> {
 }
 
 #[test]
-fn every_file_says_what_it_is_about_on_one_page() -> anyhow::Result<()> {
+fn every_validation_file_is_short_and_has_a_description() -> anyhow::Result<()> {
     for path in [files(&ours()), files(&ours().join("refused"))].concat() {
         let text = fs::read_to_string(&path)?;
         assert!(text.starts_with("# ") && text.contains("\n---\n"), "{}", path.display());

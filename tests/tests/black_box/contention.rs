@@ -1,4 +1,4 @@
-//! Many who want the same thing at the same time.
+//! Many concurrent writers of the same record.
 
 use std::collections::BTreeSet;
 
@@ -8,13 +8,13 @@ use portcullis_tests::{Cluster, requests, schedule};
 
 use crate::asking::{VIEWER, assert_allowed, assert_denied, make_viewer};
 
-/// Writers that want the same grant id.
+/// The number of writers that create the same grant id.
 const CREATORS: u64 = 1_000;
-/// Writers that change the same role. Each round one of them succeeds at least, so their work grows with the square.
+/// The number of writers that update the same role. At least one succeeds per round, so the work is quadratic.
 const EDITORS: u64 = 100;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_a_thousand_who_create_one_grant_one_succeeds() -> anyhow::Result<()> {
+async fn one_of_a_thousand_concurrent_creations_of_a_grant_succeeds() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
@@ -42,7 +42,7 @@ async fn of_a_thousand_who_create_one_grant_one_succeeds() -> anyhow::Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_thousand_grant_one_role_at_once_and_one_revocation_ends_all() -> anyhow::Result<()> {
+async fn one_revocation_ends_a_thousand_concurrent_grants() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
@@ -69,7 +69,7 @@ async fn no_change_of_a_role_is_lost_when_many_change_it() -> anyhow::Result<()>
     cluster.client(1).create_role(requests::role(VIEWER, [])).await?;
     let edits = (0..EDITORS).map(|nth| add_permission(cluster.client(1 + nth % 3), nth));
     let attempts: u64 = try_join_all(edits).await?.into_iter().sum();
-    assert!(attempts > EDITORS, "nobody ever came second: the writers did not compete");
+    assert!(attempts > EDITORS, "no update was retried: the writers did not compete");
     let role = role(cluster.client(1)).await?;
     let expected: BTreeSet<String> = (0..EDITORS).map(permission).collect();
     assert_eq!(role.permissions.into_iter().collect::<BTreeSet<_>>(), expected);
@@ -77,8 +77,7 @@ async fn no_change_of_a_role_is_lost_when_many_change_it() -> anyhow::Result<()>
     cluster.finish()
 }
 
-/// Reads the role and writes it with one permission more, on condition that nobody has changed it meanwhile. Returns how
-/// many attempts that took.
+/// Adds a permission to the role with compare-and-swap, and returns the number of attempts.
 async fn add_permission(client: &Client, nth: u64) -> anyhow::Result<u64> {
     for attempt in 1.. {
         let mut role = role(client).await?;

@@ -1,4 +1,4 @@
-//! Whatever dies, and however often: nothing that was acknowledged is lost.
+//! No acknowledged write is lost when nodes crash.
 
 use portcullis_tests::{Cluster, schedule};
 

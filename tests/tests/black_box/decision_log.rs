@@ -1,4 +1,4 @@
-//! What a node has decided is in its own log, also after it was killed, and nobody changes it unnoticed.
+//! A node's decision log survives a crash and is tamper-evident.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::asking::{make_viewer, may_view, views};
 use crate::shell::{Ran, run_in};
 
-/// How often a question is asked that is to be recorded.
+/// The number of times that a recorded check is repeated.
 const ASKED: u64 = 10;
 
 async fn ask(client: &Client, user: &str) -> anyhow::Result<()> {
@@ -25,7 +25,7 @@ async fn decisions(args: &[&str]) -> anyhow::Result<Ran> {
     run_in(&[], &[&["audit", "decisions"], args].concat()).await
 }
 
-/// What `verify` says of a data folder that is intact.
+/// Returns the output of `verify` for an intact data folder.
 async fn found(data_dir: &Path) -> anyhow::Result<Value> {
     let path = data_dir.to_str().context("a path of a test is text")?;
     Ok(serde_json::from_str(&decisions(&["verify", path, "-o", "json"]).await?.done())?)
@@ -36,7 +36,7 @@ async fn until_recorded(data_dir: &Path, count: u64) -> anyhow::Result<()> {
     wait::until_true(&what, PATIENCE, async || Ok(found(data_dir).await?["decisions"] == count)).await
 }
 
-/// The decisions of an export.
+/// Exports and verifies the log, and returns its decisions.
 async fn exported(data_dir: &Path, out: &Path) -> anyhow::Result<Vec<Value>> {
     let [data_dir, file] = [data_dir, out].map(|path| path.display().to_string());
     decisions(&["export", "--data-dir", &data_dir, "--out", &file]).await?.done();
@@ -48,7 +48,7 @@ async fn exported(data_dir: &Path, out: &Path) -> anyhow::Result<Vec<Value>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_node_keeps_what_it_had_decided_and_marks_what_may_be_missing() -> anyhow::Result<()> {
+async fn a_killed_node_keeps_its_decisions_and_marks_a_possible_gap() -> anyhow::Result<()> {
     let mut cluster = Cluster::start_with(1, &["--decision-log", "*"]).await?;
     make_viewer(cluster.client(1)).await?;
     let data_dir = cluster.node(1).data_dir.clone();
@@ -72,7 +72,7 @@ async fn a_killed_node_keeps_what_it_had_decided_and_marks_what_may_be_missing()
     let out = folder.path().join("decisions.jsonl");
     let recorded = exported(&data_dir, &out).await?;
     assert_eq!((&recorded[0]["subject"], &recorded[0]["decision"]), (&"user:alice".into(), &"deny".into()));
-    // One letter of the export is changed, and then its end is cut off.
+    // Change one character of the export, then truncate it.
     let (text, file) = (std::fs::read_to_string(&out)?, out.display().to_string());
     std::fs::write(&out, text.replacen("user:alice", "user:alicf", 1))?;
     let forged = decisions(&["verify", &file]).await?;
@@ -87,7 +87,7 @@ async fn a_killed_node_keeps_what_it_had_decided_and_marks_what_may_be_missing()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn elevated_access_and_denials_by_locks_are_recorded_unasked() -> anyhow::Result<()> {
+async fn elevated_access_and_denials_by_locks_are_recorded_by_default() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(1).await?;
     let client = cluster.client(1);
     make_viewer(client).await?;
@@ -101,7 +101,7 @@ async fn elevated_access_and_denials_by_locks_are_recorded_unasked() -> anyhow::
         run_in(&environment, &line.split(' ').collect::<Vec<_>>()).await?.done();
     }
     client.create_lock(requests::lock("stolen", "user:bob")).await?;
-    // By a standing grant, by one that was asked for, by none, and by one that a lock covers.
+    // A standing grant, a requested grant, no grant, and a locked grant.
     for (user, document) in [("alice", "plan"), ("carol", "plan"), ("dave", "plan"), ("bob", "memo")] {
         client.check(views(user, document)).await?;
     }

@@ -1,4 +1,5 @@
-//! A role that counts only where it was asked for: what is had all the time gives nothing, at every node, once the call has returned.
+//! An elevated-only role applies only through access requests. Once the update returns, its standing grants allow
+//! nothing on any node.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -11,7 +12,7 @@ use crate::asking::{VIEWER, assert_allowed, assert_denied, make_viewer, may_view
 use crate::locks::ask_all_the_time;
 use crate::shell::run_in;
 
-/// How often the role is marked.
+/// The number of times that the role is made elevated-only.
 const ROUNDS: usize = 10;
 
 async fn mark(client: &Client, elevated_only: bool) -> anyhow::Result<u64> {
@@ -27,7 +28,7 @@ async fn mark(client: &Client, elevated_only: bool) -> anyhow::Result<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn once_a_role_is_marked_no_node_says_yes_by_a_standing_grant() -> anyhow::Result<()> {
+async fn no_node_allows_by_a_standing_grant_of_an_elevated_only_role() -> anyhow::Result<()> {
     let cluster = Cluster::start_with_spilling_node(3).await?;
     make_viewer(cluster.client(1)).await?;
     cluster.client(1).create_grant(may_view("alice", "plan")).await?;
@@ -53,7 +54,7 @@ async fn once_a_role_is_marked_no_node_says_yes_by_a_standing_grant() -> anyhow:
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_marked_role_is_had_by_asking_only() -> anyhow::Result<()> {
+async fn an_elevated_only_role_is_obtained_only_by_request() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(1);
     make_viewer(client).await?;
@@ -74,7 +75,7 @@ async fn a_marked_role_is_had_by_asking_only() -> anyhow::Result<()> {
     assert!(run("role get viewer").await?.done().contains("elevated only"));
     assert!(run("role list").await?.done().contains("by asking only"));
 
-    // Page by page, without what was asked for, and with what gives nothing.
+    // The pages exclude requested grants and include dormant ones.
     let mut request = v1::ListGrantsRequest { standing_only: true, page_size: 1, ..v1::ListGrantsRequest::default() };
     let mut standing = Vec::new();
     loop {

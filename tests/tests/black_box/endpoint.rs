@@ -1,4 +1,4 @@
-//! An HTTP endpoint of a test: it notes what it is sent, and answers as it is told to.
+//! A test HTTP endpoint that records requests and responds with a configurable status.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
-/// What was sent.
+/// A received request.
 #[derive(Clone, Debug)]
 pub(crate) struct Taken {
     head: String,
@@ -20,7 +20,7 @@ pub(crate) struct Taken {
 }
 
 impl Taken {
-    /// A header.
+    /// Returns a header's value, or an empty string.
     pub(crate) fn header(&self, name: &str) -> &str {
         let named = |line: &&str| line.split_once(": ").is_some_and(|(found, _)| found.eq_ignore_ascii_case(name));
         self.head.lines().find(named).and_then(|line| line.split_once(": ")).map_or("", |(_, value)| value)
@@ -31,7 +31,7 @@ impl Taken {
         Ok(serde_json::from_str(&self.body)?)
     }
 
-    /// Whether whoever sent it knows the secret.
+    /// Returns whether the request was signed with the secret.
     pub(crate) fn is_signed(&self, secret: &str) -> bool {
         let key = BASE64_STANDARD.decode(secret.trim_start_matches("whsec_")).unwrap_or_default();
         let signed = format!("{}.{}.{}", self.header("webhook-id"), self.header("webhook-timestamp"), self.body);
@@ -54,7 +54,7 @@ struct Notes {
 }
 
 impl Endpoint {
-    /// Opens an endpoint on loopback that takes everything.
+    /// Opens a loopback endpoint that accepts every request.
     pub(crate) async fn open() -> anyhow::Result<Self> {
         let notes = Arc::new(Notes { taken: Mutex::default(), status: AtomicU16::new(204) });
         let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -65,31 +65,31 @@ impl Endpoint {
         format!("http://{}/hook", self.address)
     }
 
-    /// Nobody answers from here on.
+    /// Stops listening.
     pub(crate) async fn close(&mut self) {
         self.task.abort();
-        // An error means that it was aborted.
+        // An error means that the task was aborted.
         let _ = (&mut self.task).await;
     }
 
-    /// It is there again.
+    /// Listens again on the same address.
     pub(crate) async fn reopen(&mut self) -> anyhow::Result<()> {
         let listener = TcpListener::bind(self.address).await.context("the endpoint's port was taken")?;
         self.task = tokio::spawn(serve(listener, Arc::clone(&self.notes)));
         Ok(())
     }
 
-    /// Answers with a status from here on.
+    /// Sets the status of later responses.
     pub(crate) fn answer(&self, status: u16) {
         self.notes.status.store(status, Ordering::Relaxed);
     }
 
-    /// Everything that was sent, in order.
+    /// Returns all received requests, in order.
     pub(crate) fn taken(&self) -> Vec<Taken> {
         self.notes.taken.lock().expect("nothing panics while holding it").clone()
     }
 
-    /// Forgets what was sent.
+    /// Clears the received requests.
     pub(crate) fn forget(&self) {
         self.notes.taken.lock().expect("nothing panics while holding it").clear();
     }
@@ -102,9 +102,9 @@ impl Drop for Endpoint {
 }
 
 async fn serve(listener: TcpListener, notes: Arc<Notes>) {
-    // One at a time: each sends one at a time.
+    // Serving sequentially suffices, because a webhook sends one request at a time.
     while let Ok((stream, _)) = listener.accept().await {
-        // Whoever is gone before it has said everything has sent nothing.
+        // Incomplete requests are ignored.
         let _ = take(stream, &notes).await;
     }
 }
@@ -124,7 +124,7 @@ async fn take(mut stream: TcpStream, notes: &Notes) -> anyhow::Result<()> {
     Ok(stream.shutdown().await?)
 }
 
-/// A request, once all of it is there.
+/// Parses a request, or returns `None` if it is incomplete.
 fn whole(bytes: &[u8]) -> Option<Taken> {
     let text = std::str::from_utf8(bytes).ok()?;
     let (head, body) = text.split_once("\r\n\r\n")?;

@@ -1,4 +1,4 @@
-//! Somebody is erased: from what every node answers, and from every file that it has.
+//! Erasure removes a subject from every node's responses and files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,10 +12,10 @@ use portcullis_tests::{Cluster, requests, wait};
 use crate::asking::make_viewer;
 use crate::shell::run_in;
 
-/// Nothing else is called so.
+/// A name that occurs nowhere else.
 const NAME: &str = "zebulon-quixote";
 
-/// The files below a folder that have the name in them.
+/// Returns the files below a folder that contain the name.
 fn having_the_name(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut having = Vec::new();
     let entries = match fs::read_dir(folder) {
@@ -40,7 +40,7 @@ fn having_the_name(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_on_any_disk_names_who_was_erased_and_the_log_is_the_same() -> anyhow::Result<()> {
+async fn erasure_removes_a_name_from_every_disk_and_the_audit_log_verifies() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let folder = tempfile::tempdir()?;
     let file = |name: &str| folder.path().join(name).display().to_string();
@@ -57,13 +57,13 @@ async fn nothing_on_any_disk_names_who_was_erased_and_the_log_is_the_same() -> a
     let member = format!("group:eng#member@{subject}");
     run(&["relationship", "create", &member]).await?.done();
 
-    // What is in use is not revoked by accident.
+    // Erasure does not implicitly revoke access.
     run(&["audit", "erase", &subject]).await?.assert_refused(&[&subject, "is not erased as long as it has something"]);
     run(&["relationship", "delete", &member]).await?.done();
     run(&["revoke", "theirs"]).await?.done();
-    assert!(run(&["audit", "tail"]).await?.done().contains(NAME), "the log says whom it is about");
+    assert!(run(&["audit", "tail"]).await?.done().contains(NAME), "the audit log names the subject");
     for id in cluster.up() {
-        assert!(!having_the_name(&cluster.node(id).data_dir)?.is_empty(), "node {id} has never heard of it");
+        assert!(!having_the_name(&cluster.node(id).data_dir)?.is_empty(), "node {id} never stored the name");
     }
     let (key, head) = (run(&["audit", "keys"]).await?.done(), run(&["audit", "head"]).await?.done());
     fs::write(file("head"), head)?;

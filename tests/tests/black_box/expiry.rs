@@ -1,4 +1,4 @@
-//! Grants begin and end by themselves: never a yes before the start or from the end on.
+//! Grants start and expire automatically, and never allow before their start or from their expiry on.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -79,7 +79,7 @@ async fn a_grant_ends_although_the_leader_dies_before() -> anyhow::Result<()> {
     cluster.finish()
 }
 
-/// Asks all nodes until each says no. No yes may be older than the start, or asked for from the end on.
+/// Checks until every node denies. No allow may be returned before `start`, or for a check sent at or after `end`.
 async fn watch_until_denied(cluster: &Cluster, document: &str, start: Timestamp, end: Timestamp) -> anyhow::Result<()> {
     wait::until_true("every node to deny", PATIENCE, async || {
         let sent = now();

@@ -1,4 +1,4 @@
-//! Subjects from outside: nothing that they are granted outlasts their contract.
+//! No grant to an external subject outlasts the subject's contract.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -34,9 +34,9 @@ async fn grant(client: &Client, id: &str) -> anyhow::Result<v1::Grant> {
     client.get_grant(request).await?.grant.context("no grant")
 }
 
-/// No node allows anything at or after the end of the contract, although the grant was made for ever.
+/// No node allows at or after the end of the contract, although the grant was created without an expiry.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_contract_ends_what_was_granted_for_ever() -> anyhow::Result<()> {
+async fn the_end_of_a_contract_ends_a_grant_without_expiry() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
@@ -49,7 +49,7 @@ async fn a_contract_ends_what_was_granted_for_ever() -> anyhow::Result<()> {
         let answers = cluster.ask(&views("alice", "plan")).await;
         let allowed = answers.iter().filter(|(_, answer)| *answer == Ok(Allow)).count();
         assert!(allowed == 0 || asked < until, "at {asked}, after {until}: {answers:?}");
-        // Clock errors make it end early, and what is given until then is cut to it.
+        // Clock uncertainty makes the grant end early. Until the contract ends, new grants are capped and not refused.
         Ok(allowed == 0 && asked >= until)
     })
     .await?;
@@ -60,7 +60,7 @@ async fn a_contract_ends_what_was_granted_for_ever() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_terminal_registers_extends_and_removes() -> anyhow::Result<()> {
+async fn the_cli_registers_extends_and_removes_an_external_subject() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(1);
     make_viewer(client).await?;

@@ -1,4 +1,4 @@
-//! Leadership moves on request, and before a leader stops; nobody who writes has to know.
+//! Leadership is transferred on request and before a leader stops, transparently to writers.
 
 use std::time::{Duration, Instant};
 
@@ -9,11 +9,11 @@ use portcullis_tests::{Cluster, schedule, wait};
 use crate::asking::make_viewer;
 use crate::writers::Writers;
 
-/// How long a node may take to stop in order.
+/// The time limit for a graceful shutdown.
 const STOP: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leadership_moves_to_whom_it_is_given() -> anyhow::Result<()> {
+async fn leadership_is_transferred_to_the_requested_node() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
@@ -40,13 +40,13 @@ async fn leadership_moves_to_whom_it_is_given() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_told_to_stop_hands_over_first() -> anyhow::Result<()> {
+async fn a_leader_transfers_leadership_before_shutting_down() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     let writers = Writers::start(&cluster.client_of_all()?);
     writers.go_on().await?;
-    // The second time, the node to hand over to may be the one that was just restarted.
+    // The second transfer may target the node that was just restarted.
     for _ in 0..2 {
         let leader = cluster.leader().await?;
         let told = Instant::now();
@@ -65,9 +65,10 @@ async fn a_leader_that_is_told_to_stop_hands_over_first() -> anyhow::Result<()> 
     cluster.finish()
 }
 
-/// A node asks for a lease as soon as its log is open. Ended by the signal itself, it would leave writes to wait that lease out.
+/// A node requests a lease as soon as its log is open. If the signal killed it, writes would have to wait for that
+/// lease to expire.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_is_still_starting_stops_in_order() -> anyhow::Result<()> {
+async fn a_node_that_is_still_starting_shuts_down_gracefully() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(1).await?;
     cluster.launch_flagged(2, None, &[])?;

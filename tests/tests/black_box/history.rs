@@ -1,4 +1,4 @@
-//! What was true at an earlier revision can be asked as long as it is kept, and every node says the same.
+//! Every node gives the same results for historical reads within the retention period.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
@@ -14,10 +14,10 @@ use v1::Decision::{Allow, Deny};
 use crate::asking::{VIEWER, make_viewer, may_view, views};
 use crate::shell::run_in;
 
-/// More changes than a node has versions of in memory, as rounds of writes that are under way together.
+/// Rounds of concurrent writes, which together exceed the number of versions that a node keeps in memory.
 const ROUNDS: usize = 13;
 const WRITES: usize = 100;
-/// How long a node that is alone is asked.
+/// The timeout of calls to an isolated node.
 const SHORT: Duration = Duration::from_secs(2);
 
 fn at(position: Option<v1::Position>) -> v1::Consistency {
@@ -28,7 +28,7 @@ fn at_time(time: Timestamp) -> v1::Consistency {
     v1::Consistency { mode: Some(v1::consistency::Mode::AtExactTime(wire_timestamp(time))) }
 }
 
-/// The reading of this machine's clock, which is that of all nodes.
+/// Reads the machine's clock, which all nodes share.
 fn now() -> anyhow::Result<Timestamp> {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?;
     Ok(Timestamp(i64::try_from(since.as_millis())?))
@@ -39,7 +39,7 @@ async fn decision(client: &Client, document: &str, when: &v1::Consistency) -> Re
     client.check(question).await.map(|answer| answer.decision())
 }
 
-/// What a node lists of a moment, a page at a time.
+/// Lists a node's grants, roles and relationships at a revision or time, with pagination.
 async fn listed(client: &Client, when: &v1::Consistency) -> Result<BTreeSet<String>, Error> {
     let consistency = Some(when.clone());
     let mut all = BTreeSet::new();
@@ -68,7 +68,7 @@ fn write(operation: v1::relationship_update::Operation, relationship: &str) -> v
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_true_can_be_asked_of_every_node() -> anyhow::Result<()> {
+async fn every_node_serves_reads_at_an_earlier_revision() -> anyhow::Result<()> {
     use v1::relationship_update::Operation::{Create, Delete};
     let mut cluster = Cluster::start_with_spilling_node(3).await?;
     let client = cluster.client(1).clone();
@@ -111,7 +111,7 @@ async fn what_was_true_can_be_asked_of_every_node() -> anyhow::Result<()> {
         Ok(())
     };
     compare(&cluster).await?;
-    // A node that was restarted has nothing of it in memory, and after many changes no node has.
+    // The old versions are not in memory after a restart, or on any node after many changes.
     cluster.kill(2)?;
     cluster.restart(2).await?;
     compare(&cluster).await?;
@@ -124,9 +124,9 @@ async fn what_was_true_can_be_asked_of_every_node() -> anyhow::Result<()> {
     cluster.finish()
 }
 
-/// Makes grants on `draft` until one is made later than `time`, and returns when that was.
+/// Creates grants on `draft` until one is created after `time`, and returns its timestamp.
 async fn later_than(client: &Client, time: Timestamp) -> anyhow::Result<Timestamp> {
-    wait::until("the clock to go on", PATIENCE, async || {
+    wait::until("the clock to advance", PATIENCE, async || {
         let grant = requests::grant("", "user:carol", VIEWER, "document:draft");
         let made = made_at(client.create_grant(grant).await?.grant)?;
         Ok((made > time).then_some(made))
@@ -140,7 +140,7 @@ fn made_at(grant: Option<v1::Grant>) -> anyhow::Result<Timestamp> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_true_at_a_time_can_be_asked_of_every_node() -> anyhow::Result<()> {
+async fn every_node_serves_reads_at_an_earlier_time() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let client = cluster.client(1).clone();
     make_viewer(&client).await?;
@@ -163,7 +163,7 @@ async fn what_was_true_at_a_time_can_be_asked_of_every_node() -> anyhow::Result<
             let question = v1::CheckRequest { consistency: Some(when.clone()), ..views("alice", "plan") };
             let answer = client.check(question).await?;
             assert_eq!(answer.decision(), expected, "node {id} at {time}");
-            // With the token that it carries it is asked again, and so are lists.
+            // The returned token gives the same results, for checks and for lists.
             let position = answer.evaluation.unwrap_or_default().position;
             assert_eq!(decision(client, "plan", &at(position.clone())).await, Ok(expected), "node {id} at {time}");
             assert_eq!(listed(client, &when).await?, listed(client, &at(position)).await?, "node {id} at {time}");
@@ -174,7 +174,7 @@ async fn what_was_true_at_a_time_can_be_asked_of_every_node() -> anyhow::Result<
         assert_eq!(client.get_grant(get).await.unwrap_err().kind(), Kind::NotFound);
     }
 
-    // What has no history, and what is no moment of it.
+    // Records without history, and times outside the history.
     let tenants = v1::ListTenantsRequest { consistency: Some(at_time(early)), ..v1::ListTenantsRequest::default() };
     let refused = client.list_tenants(tenants).await.unwrap_err();
     assert!(refused.to_string().contains("consistency.at_exact_time"), "{refused}");
@@ -190,7 +190,7 @@ async fn what_was_true_at_a_time_can_be_asked_of_every_node() -> anyhow::Result<
         assert_eq!(listed(&client, &at_time(time)).await.unwrap_err().reason(), reason);
     }
 
-    // A node that is alone knows what was true at a time behind which it has seen something, and nothing of any other.
+    // An isolated node can read at a time only if it has seen a later change.
     let (alone, others) = (cluster.followers().await?[0], cluster.up());
     for id in others.into_iter().filter(|id| *id != alone) {
         cluster.kill(id)?;
@@ -204,7 +204,7 @@ async fn what_was_true_at_a_time_can_be_asked_of_every_node() -> anyhow::Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_terminal_asks_for_a_revision_a_token_or_a_time() -> anyhow::Result<()> {
+async fn the_cli_reads_at_a_revision_a_token_or_a_time() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(1);
     make_viewer(client).await?;
@@ -240,7 +240,7 @@ async fn a_terminal_asks_for_a_revision_a_token_or_a_time() -> anyhow::Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_too_old_goes_on_every_node() -> anyhow::Result<()> {
+async fn old_history_is_compacted_on_every_node() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let cluster = Cluster::start_with(3, &["--history-retention-s", "1"]).await?;
     let client = cluster.client(2);
@@ -250,7 +250,7 @@ async fn what_is_too_old_goes_on_every_node() -> anyhow::Result<()> {
     later_than(client, made).await?;
     let revoked = at(client.revoke_grants(requests::revoke("plan")).await?.position);
     for id in 1..=3 {
-        let refused = wait::until("history to go", PATIENCE, async || {
+        let refused = wait::until("history to be compacted", PATIENCE, async || {
             Ok(decision(cluster.client(id), "plan", &allowed).await.err())
         })
         .await?;
@@ -262,9 +262,9 @@ async fn what_is_too_old_goes_on_every_node() -> anyhow::Result<()> {
         assert_eq!(listed.reason(), "REVISION_NOT_RETAINED", "node {id}: {listed}");
         assert!(cluster.node(id).gauge("portcullis_history_floor_revision").await? > 0);
     }
-    // Where history begins can still be read: it is what was true when the rest became too old.
+    // The first revision of the retained history is still readable.
     assert_eq!(decision(client, "plan", &revoked).await, Ok(Deny));
-    // What is left is the same everywhere.
+    // All nodes retain the same history.
     cluster.agreed_hash().await?;
     cluster.finish()
 }

@@ -1,4 +1,4 @@
-//! The interface as programs meet it: what no message can mean is refused by name, and what there is can be asked.
+//! The gRPC interface: errors name invalid fields, and health and reflection are served.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use tonic_reflection::pb::v1::{ListServiceResponse, ServerReflectionRequest};
 
 use crate::asking::{make_viewer, may_view, views};
 
-/// A number that no enum has.
+/// A value that no enum defines.
 const NO_SUCH: i32 = 99;
 
 fn write(operation: i32) -> v1::WriteRelationshipsRequest {
@@ -35,14 +35,14 @@ fn grant_until(until: v1::create_grant_request::Until) -> v1::CreateGrantRequest
     v1::CreateGrantRequest { until: Some(until), ..may_view("alice", "plan") }
 }
 
-/// What a call with a field that makes no sense comes to, and what it has to say.
+/// Makes calls with an invalid field, and returns each error with the text that it must contain.
 async fn senseless(client: &Client) -> Vec<(Error, [&'static str; 2])> {
     use v1::create_grant_request::Until;
     use v1::precondition::Target;
     let duration = |seconds, nanos| Until::Duration(portcullis_wire::Duration { seconds, nanos });
     let end = |seconds, nanos| Until::End(portcullis_wire::Timestamp { seconds, nanos });
     let mut refused = Vec::new();
-    // Values that the enums do not have, and the one that means nothing.
+    // Unknown and unspecified enum values.
     for (operation, says) in [(NO_SUCH, "`99` is not an operation"), (0, "`0` is not an operation")] {
         refused.push((client.write_relationships(write(operation)).await.unwrap_err(), [says, "updates[0].operation"]));
     }
@@ -55,7 +55,7 @@ async fn senseless(client: &Client) -> Vec<(Error, [&'static str; 2])> {
         let field = "options.preconditions[0].expectation";
         refused.push((client.create_grant(grant_with(options)).await.unwrap_err(), [says, field]));
     }
-    // Times that are none, and durations that are not above zero.
+    // Invalid timestamps and non-positive durations.
     for (until, says) in [
         (duration(-5, 0), ["-5 s 0 ns", "above zero"]),
         (duration(0, 999_999), ["0 s 999999 ns", "at least one millisecond"]),
@@ -64,7 +64,7 @@ async fn senseless(client: &Client) -> Vec<(Error, [&'static str; 2])> {
     ] {
         refused.push((client.create_grant(grant_until(until)).await.unwrap_err(), says));
     }
-    // What is missing, malformed or too much.
+    // Missing, malformed and oversized fields.
     let none = v1::CheckRequest { item: None, ..views("alice", "plan") };
     refused.push((client.check(none).await.unwrap_err(), ["item", "there is none"]));
     let tenant = v1::CheckRequest { tenant: "a!b".to_owned(), ..views("alice", "plan") };
@@ -83,7 +83,7 @@ async fn senseless(client: &Client) -> Vec<(Error, [&'static str; 2])> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_no_message_can_mean_is_refused_by_name_and_changes_nothing() -> anyhow::Result<()> {
+async fn invalid_fields_are_refused_by_name_and_change_nothing() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(1);
     make_viewer(client).await?;
@@ -126,14 +126,14 @@ async fn health_and_reflection_are_served() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_cannot_answer_says_who_leads() -> anyhow::Result<()> {
+async fn an_unavailable_error_names_the_leader() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     let leader = cluster.leader().await?;
     for id in 1..=3 {
         let address = format!("http://{}", cluster.node(id).client_address);
         let mut client = AuthorizationClient::new(Endpoint::from_shared(address)?.connect().await?);
-        // What no node has reached.
+        // A revision that no node has reached.
         let token = Token { group: GroupId::FIRST, revision: Revision(1_000_000) };
         let mode = Some(v1::consistency::Mode::AtLeastAsFresh(token.to_string()));
         let question = v1::CheckRequest { consistency: Some(v1::Consistency { mode }), ..views("alice", "plan") };
@@ -148,9 +148,9 @@ async fn a_node_that_cannot_answer_says_who_leads() -> anyhow::Result<()> {
     cluster.finish()
 }
 
-/// A node that is cut off from the others can prove nothing, and says so to whoever asks for its health.
+/// An isolated node cannot serve fresh reads, and reports that it is unhealthy.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_alone_is_not_healthy() -> anyhow::Result<()> {
+async fn an_isolated_node_is_not_healthy() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let address = format!("http://{}", cluster.node(1).client_address);
     let health = HealthClient::new(Endpoint::from_shared(address)?.connect().await?);

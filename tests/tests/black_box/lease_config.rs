@@ -1,4 +1,4 @@
-//! How leases are granted is configured for the whole cluster, while it runs.
+//! Changing the cluster's lease configuration at run time.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ fn millis(ms: u64) -> Option<portcullis_wire::Duration> {
     Duration::from_millis(ms).try_into().ok()
 }
 
-/// How long leases last where something is looked at while a holder is gone, and how much of it is left to begin with.
+/// The lease length for tests that run while a holder is down, and the minimum time left when they begin.
 const LONG_MS: u64 = 30_000;
 const LEFT_MIN: Duration = Duration::from_secs(25);
 
-/// Has leases last for so long that much can be looked at while one of a node that is gone is left.
+/// Lengthens leases, so that a test can finish before the lease of a stopped holder expires.
 pub(crate) async fn lengthen_leases(cluster: &Cluster) -> anyhow::Result<()> {
     let client = cluster.client(cluster.leader().await?);
     client.set_lease_config(v1::SetLeaseConfigRequest { length: millis(LONG_MS), ..<_>::default() }).await?;
@@ -28,7 +28,7 @@ pub(crate) async fn lengthen_leases(cluster: &Cluster) -> anyhow::Result<()> {
     .await
 }
 
-/// These nodes.
+/// A roster of these nodes.
 fn only(nodes: &[u64]) -> v1::LeaseRoster {
     v1::LeaseRoster { all: false, nodes: nodes.to_vec() }
 }
@@ -43,7 +43,7 @@ async fn lease(client: &Client, node: u64) -> anyhow::Result<v1::Lease> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_shorter_lease_counts_for_new_leaders_once_it_is_settled() -> anyhow::Result<()> {
+async fn a_shorter_lease_applies_to_new_leaders_once_it_is_settled() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     let client = cluster.client_of_all()?;
@@ -54,9 +54,9 @@ async fn a_shorter_lease_counts_for_new_leaders_once_it_is_settled() -> anyhow::
     let shorter = v1::SetLeaseConfigRequest { length: millis(600), renewal: millis(50), ..<_>::default() };
     let set = client.set_lease_config(shorter).await?;
     let (set, position) = (set.config.unwrap_or_default(), set.position.unwrap_or_default());
-    assert_eq!((set.length, set.lag, set.settled), (millis(600), millis(500), false), "what was left out stays");
+    assert_eq!((set.length, set.lag, set.settled), (millis(600), millis(500), false), "omitted fields are unchanged");
     assert_eq!(set.changed_at, position.revision);
-    // Another leader waits anew, and says it in its turn.
+    // A new leader restarts the wait, then settles the configuration itself.
     let to = cluster.followers().await?[0];
     client.transfer_leader(v1::TransferLeaderRequest { to }).await?;
     wait::until_true("the leases to be settled", PATIENCE, async || Ok(config(&client).await?.settled)).await?;
@@ -67,7 +67,7 @@ async fn a_shorter_lease_counts_for_new_leaders_once_it_is_settled() -> anyhow::
     })
     .await?;
 
-    // The cluster goes on, leader killed or not, and all of it is still there after a restart.
+    // The cluster survives the loss of its leader, and the configuration survives a restart.
     make_viewer(&client).await?;
     client.create_grant(may_view("alice", "plan")).await?;
     assert_allowed(&cluster, &views("alice", "plan")).await;
@@ -97,7 +97,7 @@ async fn a_node_that_is_off_the_roster_answers_without_a_lease() -> anyhow::Resu
     })
     .await?;
     assert_eq!(refused.reason, format!("node {off} is not on the lease roster"));
-    // It asks the leader instead, and is as fresh.
+    // The node uses a read index instead, so its reads are still fresh.
     assert_allowed(&cluster, &views("alice", "plan")).await;
     client.revoke_grants(requests::revoke("plan")).await?;
     assert_denied(&cluster, &views("alice", "plan")).await;
@@ -109,7 +109,7 @@ async fn a_node_that_is_off_the_roster_answers_without_a_lease() -> anyhow::Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_makes_no_sense_is_refused_and_changes_nothing() -> anyhow::Result<()> {
+async fn an_invalid_lease_configuration_is_refused_and_changes_nothing() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let removed = cluster.followers().await?[0];
     cluster.client_of_all()?.remove_node(v1::RemoveNodeRequest { id: removed }).await?;

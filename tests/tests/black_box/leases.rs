@@ -1,4 +1,4 @@
-//! Read leases as users meet them: checks that need no other node, and what becomes of holders that are gone.
+//! Read leases: checks that need no other node, and holders that fail.
 
 use std::time::{Duration, Instant};
 
@@ -10,12 +10,12 @@ use v1::Decision::{Allow, Deny};
 use crate::asking::{assert_allowed, assert_denied, make_viewer, may_view, views};
 use crate::lease_config::lengthen_leases;
 
-/// Checks whose messages are counted.
+/// The number of checks during which peer messages are counted.
 const CHECKS: u64 = 5_000;
-/// Messages that a node sends by itself in a second: a few for every renewal and heartbeat to each of the others. That checks add
-/// none at all is shown where time stands still (`tests/sim`).
+/// The limit on a node's background messages per second: a few per renewal and heartbeat to each peer. `tests/sim`
+/// shows, with time stopped, that checks add none.
 const MESSAGES_A_SECOND_MAX: u64 = 300;
-/// Shorter than what is left of a lease when its holder is gone.
+/// Shorter than the remaining lease of a paused holder.
 const SHORT: Duration = Duration::from_millis(300);
 
 async fn cluster_with(documents: &[&str]) -> anyhow::Result<Cluster> {
@@ -28,7 +28,7 @@ async fn cluster_with(documents: &[&str]) -> anyhow::Result<Cluster> {
     Ok(cluster)
 }
 
-/// What a counter of a node stands at, over all its labels that begin so.
+/// Returns the sum of a node's metric series that start with `begin`.
 async fn counter(cluster: &Cluster, node: u64, begin: &str) -> anyhow::Result<u64> {
     let (_, metrics) = cluster.node(node).http("/metrics").await?;
     let lines = metrics.lines().filter(|line| line.starts_with(begin));
@@ -50,7 +50,7 @@ async fn a_check_sends_no_message_to_another_node() -> anyhow::Result<()> {
         let leased = counter(&cluster, node, "portcullis_decisions_total{group=\"1\",by=\"lease\"}").await? - leased;
         let messages = counter(&cluster, node, "portcullis_peer_messages_total").await? - messages;
         println!("node {node}: {leased} checks by its lease, {messages} messages sent meanwhile");
-        assert_eq!(leased, CHECKS, "node {node} asked somebody else");
+        assert_eq!(leased, CHECKS, "node {node} did not serve every check from its lease");
         let by_itself = MESSAGES_A_SECOND_MAX * (began.elapsed().as_secs() + 1);
         assert!(messages < by_itself, "node {node} sent {messages} messages during {CHECKS} checks");
     }
@@ -58,7 +58,7 @@ async fn a_check_sends_no_message_to_another_node() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_holder_that_was_killed_holds_up_writes_once_and_is_named() -> anyhow::Result<()> {
+async fn a_killed_holder_stalls_writes_once_and_is_reported() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let mut cluster = cluster_with(&["plan", "draft"]).await?;
     let (leader, killed) = (cluster.leader().await?, cluster.followers().await?[0]);
@@ -81,7 +81,7 @@ async fn a_holder_that_was_killed_holds_up_writes_once_and_is_named() -> anyhow:
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_holder_that_was_frozen_never_says_what_was_true_before() -> anyhow::Result<()> {
+async fn a_resumed_holder_never_returns_a_stale_allow() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let mut cluster = cluster_with(&[]).await?;
     for round in 0..3 {
@@ -104,7 +104,7 @@ async fn a_holder_that_was_frozen_never_says_what_was_true_before() -> anyhow::R
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_check_whose_answer_is_changing_waits() -> anyhow::Result<()> {
+async fn only_a_check_affected_by_a_pending_write_waits() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let mut cluster = cluster_with(&["plan", "draft"]).await?;
     let (leader, frozen) = (cluster.leader().await?, cluster.followers().await?[0]);
@@ -118,11 +118,11 @@ async fn only_a_check_whose_answer_is_changing_waits() -> anyhow::Result<()> {
     })
     .await?;
 
-    // What is not being changed is answered at once, by the lease alone.
+    // Unaffected checks are served immediately under the lease.
     assert_eq!(client.check(views("alice", "draft")).await?.decision(), Allow);
     assert_eq!(client.check(views("bob", "plan")).await?.decision(), Deny);
-    // What is being changed is not answered before the change is visible, unless a denial will do.
-    let waited = client.check(views("alice", "plan")).await.expect_err("the holder that is frozen may still say yes");
+    // An affected check waits until the write is visible, unless it fails closed.
+    let waited = client.check(views("alice", "plan")).await.expect_err("the paused holder may still allow");
     assert_eq!(waited.kind(), Kind::Unavailable, "{waited}");
     let consistency = Some(v1::Consistency { mode: Some(v1::consistency::Mode::FailClosed(true)) });
     let closed = client.check(v1::CheckRequest { consistency, ..views("alice", "plan") }).await?;
@@ -137,7 +137,7 @@ async fn only_a_check_whose_answer_is_changing_waits() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_status_tells_who_holds_a_lease_and_why_not() -> anyhow::Result<()> {
+async fn the_status_reports_lease_holders_and_why_a_lease_is_missing() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let mut cluster = cluster_with(&[]).await?;
     let (leader, followers) = (cluster.leader().await?, cluster.followers().await?);

@@ -1,4 +1,4 @@
-//! A lock beats whatever else is granted, at every node, from the moment on that it was acknowledged until its end.
+//! A lock overrides every grant on every node, from its acknowledgement until it ends.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -20,10 +20,10 @@ use crate::callers::{key_of, right};
 use crate::revocation::touch;
 use crate::shell::run_in;
 
-/// How often each target is locked.
+/// The number of times that each target is locked.
 const ROUNDS: usize = 5;
 
-/// A user of a group that may see what is in a folder.
+/// Creates a user in a group that can view a folder's contents.
 async fn prepare(client: &Client) -> anyhow::Result<()> {
     make_viewer(client).await?;
     client.write_relationships(touch(&["group:eng#member@user:alice", "document:plan#parent@folder:q3"])).await?;
@@ -31,22 +31,22 @@ async fn prepare(client: &Client) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Asks one node the same over and over. What it was asked and has answered while a lock was in force must not be allowed. `turns`
-/// counts how often that has changed, and is odd while one is.
+/// Repeats a check on one node. A check that runs entirely while a lock is in force must be denied. `turns` counts the
+/// transitions, and is odd while a lock is in force.
 pub(crate) async fn ask_all_the_time(client: &Client, turns: &AtomicUsize, done: &AtomicBool) -> anyhow::Result<usize> {
     let mut denied = 0;
     while !done.load(Ordering::SeqCst) {
         let before = turns.load(Ordering::SeqCst);
         let decision = client.check(views("alice", "plan")).await?.decision();
         let was_locked = before % 2 == 1 && turns.load(Ordering::SeqCst) == before;
-        assert!(!was_locked || decision == Deny, "a node says {decision:?} to what is locked");
+        assert!(!was_locked || decision == Deny, "a node returned {decision:?} while the lock was in force");
         denied += usize::from(was_locked);
     }
     Ok(denied)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_lock_no_node_says_yes() -> anyhow::Result<()> {
+async fn no_node_allows_after_a_lock() -> anyhow::Result<()> {
     let cluster = Cluster::start_with_spilling_node(3).await?;
     prepare(cluster.client(1)).await?;
     let question = views("alice", "plan");
@@ -70,7 +70,7 @@ async fn after_a_lock_no_node_says_yes() -> anyhow::Result<()> {
     };
     let asked = try_join_all((1..=3).map(|id| ask_all_the_time(cluster.client(id), &turns, &done)));
     let ((), denied) = tokio::try_join!(lock, asked)?;
-    assert!(denied.iter().sum::<usize>() > 0, "nobody asked while something was locked");
+    assert!(denied.iter().sum::<usize>() > 0, "no check ran while a lock was in force");
     cluster.agreed_hash().await?;
     cluster.finish()
 }
@@ -126,7 +126,7 @@ async fn resources(client: &Client, subject: &str) -> anyhow::Result<Vec<String>
     Ok(found.into_iter().flat_map(|message| message.resources).map(|found| found.resource).collect())
 }
 
-/// The subjects, and behind each whom it does not stand for.
+/// Returns the subjects, each followed by its exclusions.
 async fn subjects(client: &Client, resource: &str) -> anyhow::Result<Vec<String>> {
     let request = v1::LookupSubjectsRequest {
         permission: "view".to_owned(),
@@ -178,7 +178,7 @@ async fn lookups_and_batches_leave_out_what_is_locked() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_terminal_locks_shows_and_unlocks() -> anyhow::Result<()> {
+async fn the_cli_adds_shows_and_removes_locks() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     prepare(cluster.client(1)).await?;
     let environment = [("PORTCULLIS_ENDPOINT", cluster.node(1).client_address.as_str())];
@@ -203,7 +203,7 @@ async fn a_terminal_locks_shows_and_unlocks() -> anyhow::Result<()> {
     assert_eq!(run(&["lock", "remove", id, "--reason", "found"]).await?.done(), format!("lock {id} removed\n"));
     assert_eq!(run(&check).await?.status, Some(0));
     assert!(run(&["grants", "list"]).await?.done().contains("ACTIVE"));
-    // What was locked then is known.
+    // Historical reads see the lock.
     assert_eq!(run(&[&check[..], &["--at", &revision]].concat()).await?.status, Some(1));
     assert!(run(&["lock", "list", "--at", &revision]).await?.done().contains("a leak"));
     assert!(run(&["grants", "list", "--at", &revision]).await?.done().contains("SUSPENDED"));
@@ -211,7 +211,7 @@ async fn a_terminal_locks_shows_and_unlocks() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tenant_has_only_so_many_locks() -> anyhow::Result<()> {
+async fn the_number_of_locks_per_tenant_is_limited() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(1);
@@ -239,7 +239,7 @@ fn keep_out(id: &str, target: &str) -> v1::CreateLockRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_is_locked_in_system_may_not_call() -> anyhow::Result<()> {
+async fn a_caller_that_is_locked_in_system_is_denied() -> anyhow::Result<()> {
     let cluster = Cluster::start_authenticated(3, &[]).await?;
     let root = cluster.client(1);
     make_viewer(root).await?;
@@ -260,14 +260,14 @@ async fn whoever_is_locked_in_system_may_not_call() -> anyhow::Result<()> {
     for target in ["user:eve", "tenant:default"] {
         cluster.client(2).create_lock(keep_out("out", target)).await?;
         calls(Some("PERMISSION_DENIED")).await?;
-        // Whoever is locked may not even do what needs no right.
+        // A locked caller is denied even calls that need no permission.
         let who = cluster.node(1).client_of(&key)?.who_am_i(v1::WhoAmIRequest::default()).await;
         assert_eq!(who.is_err(), target == "user:eve", "{target}: {who:?}");
         cluster.client(3).delete_lock(unlock.clone()).await?;
         calls(None).await?;
     }
 
-    // The last administrator stays, by whatever it would be locked out.
+    // No lock may lock out the last administrator.
     for target in ["user:root", "tenant:system"] {
         let refused = root.create_lock(keep_out("", target)).await.unwrap_err();
         assert_eq!(refused.reason(), "LAST_ADMINISTRATOR", "{target}: {refused}");

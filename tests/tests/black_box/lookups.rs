@@ -1,4 +1,4 @@
-//! Lookups, on three nodes and from a terminal.
+//! Lookups on three nodes and from the command line.
 
 use futures::TryStreamExt;
 use portcullis_client::{Client, Kind, v1};
@@ -37,7 +37,7 @@ fn subjects(resource: &str, subject_type: &str) -> v1::LookupSubjectsRequest {
     }
 }
 
-/// What is found, the names of missing parameters behind it, and the last cursor.
+/// Returns the results, each followed by its missing parameters, and the last cursor.
 async fn found(
     client: &Client,
     request: v1::LookupResourcesRequest,
@@ -77,7 +77,7 @@ async fn prepare(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lookups_are_fresh_at_every_node_and_go_on_where_they_stopped() -> anyhow::Result<()> {
+async fn lookups_are_fresh_on_every_node_and_resume_from_a_cursor() -> anyhow::Result<()> {
     let cluster = Cluster::start_with_spilling_node(3).await?;
     prepare(&cluster).await?;
     for id in 1..=3 {
@@ -91,7 +91,7 @@ async fn lookups_are_fresh_at_every_node_and_go_on_where_they_stopped() -> anyho
         assert_eq!(found_subjects(client, subjects("document:b", "group#member")).await?, "group:eng#member");
     }
 
-    // Page by page, each at another node, and not from what has changed meanwhile.
+    // Each page is read from a different node, at the revision of the first.
     let first = v1::LookupResourcesRequest { page_size: 2, ..resources("user:alice") };
     let (page, cursor) = found(cluster.client(1), first.clone()).await?;
     assert_eq!(page, "document:a, document:b");
@@ -107,7 +107,7 @@ async fn lookups_are_fresh_at_every_node_and_go_on_where_they_stopped() -> anyho
     let in_office = v1::LookupResourcesRequest { context, ..resources("user:alice") };
     assert_eq!(found(cluster.client(1), in_office.clone()).await?.0, "document:a, document:b, document:d");
 
-    // A cursor belongs to its question.
+    // A cursor is valid only for its own query.
     for (page_token, other, says) in [
         (cursor.clone(), in_office, "is a cursor of another lookup"),
         (cursor.clone(), resources("user:bob"), "is a cursor of another lookup"),

@@ -1,4 +1,4 @@
-//! The binary as its users meet it: real processes on loopback.
+//! Black-box tests of the binary, with real processes on loopback.
 
 mod access_reviews;
 mod accidents;

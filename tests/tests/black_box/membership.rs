@@ -1,4 +1,4 @@
-//! Mistakes with members and their identities are refused, or survived.
+//! Operator mistakes with membership and node identity are refused or tolerated.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::asking::{assert_denied, make_viewer, may_view, views};
 use crate::serving::copy_folder;
 use crate::shell::run_in;
 
-/// The exit status of a node that cannot go on.
+/// The exit status after a fatal error.
 const FAILED: i32 = 2;
 
 async fn status(cluster: &Cluster, id: u64) -> anyhow::Result<v1::StatusResponse> {

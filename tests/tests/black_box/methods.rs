@@ -1,4 +1,4 @@
-//! Every method of both interfaces, and a way to call each without knowing its types.
+//! Lists the methods of both APIs, and calls them without knowing their message types.
 
 use bytes::{Buf, BufMut};
 use portcullis_client::Client;
@@ -8,17 +8,17 @@ use tonic::client::Grpc;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::{Code, Request, Status};
 
-/// Who makes a cluster, and who is let in by a token, has no rights yet.
+/// These need no permission: callers that initialize a cluster or join by token have none yet.
 const NOT_BY_RIGHTS: [&str; 2] = ["Cluster/Init", "Cluster/Join"];
 
 pub(crate) struct Method {
     path: String,
-    /// What it takes; not known of `authzed.api.v1`.
+    /// The request type; unknown for `authzed.api.v1`.
     pub(crate) input: Option<MessageDescriptor>,
 }
 
 impl Method {
-    /// All that are allowed by rights.
+    /// Returns all methods that are subject to authorization.
     pub(crate) fn all() -> Vec<Self> {
         let pool = DescriptorPool::decode(portcullis_wire::DESCRIPTORS).unwrap();
         let mut all = Vec::new();
@@ -33,12 +33,13 @@ impl Method {
         all
     }
 
-    /// Such as `Grants/GetGrant`.
+    /// Returns the short name, such as `Grants/GetGrant`.
     pub(crate) fn name(&self) -> &str {
         self.path.rsplit('.').next().unwrap_or_default()
     }
 
-    /// The first message that the holder of a key is answered, as it is on the wire. Without a message an empty one is sent.
+    /// Calls the method with an API key and returns the first response, still encoded. Sends an empty request if
+    /// `message` is `None`.
     pub(crate) async fn call(
         &self,
         client: &Client,
@@ -53,7 +54,7 @@ impl Method {
         let mut grpc = Grpc::new(client.channel());
         grpc.ready().await?;
         let told = match grpc.streaming(request, self.path.parse()?, Bytes).await {
-            // It says nothing until something changes.
+            // This watch sends nothing until there is a change.
             Ok(_) if self.name() == "WatchService/Watch" => Ok(Vec::new()),
             Ok(answer) => answer.into_inner().message().await.map(Option::unwrap_or_default),
             Err(status) => Err(status),
@@ -67,7 +68,7 @@ impl Method {
     }
 }
 
-/// Messages as they are on the wire.
+/// A codec that passes encoded messages through.
 #[derive(Clone, Copy, Default)]
 struct Bytes;
 

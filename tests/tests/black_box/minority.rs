@@ -1,4 +1,4 @@
-//! A node that cannot reach a majority proves nothing, and says so in time.
+//! A node that cannot reach a majority fails fresh reads before the deadline.
 
 use std::time::{Duration, Instant};
 
@@ -8,15 +8,15 @@ use portcullis_tests::{Cluster, requests, schedule, wait};
 
 use crate::asking::{assert_allowed, assert_denied, make_viewer, may_view, views};
 
-/// How long the caller waits.
+/// The caller's timeout.
 const DEADLINE: Duration = Duration::from_secs(1);
 /// How much later than the deadline an error may arrive on a busy machine.
 const GRACE: Duration = Duration::from_millis(500);
-/// Questions to the minority.
+/// The number of checks sent to the minority.
 const QUESTIONS: usize = 5;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_without_followers_answers_that_it_cannot_be_fresh() -> anyhow::Result<()> {
+async fn a_leader_without_followers_fails_reads_as_not_fresh() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
@@ -36,7 +36,7 @@ async fn a_leader_without_followers_answers_that_it_cannot_be_fresh() -> anyhow:
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_alone_answers_that_it_cannot_be_fresh() -> anyhow::Result<()> {
+async fn an_isolated_follower_fails_reads_as_not_fresh() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
@@ -56,9 +56,9 @@ async fn a_follower_alone_answers_that_it_cannot_be_fresh() -> anyhow::Result<()
     cluster.finish()
 }
 
-/// A leader that was frozen while another took over does not know it, and must not answer from what it knew.
+/// A leader that was paused during an election is unaware of it, and must not serve its stale state.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_was_frozen_never_says_what_was_true_before() -> anyhow::Result<()> {
+async fn a_resumed_leader_never_returns_a_stale_allow() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
@@ -83,7 +83,8 @@ async fn a_leader_that_was_frozen_never_says_what_was_true_before() -> anyhow::R
     cluster.finish()
 }
 
-/// Once the lease has run out, reads and writes end with an error in time; only whoever asks for it gets what the node has, with its age.
+/// Asserts that after the lease expires, reads and writes fail by their deadline. Only `minimize_latency` reads
+/// succeed, and they report their age.
 async fn assert_cut_off(client: &Client) -> anyhow::Result<()> {
     wait::until_true("the lease to run out", PATIENCE, async || match client.check(views("alice", "plan")).await {
         // Nothing can be revoked meanwhile.
@@ -98,7 +99,7 @@ async fn assert_cut_off(client: &Client) -> anyhow::Result<()> {
         let error = within_deadline(client.check(views("alice", "plan"))).await;
         assert_eq!((error.kind(), error.reason()), (Kind::Unavailable, "NOT_FRESH"), "{error}");
     }
-    // Generated clients send a flag that is false.
+    // Generated clients may send a mode whose flag is false.
     for mode in [v1::consistency::Mode::MinimizeLatency(false), v1::consistency::Mode::FailClosed(false)] {
         let consistency = Some(v1::Consistency { mode: Some(mode) });
         let error = within_deadline(client.check(v1::CheckRequest { consistency, ..views("alice", "plan") })).await;
@@ -118,7 +119,7 @@ async fn assert_cut_off(client: &Client) -> anyhow::Result<()> {
         ages.push(answer.evaluation.map_or(0, |evaluation| evaluation.age_ms));
     }
     let waited = u64::try_from((DEADLINE * 2).as_millis())?;
-    assert!(ages.iter().all(|age| *age >= waited), "nothing was proved for so long, and the ages are {ages:?}");
+    assert!(ages.iter().all(|age| *age >= waited), "the node was isolated for longer than the reported ages {ages:?}");
     Ok(())
 }
 
@@ -129,7 +130,7 @@ async fn within_deadline<T: std::fmt::Debug>(call: impl Future<Output = Result<T
     error
 }
 
-/// The cluster goes on as if nothing had been.
+/// Asserts that the cluster has recovered.
 async fn assert_works(cluster: &Cluster, returned: &[u64]) -> anyhow::Result<()> {
     let question = views("alice", "plan");
     for id in returned {

@@ -15,7 +15,7 @@ async fn preference(cluster: &Cluster, node: u64, args: &[&str]) -> anyhow::Resu
     run_in(&[], &[&command, args].concat()).await
 }
 
-/// Returns the term in which a node leads, once it does.
+/// Waits until a node is the leader and returns its term.
 async fn until_leads(cluster: &Cluster, node: u64) -> anyhow::Result<u64> {
     wait::until(&format!("node {node} to lead"), TIMEOUT, async || {
         let status = cluster.client(node).status(v1::StatusRequest {}).await.ok();
@@ -73,7 +73,7 @@ async fn a_new_wide_area_cluster_has_long_leases() -> anyhow::Result<()> {
 async fn an_unreachable_learner_is_not_promoted() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(1).await?;
     cluster.add_node(2, 1).await?;
-    // It has the whole log, so only asking it shows that it is gone.
+    // The learner has the whole log, so only a probe shows that it is down.
     cluster.agreed_hash().await?;
     cluster.kill(2)?;
     let client = cluster.node(1).client_within(TIMEOUT)?;

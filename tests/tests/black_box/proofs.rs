@@ -1,4 +1,4 @@
-//! What callers prove themselves with beside API keys: certificates, and tokens that issuers have signed.
+//! Authentication with client certificates and signed tokens.
 
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -17,7 +17,7 @@ use crate::callers::right;
 
 const ISSUER: &str = "https://login.example.org";
 
-/// Somebody who signs tokens.
+/// A token issuer.
 pub(crate) struct Issuer(Ed25519KeyPair);
 
 impl Issuer {
@@ -25,7 +25,7 @@ impl Issuer {
         Self(Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).expect("a seed has 32 bytes"))
     }
 
-    /// What has a node take its tokens, in a file of callers. Its keys are written to a folder.
+    /// Writes the issuer's keys to a folder, and returns the callers-file section that trusts it.
     pub(crate) fn trusted(&self, folder: &Path) -> anyhow::Result<String> {
         let keys = write(folder, "keys.json", &self.keys())?;
         Ok(format!(
@@ -34,14 +34,14 @@ impl Issuer {
         ))
     }
 
-    /// Its public key, as issuers publish them.
+    /// Returns the public key as a JWKS document.
     fn keys(&self) -> String {
         let x = URL_SAFE_NO_PAD.encode(self.0.public_key().as_ref());
         json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": "one", "use": "sig", "alg": "EdDSA", "x": x}]})
             .to_string()
     }
 
-    /// A token that ends so many seconds from now, with these claims.
+    /// Returns a token with these claims that expires in `lasting_s` seconds.
     pub(crate) fn token(&self, lasting_s: i64, claims: &serde_json::Value) -> String {
         let now = now();
         let mut all = json!({"iss": ISSUER, "aud": "portcullis", "iat": now - 3_600, "exp": now + lasting_s});
@@ -60,7 +60,7 @@ fn now() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs().cast_signed())
 }
 
-/// Somebody who signs certificates.
+/// Creates a certificate authority.
 fn authority() -> anyhow::Result<CertifiedIssuer<'static, KeyPair>> {
     let mut params = CertificateParams::new(Vec::new())?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -88,7 +88,7 @@ async fn whoami(client: &Client) -> Result<(String, String, Vec<String>, Vec<Str
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificates_and_tokens_say_who_calls() -> anyhow::Result<()> {
+async fn certificates_and_tokens_authenticate_callers() -> anyhow::Result<()> {
     let (issuer, stranger, signer, other) = (Issuer::new(1), Issuer::new(2), authority()?, authority()?);
     let folder = tempfile::tempdir()?;
     let issuers = issuer.trusted(folder.path())?;
@@ -107,7 +107,7 @@ async fn certificates_and_tokens_say_who_calls() -> anyhow::Result<()> {
     let strings = |texts: &[&str]| texts.iter().map(ToString::to_string).collect::<Vec<_>>();
     let expected = ("service:web".to_owned(), "certificate".to_owned(), strings(&[]), strings(&["check", "read"]));
     assert_eq!(whoami(&web).await?, expected);
-    // One that no rule is for, and one that an authority has signed of which nothing is known.
+    // A certificate that matches no rule, and one from an unknown authority.
     let unmapped = node.client_showing(certificate(&signer, "spiffe://example.org/node/web")?)?;
     assert_eq!(whoami(&unmapped).await.unwrap_err().reason(), "UNAUTHENTICATED");
     let unknown = node.client_showing(certificate(&other, "spiffe://example.org/sa/web")?)?;
@@ -120,31 +120,31 @@ async fn certificates_and_tokens_say_who_calls() -> anyhow::Result<()> {
     assert_eq!(whoami(&alice).await?, expected);
     for (what, token) in [
         ("expired", issuer.token(-1, &claims)),
-        ("for somebody else", issuer.token(3_600, &json!({"sub": "alice", "aud": "other"}))),
+        ("for another audience", issuer.token(3_600, &json!({"sub": "alice", "aud": "other"}))),
         ("of another issuer", issuer.token(3_600, &json!({"sub": "alice", "iss": "https://other.example.org"}))),
-        ("signed by somebody else", stranger.token(3_600, &claims)),
+        ("signed with another key", stranger.token(3_600, &claims)),
     ] {
         let refused = whoami(&node.client_of(&token)?).await.unwrap_err();
         assert_eq!(refused.reason(), "UNAUTHENTICATED", "{what}: {refused}");
     }
 
-    // What was issued until now counts no more, and what is issued from now on does.
+    // Tokens issued before now become invalid, and later ones are accepted.
     root.set_not_before(v1::SetNotBeforeRequest { subject: "user:alice".to_owned(), ..<_>::default() }).await?;
     let refused = whoami(&alice).await.unwrap_err();
     assert!(refused.to_string().contains("sign in again"), "{refused}");
     wait::until_true("a token that is newer", PATIENCE, async || {
-        // Tokens say to the second when they were issued.
+        // A token's issue time has a resolution of one second.
         let next = issuer.token(3_600, &json!({"sub": "alice", "iat": now()}));
         Ok(whoami(&node.client_of(&next)?).await.is_ok())
     })
     .await?;
 
-    // Nor does what was signed with a key that the issuer has taken back, over a connection that knows it either.
+    // Tokens signed with a withdrawn key become invalid, even on a connection that has cached them.
     let bob = node.client_of(&issuer.token(3_600, &json!({"sub": "bob", "groups": ["eng"]})))?;
     whoami(&bob).await?;
     write(folder.path(), "keys.json", &stranger.keys())?;
-    wait::until_true("that the key counts no more", PATIENCE, async || {
-        // So many were refused above that this source may be told no more than to wait.
+    wait::until_true("the withdrawn key to be rejected", PATIENCE, async || {
+        // After the failures above, this source may be rate-limited.
         let reasons = ["UNAUTHENTICATED", "TOO_MANY_FAILURES"];
         Ok(whoami(&bob).await.is_err_and(|refused| reasons.contains(&refused.reason())))
     })

@@ -1,4 +1,4 @@
-//! Tenants take no more than they may, and others do not notice.
+//! Quotas limit a tenant without affecting other tenants.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::asking::{VIEWER, make_viewer, may_view, views};
 
 const TENANT: &str = "acme";
 
-/// Makes a tenant with the role of viewers, and returns a client of it at a node.
+/// Creates a tenant with the viewer role, and returns a client for it on one node.
 async fn make_tenant(cluster: &Cluster, node: u64) -> anyhow::Result<Client> {
     let request = v1::CreateTenantRequest { id: TENANT.to_owned(), options: None };
     cluster.client(node).create_tenant(request).await?;
@@ -39,9 +39,9 @@ fn write(updates: &[(Operation, &str)]) -> v1::WriteRelationshipsRequest {
     v1::WriteRelationshipsRequest { updates: updates.iter().map(update).collect(), ..<_>::default() }
 }
 
-/// What was refused for a quota says which, and what to do.
+/// Asserts a quota error that names the quota and the remedy.
 fn assert_over<T: std::fmt::Debug>(result: Result<T, Error>, says: &str) -> Error {
-    let error = result.expect_err("it is more than the tenant may take");
+    let error = result.expect_err("the quota is exceeded");
     assert_eq!((error.kind(), error.reason()), (Kind::TooMuch, "QUOTA_EXCEEDED"), "{error}");
     let message = error.to_string();
     assert!(message.contains(&format!("tenant `acme` has used up its quota of {says}")), "{message}");
@@ -50,7 +50,7 @@ fn assert_over<T: std::fmt::Debug>(result: Result<T, Error>, says: &str) -> Erro
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_tenant_stores_has_limits_at_every_node() -> anyhow::Result<()> {
+async fn storage_quotas_are_enforced_on_every_node() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let follower = cluster.followers().await?[0];
     let client = make_tenant(&cluster, follower).await?;
@@ -61,7 +61,7 @@ async fn what_a_tenant_stores_has_limits_at_every_node() -> anyhow::Result<()> {
     let last = v1::CreateGrantRequest { options: Some(named), ..may_view("alice", "b") };
     client.create_grant(last.clone()).await?;
     assert_over(client.create_grant(may_view("alice", "c")).await, "2 grants");
-    client.create_grant(last).await.expect("what was done is told again, whatever there is room for");
+    client.create_grant(last).await.expect("an idempotent retry succeeds regardless of the quota");
     client.revoke_grants(requests::revoke("a")).await?;
     client.create_grant(may_view("alice", "c")).await?;
 
@@ -71,7 +71,7 @@ async fn what_a_tenant_stores_has_limits_at_every_node() -> anyhow::Result<()> {
     client.write_relationships(write(&[(Delete, "u1"), (Touch, "u4")])).await.expect("there are not more than before");
     assert_over(client.write_relationships(write(&[(Delete, "u4"), (Touch, "u5"), (Touch, "u6")])).await, "3 rel");
 
-    // Others are not concerned, and everybody knows the same.
+    // Other tenants are unaffected, and all nodes report the same usage.
     make_viewer(cluster.client(follower)).await?;
     for id in ["a", "b", "c"] {
         cluster.client(follower).create_grant(may_view("alice", id)).await?;
@@ -81,7 +81,7 @@ async fn what_a_tenant_stores_has_limits_at_every_node() -> anyhow::Result<()> {
         assert_eq!((usage.grants, usage.relationships), (2, 3), "node {node}");
     }
 
-    // Storage: what is there stays, and can be taken away.
+    // At the storage quota, existing data is kept and can be deleted.
     let before = tenant(&client).await?.usage.unwrap_or_default().storage_bytes;
     assert!((200..5_000).contains(&before), "{before}");
     limit(&client, v1::Quotas { storage_bytes: Some(before), relationships: Some(9), ..<_>::default() }).await?;
@@ -90,7 +90,7 @@ async fn what_a_tenant_stores_has_limits_at_every_node() -> anyhow::Result<()> {
     client.write_relationships(write(&[(Delete, "u4")])).await?;
     client.write_relationships(write(&[(Touch, "u9")])).await?;
 
-    // A node that starts again counts the same.
+    // A restarted node computes the same usage.
     let expected = tenant(&client).await?;
     cluster.kill(follower)?;
     cluster.set_flags(follower, &["--memory-budget-mib", "0"]);
@@ -124,7 +124,7 @@ async fn rates_and_watchers_have_limits_at_each_node() -> anyhow::Result<()> {
         Ok(client.check(views("alice", "plan")).await.is_ok())
     })
     .await?;
-    // A batch may ask for more than there is, and is paid by those that follow.
+    // A batch may overdraw the rate limit, which delays later checks.
     limit(&client, v1::Quotas { checks_per_second: Some(1_000), ..<_>::default() }).await?;
     let item = views("alice", "plan").item.unwrap_or_default();
     let batch = v1::BatchCheckRequest { items: vec![item; 10_000], ..<_>::default() };
@@ -137,7 +137,7 @@ async fn rates_and_watchers_have_limits_at_each_node() -> anyhow::Result<()> {
     limit(&client, v1::Quotas { writes_per_second: Some(0), ..<_>::default() }).await?;
     let error = assert_over(client.create_grant(may_view("alice", "other")).await, "0 writes a second");
     assert_eq!(error.retry_after(), None, "waiting does not help");
-    client.revoke_grants(requests::revoke("plan")).await.expect("what takes away is not refused");
+    client.revoke_grants(requests::revoke("plan")).await.expect("revocations are exempt from the quota");
 
     limit(&client, v1::Quotas { watchers: Some(1), ..<_>::default() }).await?;
     let mut first = client.watch(v1::WatchRequest::default());
@@ -156,7 +156,7 @@ async fn rates_and_watchers_have_limits_at_each_node() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn quotas_that_make_no_sense_are_refused_and_change_nothing() -> anyhow::Result<()> {
+async fn invalid_quotas_are_refused_and_change_nothing() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = make_tenant(&cluster, 1).await?;
     limit(&client, v1::Quotas { grants: Some(5), ..<_>::default() }).await?;
@@ -200,7 +200,7 @@ async fn quotas_that_make_no_sense_are_refused_and_change_nothing() -> anyhow::R
     cluster.finish()
 }
 
-/// A tenant asks for more than the cluster can do; another one is still answered.
+/// While one tenant overloads the cluster, another is still served.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flood_leaves_room_for_others() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
@@ -228,7 +228,7 @@ async fn a_flood_leaves_room_for_others() -> anyhow::Result<()> {
     };
     let ((batches, writes), calls) = futures::join!(flood, calls);
     calls?;
-    // Nothing of the flood is lost either, but what waited for too long.
+    // The flood's own calls fail only by overload or timeout.
     let is_told = |error: Option<Error>| {
         error.is_none_or(|error| error.reason() == "TENANT_CROWDED" || error.kind() == Kind::Unavailable)
     };

@@ -1,4 +1,4 @@
-//! Two who want opposite things of elevation at the same time: whoever commits first has won, and every node says the same.
+//! Races between conflicting elevation calls: the first to commit wins, and all nodes agree.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::asking::{VIEWER, make_viewer};
 const ROUNDS: usize = 1_000;
 const AT_ONCE: usize = 50;
 
-/// Who comes first in one round. Each takes another node, and one of them starts a little later, another while each time.
+/// One round of a race. Each caller uses a different node, with a delay that varies by round.
 struct Race<'a> {
     cluster: &'a Cluster,
     round: usize,
@@ -25,22 +25,22 @@ impl Race<'_> {
         self.cluster.client(1 + (self.round + nth) as u64 % 3)
     }
 
-    /// A node at which somebody calls.
+    /// Returns a client of a node that acts as `who`.
     fn as_user(&self, nth: usize, who: &str) -> anyhow::Result<Client> {
         Ok(self.node(nth).on_behalf_of(&who.parse()?)?)
     }
 
-    /// A grant of this round, or a request: they have the same id.
+    /// The id shared by this round's request and grant.
     fn id(&self) -> String {
         format!("g{}", self.round)
     }
 
-    /// Somebody who takes part in no other round.
+    /// A user who takes part in no other round.
     fn who(&self) -> String {
         format!("user:u{}", self.round)
     }
 
-    /// A call that gives the others a head start, another each round.
+    /// Runs a call after a delay that varies by round.
     async fn late<T>(&self, nth: usize, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         for _ in 0..(self.round / 3 + nth) % 3 {
             self.node(nth).list_entitlements(v1::ListEntitlementsRequest::default()).await?;
@@ -58,14 +58,14 @@ impl Race<'_> {
         Ok(())
     }
 
-    /// The grant, which is the same at every node.
+    /// Returns the grant, which must be equal on all nodes.
     async fn grant(&self, id: &str) -> anyhow::Result<v1::Grant> {
         let get = v1::GetGrantRequest { id: id.to_owned(), ..v1::GetGrantRequest::default() };
         let found = try_join_all((0..3).map(|nth| self.node(nth).get_grant(get.clone()))).await?;
         same(found.into_iter().map(|answer| answer.grant))
     }
 
-    /// The request, which is the same at every node.
+    /// Returns the request, which must be equal on all nodes.
     async fn request(&self, id: &str) -> anyhow::Result<v1::AccessRequest> {
         let get = v1::GetAccessRequestRequest { id: id.to_owned(), ..v1::GetAccessRequestRequest::default() };
         let found = try_join_all((0..3).map(|nth| self.node(nth).get_access_request(get.clone()))).await?;
@@ -79,7 +79,7 @@ fn same<T: PartialEq + std::fmt::Debug>(found: impl Iterator<Item = Option<T>>) 
     found.into_iter().next().context("there is no node")
 }
 
-/// Whether a call was carried out; if not it was refused for this reason.
+/// Returns whether a call succeeded. Any failure must have this reason.
 fn won<T>(result: Result<T, Error>, refusal: &str) -> anyhow::Result<bool> {
     match result {
         Ok(_) => Ok(true),
@@ -96,7 +96,7 @@ fn review(id: &str, verdict: Verdict) -> v1::ReviewAccessRequestRequest {
     }
 }
 
-/// An entitlement to see a document, which anybody may ask for.
+/// An entitlement to view a document, which any user may request.
 fn entitlement(id: &str) -> v1::Entitlement {
     v1::Entitlement {
         id: id.to_owned(),
@@ -107,14 +107,14 @@ fn entitlement(id: &str) -> v1::Entitlement {
     }
 }
 
-/// The same, where either of two has to agree.
+/// An entitlement that needs approval by one of two reviewers.
 fn reviewed(id: &str) -> v1::Entitlement {
     let reviewers = ["user:yes", "user:no"].map(str::to_owned).into();
     let alternatives = vec![v1::ReviewAlternative { approvals: 1, denials: 1, reviewers }];
     v1::Entitlement { steps: vec![v1::ReviewStep { alternatives }], ..entitlement(id) }
 }
 
-/// Runs many rounds under entitlements, and says how often which of them came first. None always does.
+/// Runs many rounds with these entitlements and reports how often each outcome won. Each must win at least once.
 async fn run(
     entitlements: Vec<v1::Entitlement>,
     outcomes: &[&str],
@@ -218,9 +218,9 @@ async fn a_revoked_grant_is_not_renewed() -> anyhow::Result<()> {
     .await
 }
 
-/// Whoever comes first keeps the place until the next round under the same entitlement.
+/// Each round revokes the winner's grant, which frees the slot for the next round with that entitlement.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_place_is_given_once() -> anyhow::Result<()> {
+async fn the_last_holder_slot_is_granted_once() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let places = (0..AT_ONCE).map(|nth| v1::Entitlement { max_holders: 1, ..reviewed(&format!("place{nth}")) });
     run(places.collect(), &["one", "other"], async |race| {
@@ -245,9 +245,9 @@ async fn the_last_place_is_given_once() -> anyhow::Result<()> {
     .await
 }
 
-/// Locks somebody out while it says that it is still there.
+/// Races a lock on a user against that user's keep-alive.
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_who_is_locked_out_keeps_a_grant_alive() -> anyhow::Result<()> {
+async fn a_locked_user_cannot_keep_a_grant_alive() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let alive = v1::Entitlement { keep_alive: Some(Duration::from_mins(10).try_into()?), ..entitlement("alive") };
     run(vec![alive], &["kept", "locked"], async |race| {

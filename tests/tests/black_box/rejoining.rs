@@ -1,11 +1,11 @@
-//! A node that lost its data has forgotten its votes, so it never comes back under its old id.
+//! A node that lost its data has also lost its votes, so it cannot rejoin under its old id.
 
 use portcullis_client::v1;
 use portcullis_tests::{Cluster, requests};
 
 use crate::asking::{assert_allowed, assert_denied, make_viewer, may_view, views};
 
-/// The exit status of a node that does not start, or is not let in.
+/// The exit status of a node that fails to start or join.
 const FAILED: i32 = 2;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -37,7 +37,7 @@ async fn a_wiped_node_comes_back_under_a_new_id_only() -> anyhow::Result<()> {
     assert_eq!(role_of(&cluster, 3).await?, None);
     cluster.agreed_hash().await?;
 
-    // It counts: with it, two of three are a majority.
+    // The new node's vote is needed for a majority of two out of three.
     let leader = cluster.leader().await?;
     let other = if leader == 4 { 1 } else { leader };
     cluster.kill(other)?;
@@ -56,7 +56,7 @@ async fn a_node_that_is_removed_while_it_runs_ends() -> anyhow::Result<()> {
         assert_eq!(cluster.until_ended(removed).await?.code(), Some(FAILED));
         let said = format!("node id {removed} is retired: wipe the node's data folder and let it join under a new id");
         assert!(cluster.node(removed).log().contains(&said), "{}", cluster.node(removed).log());
-        // Nor does it come back.
+        // It also exits after a restart.
         cluster.restart_unready(removed)?;
     }
     cluster.dismiss();
@@ -93,7 +93,7 @@ async fn role_of(cluster: &Cluster, id: u64) -> anyhow::Result<Option<v1::NodeRo
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_to_join_may_be_repeated_by_who_made_it() -> anyhow::Result<()> {
+async fn a_join_can_be_retried_only_with_the_same_idempotency_key() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let request = |key: &str| v1::JoinRequest {
         id: 2,

@@ -1,4 +1,5 @@
-//! This build against what releases stored and offered, as recorded in `tests/releases`. See `docs/compatibility.md`.
+//! Tests this build against the data and interfaces of releases, recorded in `tests/releases`. See
+//! `docs/compatibility.md`.
 
 mod data;
 mod interface;
@@ -36,7 +37,7 @@ async fn diagnostics_are_not_stored_but_reach_the_caller_and_its_retry() -> anyh
     let cluster = Cluster::start(3).await?;
     let schema = "definition user { relation friend: usr }".to_owned();
     let request = v1::WriteSchemaRequest { schema, options: requests::under_key("once"), ..Default::default() };
-    // The first call is decided and the others repeat it, at the leader and at the followers.
+    // The first call is applied and the others are retries, at the leader and at the followers.
     for node in 1..=3 {
         let refused = cluster.client(node).write_schema(request.clone()).await.unwrap_err();
         assert_eq!(refused.reason(), "SCHEMA_INVALID");

@@ -1,4 +1,4 @@
-//! What was decided is decided again, whatever changed meanwhile; and a decision that somebody has edited is not.
+//! Replaying the decision log reproduces each decision despite later changes, and detects edited decisions.
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use v1::create_grant_request::Until;
 use crate::asking::{make_viewer, may_view, views};
 use crate::shell::{Ran, run_in};
 
-/// How many grants are made, and ended in one way or another.
+/// The number of grants that are created and then ended.
 const CHANGES: u64 = 24;
 const DOCUMENTS: [&str; 4] = ["d0", "d1", "d2", "d3"];
 
@@ -32,7 +32,7 @@ fn summary(ran: &Ran) -> anyhow::Result<Value> {
     Ok(serde_json::from_str(ran.stdout.lines().last().context("nothing was printed")?)?)
 }
 
-/// Makes grants that are revoked, locked out, or end by themselves.
+/// Creates grants that are revoked, locked or left to expire.
 async fn change(client: &Client) -> anyhow::Result<()> {
     for nth in 0..CHANGES {
         let id = format!("d{}", nth % 4);
@@ -55,13 +55,13 @@ async fn change(client: &Client) -> anyhow::Result<()> {
     .await
 }
 
-/// Asks in every way, until all changes are made.
+/// Checks in each consistency mode until the changes are complete.
 async fn ask(client: &Client, changed: &tokio::sync::watch::Receiver<bool>) -> anyhow::Result<()> {
     let modes = [Mode::Linearizable(true), Mode::FailClosed(true), Mode::MinimizeLatency(true)];
     while !*changed.borrow() {
         for (document, mode) in DOCUMENTS.into_iter().flat_map(|id| modes.iter().map(move |mode| (id, mode))) {
             let consistency = Some(v1::Consistency { mode: Some(mode.clone()) });
-            // An answer that is changing is none in the weaker modes.
+            // In the weaker modes, a check that a pending write affects may fail.
             let _ = client.check(v1::CheckRequest { consistency, ..views("alice", document) }).await;
         }
     }
@@ -69,7 +69,7 @@ async fn ask(client: &Client, changed: &tokio::sync::watch::Receiver<bool>) -> a
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_decided_while_much_changed_is_decided_again() -> anyhow::Result<()> {
+async fn decisions_made_during_concurrent_writes_replay_identically() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let cluster = Cluster::start_with(3, &["--decision-log", "*"]).await?;
     make_viewer(cluster.client(1)).await?;
@@ -81,7 +81,7 @@ async fn what_was_decided_while_much_changed_is_decided_again() -> anyhow::Resul
         made
     };
     tokio::try_join!(asking, changing)?;
-    // Questions about the past are recorded with their time, and are asked again as of that.
+    // Historical checks are recorded with their time, and replayed at that time.
     let position = cluster.client(1).check(views("alice", "d0")).await?.evaluation.and_then(|given| given.position);
     let token = position.context("an answer has a position")?.token;
     let consistency = Some(v1::Consistency { mode: Some(Mode::AtExact(token)) });
@@ -102,7 +102,7 @@ async fn what_was_decided_while_much_changed_is_decided_again() -> anyhow::Resul
     cluster.finish()
 }
 
-/// Hashes every entry anew, as somebody would who can write to the folder.
+/// Recomputes the hash chain, as an attacker with write access to the folder could.
 fn chained(log: &str) -> anyhow::Result<String> {
     let (mut hash, mut lines) = (vec![0; 32], String::new());
     for line in log.lines() {
@@ -151,7 +151,7 @@ async fn a_decision_that_was_edited_is_found_although_its_log_is_intact() -> any
         (&"user:bob".into(), &"allow".into(), &"deny".into())
     );
 
-    // And one of a revision that there never was.
+    // A decision at a revision that never existed is also detected.
     let revision = log.rsplit(r#""revision":"#).next().and_then(|rest| rest.split(',').next()).context("a revision")?;
     let forged = log.replace(&format!(r#""revision":{revision},"#), r#""revision":1000000000,"#);
     std::fs::write(&file, chained(&forged)?)?;

@@ -24,7 +24,7 @@ async fn until_alarms(cluster: &Cluster, asked: u64, expected: &[(u64, &str)]) -
     .await
 }
 
-/// How many lines of a node's log have this message about this alarm and member.
+/// Counts the lines of a node's log with this message about this alarm and member.
 fn logged(cluster: &Cluster, node: u64, message: &str, (member, alarm): (u64, &str)) -> usize {
     let member = format!("\"member\":{member}");
     cluster
@@ -106,7 +106,7 @@ async fn an_old_copy_of_a_data_folder_is_reported_and_revocations_go_on() -> any
     until_alarms(&cluster, leader, &[(restored, "LOG_REVERTED")]).await?;
     cluster.client(leader).revoke_grants(requests::revoke("plan")).await?;
 
-    // The remedy that the alarm names.
+    // Apply the remedy that the alarm names.
     cluster.kill(restored)?;
     cluster.client_of_all()?.remove_node(v1::RemoveNodeRequest { id: restored }).await?;
     until_alarms(&cluster, leader, &[]).await?;

@@ -1,4 +1,4 @@
-//! Reports say what is true, each for people, for programs and for spreadsheets.
+//! Reports are accurate in text, JSON and CSV.
 
 use portcullis_tests::Cluster;
 use serde_json::Value;
@@ -30,7 +30,7 @@ async fn reports_are_exact_at_one_revision() -> anyhow::Result<()> {
         Ok(run_in(&environment, &line.split(' ').collect::<Vec<_>>()).await?.done())
     };
     for line in WORLD {
-        // Its reviewers are two words.
+        // The value of `--approve` contains spaces, so it is appended separately.
         let words: Vec<&str> = line.split(' ').collect();
         let reviewers: &[&str] = if line.ends_with("--approve") { &["1 of group:gone#member"] } else { &[] };
         run_in(&environment, &[&words[..], reviewers].concat()).await?.done();
@@ -57,7 +57,7 @@ async fn reports_are_exact_at_one_revision() -> anyhow::Result<()> {
 
     let standing = run("report standing -o csv").await?;
     assert!(standing.starts_with("id,role,subject,scope,since,by,end,state\ndeserted,viewer,"), "{standing}");
-    // No spreadsheet takes for a formula what somebody wrote as a reason.
+    // A reason is escaped, so that spreadsheets do not treat it as a formula.
     assert!(run("report elevated -o csv").await?.ends_with(",ACTIVE,'=1+1\n"));
     let access = run("report access --resource document:plan -o csv").await?;
     let by = "grant standing: user:alice is viewer on folder:q3; folder:q3 is the parent of document:plan";

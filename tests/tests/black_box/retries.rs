@@ -1,4 +1,4 @@
-//! A write whose outcome is unknown is sent again under its key, and happens once.
+//! A write with an unknown outcome is retried with its idempotency key, and applied once.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use portcullis_tests::{Cluster, requests, schedule};
 
 use crate::asking::{VIEWER, grant_ids, make_viewer};
 
-/// Writes that are under way when the leader dies.
+/// The number of writes in flight when the leader is killed.
 const WRITES: usize = 40;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -26,7 +26,7 @@ async fn a_write_sent_to_every_node_under_one_key_happens_once() -> anyhow::Resu
     assert_eq!(tokens.len(), 1, "{tokens:?}");
     assert_eq!(grant_ids(cluster.client(2), v1::GrantFilter::default()).await?, Vec::from_iter(ids));
 
-    // A refusal is remembered too, and a key stands for one request.
+    // A refusal is recorded too, and a key cannot be reused for another request.
     let missing = v1::CreateGrantRequest { role: "editor".to_owned(), ..keyed("key-2") };
     for node in 1..=3 {
         let refused = cluster.client(node).create_grant(missing.clone()).await.unwrap_err();
@@ -42,7 +42,7 @@ async fn a_write_sent_to_every_node_under_one_key_happens_once() -> anyhow::Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_that_are_repeated_around_the_death_of_the_leader_happen_once() -> anyhow::Result<()> {
+async fn writes_retried_across_a_leader_crash_are_applied_once() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
@@ -53,7 +53,7 @@ async fn writes_that_are_repeated_around_the_death_of_the_leader_happen_once() -
         let first = first.clone();
         async move { join_all((0..WRITES).map(|nth| first.create_grant(keyed(&format!("key-{nth}"))))).await }
     });
-    // Some are acknowledged, some are under way.
+    // Wait until some writes are acknowledged while others are in flight.
     let seen = second.clone();
     portcullis_tests::wait::until_true("the first of the writes", portcullis_tests::cluster::PATIENCE, async || {
         Ok(!grant_ids(&seen, v1::GrantFilter::default()).await?.is_empty())
@@ -75,7 +75,7 @@ async fn writes_that_are_repeated_around_the_death_of_the_leader_happen_once() -
     cluster.finish()
 }
 
-/// A grant whose id the cluster makes, so that doing it twice would make two.
+/// A grant with a generated id, so that applying it twice would create two grants.
 fn keyed(key: &str) -> v1::CreateGrantRequest {
     let options = requests::under_key(key);
     v1::CreateGrantRequest { options, ..requests::grant("", "user:alice", VIEWER, "document:plan") }

@@ -1,15 +1,15 @@
-//! Once a change is acknowledged, every node shows it.
+//! Once a change is acknowledged, it is visible on every node.
 
 use portcullis_client::v1;
 use portcullis_tests::{Cluster, requests};
 
 use crate::asking::{VIEWER, assert_allowed, assert_denied, make_viewer, may_view, views};
 
-/// Grants that are made and revoked.
+/// The number of grants that are created and revoked.
 const ROUNDS: u64 = 50;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_revocation_no_node_says_yes() -> anyhow::Result<()> {
+async fn no_node_allows_after_a_revocation() -> anyhow::Result<()> {
     let cluster = Cluster::start_with_spilling_node(3).await?;
     make_viewer(cluster.client(2)).await?;
     for round in 0..ROUNDS {
@@ -76,7 +76,7 @@ async fn every_way_to_lose_access_is_seen_by_every_node() -> anyhow::Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tenants_know_nothing_of_each_other() -> anyhow::Result<()> {
+async fn tenants_are_isolated() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(1);
     let other = client.for_tenant("other");

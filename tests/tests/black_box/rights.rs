@@ -1,6 +1,6 @@
-//! What each role lets its holder call, as a table: every method of the interface, every built-in role, and another tenant.
+//! Compares the methods that each built-in role may call, in its own tenant and in another, with a table.
 //!
-//! A method that is new is missed in the table until it has its line. To change the table, copy what the test prints.
+//! A new method fails the test until it has a row. To update the table, copy the test's output.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,10 +15,10 @@ use crate::callers::{key_of, right};
 use crate::methods::Method;
 
 const TABLE: &str = include_str!("../../rights.txt");
-/// The tenant over which the roles are held, and the one over which they are not.
+/// The tenant on which the roles are granted, and another tenant.
 const TENANTS: [&str; 2] = ["mine", "other"];
 
-/// A message about a tenant, with nothing else in it.
+/// Returns a message with only the tenant set.
 fn about(tenant: &str, message: MessageDescriptor) -> DynamicMessage {
     let mut message = DynamicMessage::new(message);
     if message.get_field_by_name("tenant").is_some() {
@@ -27,7 +27,7 @@ fn about(tenant: &str, message: MessageDescriptor) -> DynamicMessage {
     message
 }
 
-/// Whether a caller may call a method, whatever comes of it.
+/// Returns whether a caller is authorized to call a method, regardless of the result.
 async fn may_call(client: &Client, key: &str, method: &Method, tenant: &str) -> anyhow::Result<bool> {
     let message = method.input.clone().map(|input| about(tenant, input));
     let told = method.call(client, key, tenant, message.as_ref()).await?;
@@ -35,7 +35,7 @@ async fn may_call(client: &Client, key: &str, method: &Method, tenant: &str) -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_method_is_for_the_roles_that_the_table_says() -> anyhow::Result<()> {
+async fn the_roles_that_may_call_each_method_match_the_table() -> anyhow::Result<()> {
     let cluster = Cluster::start_authenticated(1, &[]).await?;
     let root = cluster.client(1);
     for id in TENANTS {
@@ -62,6 +62,6 @@ async fn every_method_is_for_the_roles_that_the_table_says() -> anyhow::Result<(
         table.push('\n');
     }
     let expected = TABLE.lines().filter(|line| !line.starts_with('#'));
-    assert!(table.lines().eq(expected), "the methods are for others than the table says:\n{table}");
+    assert!(table.lines().eq(expected), "the permissions differ from the table:\n{table}");
     cluster.finish()
 }

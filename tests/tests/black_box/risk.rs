@@ -1,4 +1,4 @@
-//! Once somebody has said how risky a subject is, no node decides by what was said before.
+//! Once a subject's risk score is set, no node uses the previous score.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -11,7 +11,7 @@ use crate::callers::{key_of, right};
 use crate::locks::ask_all_the_time;
 use crate::revocation::touch;
 
-/// How often it is said that somebody is risky, and that it was nothing.
+/// The number of times that the score is raised and lowered.
 const ROUNDS: u64 = 30;
 const SCHEMA: &str = "caveat calm(subject_risk int) { subject_risk < 50 }
     definition user {}
@@ -46,19 +46,19 @@ async fn no_node_decides_by_an_older_score() -> anyhow::Result<()> {
     };
     let asked = try_join_all((1..=3).map(|id| ask_all_the_time(cluster.client(id), &turns, &done)));
     let ((), denied) = tokio::try_join!(say, asked)?;
-    // Questions about the past are answered by the score of then, at every node.
+    // On every node, historical checks use the score at that revision.
     let high = cluster.client(1).set_risk_score(score("user:alice", 90)).await?.position.unwrap_or_default();
     cluster.client(2).set_risk_score(score("user:alice", 0)).await?;
     assert_allowed(&cluster, &question).await;
     let consistency = Some(v1::Consistency { mode: Some(v1::consistency::Mode::AtExact(high.token)) });
     assert_denied(&cluster, &v1::CheckRequest { consistency, ..question }).await;
-    assert!(denied.iter().sum::<usize>() > 0, "nobody asked while the score was high");
+    assert!(denied.iter().sum::<usize>() > 0, "no check ran while the score was high");
     cluster.agreed_hash().await?;
     cluster.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_says_scores_sees_nothing() -> anyhow::Result<()> {
+async fn the_permission_to_set_scores_does_not_allow_reading_them() -> anyhow::Result<()> {
     let cluster = Cluster::start_authenticated(3, &[]).await?;
     let root = cluster.client(1);
     let role = v1::CreateRoleRequest { tenant: "system".to_owned(), ..requests::role("scorer", ["tenant#score"]) };

@@ -73,12 +73,12 @@ async fn permissions_are_computed_at_every_node_and_survive_restarts() -> anyhow
     assert_allowed(&cluster, &alice).await;
     assert_denied(&cluster, &requests::question("user:bob", "view", "document:plan")).await;
 
-    // Who is banned is denied at every node once the write has returned, and an early answer would be too early.
+    // A ban applies on every node once the write returns, so a quorum acknowledgement is refused.
     let early = v1::WriteRelationshipsRequest {
         options: Some(v1::WriteOptions { ack: v1::Ack::Quorum.into(), ..v1::WriteOptions::default() }),
         ..updates(Touch, &["document:plan#banned@user:alice"])
     };
-    let refused = cluster.client(1).write_relationships(early).await.expect_err("it takes something away");
+    let refused = cluster.client(1).write_relationships(early).await.expect_err("the write removes access");
     assert_eq!(refused.reason(), "ACK_TOO_EARLY", "{refused}");
     for node in [1, 2, 3] {
         touch(&cluster, node, &["document:plan#banned@user:alice"]).await?;
@@ -104,7 +104,7 @@ async fn permissions_are_computed_at_every_node_and_survive_restarts() -> anyhow
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn conditions_and_ends_count_at_every_node() -> anyhow::Result<()> {
+async fn caveats_and_expirations_apply_on_every_node() -> anyhow::Result<()> {
     let cluster = Cluster::start(3).await?;
     write_schema(&cluster, 1, SCHEMA).await?;
     touch(&cluster, 2, &[r#"folder:q3#viewer@user:alice[from_office:{"office":"10.0.0.0/8"}]"#]).await?;
@@ -116,7 +116,7 @@ async fn conditions_and_ends_count_at_every_node() -> anyhow::Result<()> {
         for (context, decision) in [
             (r#"{"ip": "10.1.2.3"}"#, Allow),
             (r#"{"ip": "192.0.2.1"}"#, Deny),
-            // What the relationship says counts more.
+            // The relationship's context takes precedence.
             (r#"{"ip": "192.0.2.1", "office": "192.0.2.0/24"}"#, Deny),
         ] {
             let answer = client.check(with_context(alice.clone(), context)).await?;
@@ -146,7 +146,7 @@ async fn conditions_and_ends_count_at_every_node() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_does_not_fit_is_refused_and_changes_nothing() -> anyhow::Result<()> {
+async fn invalid_schemas_and_relationships_are_refused_and_change_nothing() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let none = cluster.client(1).read_schema(v1::ReadSchemaRequest::default()).await.expect_err("there is none");
     assert_eq!((none.kind(), none.reason()), (Kind::NotFound, "SCHEMA_NOT_FOUND"));
@@ -183,7 +183,7 @@ async fn what_does_not_fit_is_refused_and_changes_nothing() -> anyhow::Result<()
     cluster.finish()
 }
 
-/// The commands, as somebody at a terminal would type them.
+/// Tests the schema commands of the CLI.
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_write_read_compare_and_check() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;

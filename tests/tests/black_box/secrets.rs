@@ -1,4 +1,5 @@
-//! No secret is in anything that a run leaves: secrets of every kind are used, rightly and wrongly, at nodes that log all they can.
+//! No secret appears in any output or file. Secrets of every kind are used, correctly and incorrectly, on nodes that
+//! log at trace level.
 
 use portcullis_client::v1;
 use portcullis_tests::Cluster;
@@ -11,9 +12,9 @@ use crate::proofs::{Issuer, write};
 use crate::shell::run_by;
 use crate::strangers::connect_to;
 
-/// How much of a secret is looked for, in letters.
+/// The length of the part of a secret that is searched for, in characters.
 const MARKER_LETTERS: usize = 16;
-/// What shows anything that has to do with a secret.
+/// The commands whose output relates to secrets.
 const LOOKS: [&str; 9] = [
     "whoami",
     "key list",
@@ -47,7 +48,7 @@ async fn no_secret_is_in_a_log_an_error_a_metric_a_command_line_or_a_file() -> a
     let join_token = root.create_join_token(v1::CreateJoinTokenRequest::default()).await?.token;
     cluster.launch_with_token(2, 1, &join_token)?;
     cluster.until_ready(2).await?;
-    // By way of the other node, so that it passes between the two.
+    // Use the follower, so that the secrets pass between nodes.
     let key = key_of(cluster.client(2), "user:root").await?.key;
     let webhook = v1::CreateWebhookRequest { id: "hook".into(), url: "https://127.0.0.1:1/".into(), ..<_>::default() };
     let signs = cluster.client(2).create_webhook(webhook).await?.secret;
@@ -80,7 +81,7 @@ async fn no_secret_is_in_a_log_an_error_a_metric_a_command_line_or_a_file() -> a
         assert!(cluster.node(id).log().contains("TRACE"));
     }
 
-    // The secret number of a private key is in the second line of its text.
+    // The private scalar is in the second line of the PEM body.
     let private_key = &private_key.lines().nth(2).unwrap_or_default()[..MARKER_LETTERS * 2];
     for secret in [&key, &join_token, &signs, &token, &expired, private_key] {
         let marker = &secret[secret.len() - MARKER_LETTERS * 2..][..MARKER_LETTERS];

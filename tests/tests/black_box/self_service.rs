@@ -1,4 +1,4 @@
-//! A caller with limited rights cannot get around a lock, an approval or the end of its own access.
+//! A caller with limited permissions cannot bypass a lock, an approval or the expiry of its own access.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ async fn holder(cluster: &Cluster, subject: &str, role: &str, tenant: &str) -> a
     cluster.node(1).client_of(&key_of(cluster.client(1), subject).await?.key)
 }
 
-/// Returns a grant on one document, with an id that the cluster makes.
+/// Returns a grant on one document, with a generated id.
 fn views_plan(user: &str) -> v1::CreateGrantRequest {
     v1::CreateGrantRequest { id: String::new(), ..may_view(user, "plan") }
 }
@@ -46,12 +46,12 @@ async fn a_lock_suspends_rights_over_its_tenant_and_is_no_takeover() -> anyhow::
     root.delete_lock(requests::unlock("gina")).await?;
     gina.revoke_grants(requests::revoke("b")).await?;
 
-    // Rights on `tenant:system` stay, but do not lift their holder's lock.
+    // Permissions on `tenant:system` remain, but their holder cannot delete its own lock.
     gina.create_lock(requests::lock("sam", "user:sam")).await?;
     sam.revoke_grants(requests::revoke("c")).await?;
     assert_eq!(sam.delete_lock(requests::unlock("sam")).await.unwrap_err().reason(), "OWN_RESTRICTION");
 
-    // A granter suspends an administrator neither by name nor through a group.
+    // A granter cannot suspend an administrator, either directly or through a group.
     assert_eq!(gina.create_lock(requests::lock("ada", "user:ada")).await.unwrap_err().reason(), "PERMISSION_DENIED");
     root.write_relationships(touch(&["group:ops#member@user:ada"])).await?;
     gina.create_lock(requests::lock("ops", "group:ops#member")).await?;
@@ -66,7 +66,7 @@ async fn a_grant_does_not_outlast_the_access_that_permits_it() -> anyhow::Result
     let cluster = Cluster::start_authenticated(1, &[]).await?;
     let root = cluster.client(1);
     make_viewer(root).await?;
-    // Gina holds the role for ten minutes, and Tom the right to grant.
+    // Gina holds the role for ten minutes, and Tom holds the permission to grant for ten minutes.
     let gina = holder(&cluster, "user:gina", "granter", "default").await?;
     root.create_grant(lasting(600, views_plan("gina"))?).await?;
     root.create_grant(lasting(600, right("user:tom", "granter", "default"))?).await?;

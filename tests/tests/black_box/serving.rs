@@ -1,4 +1,4 @@
-//! A node that cannot start says why and what to do, and leaves everything as it was.
+//! A node that cannot start reports the cause and the remedy, and changes nothing.
 
 use std::fs;
 use std::net::TcpListener;
@@ -18,14 +18,14 @@ async fn serve(args: &[&str]) -> Ran {
 }
 
 async fn serve_in(environment: &[(&str, &str)], args: &[&str]) -> Ran {
-    // The last of two equal flags would be refused, so listeners are given only where the case gives none.
+    // A repeated flag is refused, so the default `--listen` is added only if the case has none.
     let listeners = if args.contains(&"--listen") { &ANYWHERE[2..] } else { &ANYWHERE[..] };
     let args: Vec<&str> = ["serve"].iter().chain(listeners).chain(args).copied().collect();
     run_in(environment, &args).await.expect("the node ends by itself")
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn settings_that_make_no_sense_are_refused() -> anyhow::Result<()> {
+async fn invalid_settings_are_refused() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let data = folder.path().join("data").display().to_string();
     let config = folder.path().join("node.toml");
@@ -138,7 +138,7 @@ async fn a_damaged_data_folder_is_refused() -> anyhow::Result<()> {
         ("one flipped bit in acknowledged entries", entries, &flip_one, "log/entries"),
         ("acknowledged entries that are gone", entries, &halve, "log/entries"),
     ] {
-        // A copy, because a database that is opened may change what it finds.
+        // Use a copy, because opening a database may modify it.
         let copy = tempfile::tempdir()?;
         copy_folder(&whole, copy.path())?;
         let mut bytes = fs::read(copy.path().join(file))?;
@@ -182,7 +182,7 @@ fn contents(folder: &Path) -> anyhow::Result<Vec<(PathBuf, Vec<u8>)>> {
     Ok(found)
 }
 
-/// Copies what a folder holds into another.
+/// Copies a folder's contents into another folder.
 pub(crate) fn copy_folder(from: &Path, to: &Path) -> anyhow::Result<()> {
     for (path, bytes) in contents(from)? {
         let copy = to.join(path.strip_prefix(from)?);

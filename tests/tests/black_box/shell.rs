@@ -1,4 +1,4 @@
-//! The binary, run as somebody at a terminal would.
+//! Runs the binary's commands as a user would.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use portcullis_tests::{Cluster, binary};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
-/// How long a command may take that has to end by itself.
+/// The timeout for a command to exit.
 const END_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What came of a command.
+/// The result of a command.
 #[derive(Debug)]
 pub(crate) struct Ran {
     pub(crate) status: Option<i32>,
@@ -19,7 +19,7 @@ pub(crate) struct Ran {
     pub(crate) stderr: String,
 }
 
-/// Runs `portcullis` with these arguments, and in this environment beside that of the test.
+/// Runs `portcullis` with these arguments and additional environment variables.
 pub(crate) async fn run_in(environment: &[(&str, &str)], args: &[&str]) -> anyhow::Result<Ran> {
     let mut command = Command::new(binary::portcullis()?);
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("PORTCULLIS_")) {
@@ -35,7 +35,7 @@ pub(crate) async fn run_in(environment: &[(&str, &str)], args: &[&str]) -> anyho
     })
 }
 
-/// Runs `portcullis` at the first node of a cluster with TLS, by an API key or a token.
+/// Runs `portcullis` against node 1 of a TLS cluster, authenticated with an API key or a token.
 pub(crate) async fn run_by(cluster: &Cluster, credential: &str, args: &[&str]) -> anyhow::Result<Ran> {
     let (authorities, endpoint) = (cluster.authorities(1).display().to_string(), &cluster.node(1).client_address);
     let environment =
@@ -43,7 +43,7 @@ pub(crate) async fn run_by(cluster: &Cluster, credential: &str, args: &[&str]) -
     run_in(&environment, args).await
 }
 
-/// Runs `portcullis`, reads so many lines of what it prints, and ends it.
+/// Runs `portcullis`, reads `count` lines of output, and kills it.
 pub(crate) async fn first_lines(args: &[&str], count: usize) -> anyhow::Result<Vec<String>> {
     let mut command = Command::new(binary::portcullis()?);
     command.args(args).stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
@@ -53,25 +53,25 @@ pub(crate) async fn first_lines(args: &[&str], count: usize) -> anyhow::Result<V
     while lines.len() < count {
         let line = tokio::time::timeout(END_TIMEOUT, printed.next_line()).await;
         let line = line.with_context(|| format!("`portcullis {}` printed only {lines:?}", args.join(" ")))??;
-        lines.push(line.with_context(|| format!("`portcullis {}` ended behind {lines:?}", args.join(" ")))?);
+        lines.push(line.with_context(|| format!("`portcullis {}` exited after {lines:?}", args.join(" ")))?);
     }
     process.kill().await?;
     Ok(lines)
 }
 
 impl Ran {
-    /// It was refused: status 2, nothing on standard output, and an error that says all of this.
+    /// Asserts status 2, empty standard output, and an error that contains every string in `says`.
     pub(crate) fn assert_refused(&self, says: &[&str]) {
         assert_eq!(self.status, Some(2), "{self:?}");
         assert_eq!(self.stdout, "", "{self:?}");
-        // Clap breaks lines where the terminal would end.
+        // Clap wraps lines at the terminal width.
         let said = self.stderr.split_whitespace().collect::<Vec<_>>().join(" ");
         for part in says {
-            assert!(said.contains(part), "`{part}` is not said in: {said}");
+            assert!(said.contains(part), "`{part}` is missing from: {said}");
         }
     }
 
-    /// It was done, and returns what was printed.
+    /// Asserts that the command succeeded, and returns its standard output.
     pub(crate) fn done(self) -> String {
         let is_quiet = self.stderr.lines().all(|line| line.starts_with("the grant ends "));
         assert!(self.status == Some(0) && is_quiet, "{self:?}");

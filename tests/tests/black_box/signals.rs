@@ -1,4 +1,4 @@
-//! What a rule sees is said once: in the change log, and to webhooks.
+//! A detection rule raises each alert once, in the audit log and to webhooks.
 
 use portcullis_client::{Client, v1};
 use portcullis_tests::cluster::PATIENCE;
@@ -8,7 +8,7 @@ use crate::asking::{VIEWER, make_viewer, views};
 use crate::endpoint::Endpoint;
 use crate::shell;
 
-/// How often somebody is denied: more than any rule takes for usual.
+/// The number of denials, which exceeds every rule's threshold.
 const DENIALS: usize = 120;
 
 async fn deny(client: &Client, user: &str) -> anyhow::Result<()> {
@@ -18,7 +18,7 @@ async fn deny(client: &Client, user: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The alerts that an endpoint was told of, as rule and subject.
+/// Returns the alerts delivered to an endpoint, as rule and subject.
 fn told(endpoint: &Endpoint) -> anyhow::Result<Vec<String>> {
     let alert = |event: serde_json::Value| {
         let text = |field: &str| event["data"]["alert"][field].as_str().unwrap_or_default().to_owned();
@@ -28,7 +28,7 @@ fn told(endpoint: &Endpoint) -> anyhow::Result<Vec<String>> {
 }
 
 async fn until_told(endpoint: &Endpoint, expected: &[&str]) -> anyhow::Result<()> {
-    let what = format!("{expected:?} to be told");
+    let what = format!("{expected:?} to be delivered");
     wait::until_true(&what, PATIENCE, async || Ok(told(endpoint)?.len() >= expected.len())).await?;
     assert_eq!(told(endpoint)?, expected);
     Ok(())
@@ -46,11 +46,11 @@ async fn a_burst_of_denials_is_one_alert_wherever_it_is_seen() -> anyhow::Result
     let followers = cluster.followers().await?;
     deny(cluster.client(followers[0]), "eve").await?;
     until_told(&endpoint, &["denial-burst user:eve"]).await?;
-    // Another node sees the same, and behind it something else, which is said in that order.
+    // Another node sees the same burst and then a different one. Alerts are ordered, so a duplicate would arrive first.
     deny(cluster.client(followers[1]), "eve").await?;
     deny(cluster.client(followers[1]), "mallory").await?;
     until_told(&endpoint, &["denial-burst user:eve", "denial-burst user:mallory"]).await?;
-    // What is changed is seen by whoever leads.
+    // The leader evaluates the rules about writes.
     all.create_grant(requests::grant("own", "user:admin", VIEWER, "document:plan")).await?;
     let all_three = ["denial-burst user:eve", "denial-burst user:mallory", "self-expansion user:admin"];
     until_told(&endpoint, &all_three).await?;
@@ -67,7 +67,7 @@ async fn a_burst_of_denials_is_one_alert_wherever_it_is_seen() -> anyhow::Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rules_that_make_no_sense_keep_a_node_from_starting() -> anyhow::Result<()> {
+async fn invalid_rules_keep_a_node_from_starting() -> anyhow::Result<()> {
     for (rules, says) in [
         ("bursts=1/1m", "`bursts=1/1m` sets no rule: give `RULE=VALUE` or `RULE=off`"),
         ("probing=lots", "`lots` is no limit: give a count up to 1000"),

@@ -1,4 +1,4 @@
-//! A node that is too far behind is sent a snapshot, also while the others go on writing.
+//! A node that lags too far receives a snapshot, even during concurrent writes.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use crate::asking::{assert_allowed, assert_denied, grant_ids, make_viewer, may_v
 
 /// Entries between two snapshots.
 const EVERY: &str = "200";
-/// Writes at a time that a node misses, until the others have cut off their logs behind it.
+/// The size of each batch of writes that the node misses, until the others have purged their logs past its position.
 const MISSED: usize = 500;
-/// Writes that are under way at a time.
+/// The number of concurrent writes.
 const UNDER_WAY: usize = 64;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -32,7 +32,7 @@ async fn a_node_that_missed_much_catches_up_by_snapshot_under_writes() -> anyhow
 
     let all = cluster.client_of_all()?;
     let mut missed = 0;
-    wait::until_true("the log to be cut off", PATIENCE, async || {
+    wait::until_true("the log to be purged", PATIENCE, async || {
         write_many(&all, missed..missed + MISSED).await?;
         missed += MISSED;
         let purged = cluster.up().into_iter().map(|id| cluster.node(id).gauge("portcullis_raft_purged_index"));
@@ -63,14 +63,14 @@ async fn a_node_that_missed_much_catches_up_by_snapshot_under_writes() -> anyhow
         assert_eq!(listed, 1 + missed + written, "at node {id}");
     }
 
-    // What came by snapshot is on disk like the rest.
+    // The installed snapshot survives a restart.
     cluster.kill(behind)?;
     cluster.restart(behind).await?;
     cluster.agreed_hash().await?;
     cluster.finish()
 }
 
-/// Which copy of the state a node has: a snapshot that is installed makes a new one.
+/// Returns the generation of a node's state, which changes when a snapshot is installed.
 fn generation(cluster: &Cluster, id: u64) -> anyhow::Result<String> {
     Ok(std::fs::read_to_string(cluster.node(id).data_dir.join("state/GENERATION"))?)
 }
@@ -85,7 +85,7 @@ async fn write_many(client: &Client, range: Range<usize>) -> anyhow::Result<()> 
         .await
 }
 
-/// Writes until told to stop, but at least a little.
+/// Writes until `stop` is set, and returns the number of writes.
 async fn write_on(client: Client, stop: Arc<AtomicBool>) -> anyhow::Result<usize> {
     let mut written = 0;
     while !stop.load(Ordering::SeqCst) {
@@ -104,7 +104,7 @@ async fn a_learner_follows_without_being_promoted() -> anyhow::Result<()> {
     cluster.client(2).create_grant(may_view("bob", "plan")).await?;
     assert_allowed(&cluster, &views("bob", "plan")).await;
 
-    // It does not vote, so the cluster goes on without it and not without the other.
+    // The learner does not vote, so the cluster survives its loss but not that of the voter.
     cluster.kill(2)?;
     cluster.client(1).create_grant(may_view("bob", "draft")).await?;
     cluster.restart(2).await?;

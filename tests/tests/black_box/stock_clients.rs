@@ -1,4 +1,4 @@
-//! Results that callers act on without looking twice: filters, empty lists, repeated imports and unknown outcomes.
+//! Results that callers rely on without verifying them: filters, empty lists, repeated imports and unknown outcomes.
 
 use std::time::Duration;
 
@@ -97,7 +97,7 @@ async fn an_unknown_outcome_without_a_key_forbids_automatic_retries() -> anyhow:
     let mut cluster = Cluster::start(3).await?;
     let leader = cluster.leader().await?;
     make_viewer(cluster.client(leader)).await?;
-    // Writes now wait for its lease to expire, which outlasts their deadline.
+    // Writes wait for the paused follower's lease to expire, which outlasts their deadline.
     cluster.pause(cluster.followers().await?[0])?;
     let pushback = async |id: &str, options| {
         let mut request = tonic::Request::new(v1::CreateGrantRequest { options, ..may_view("alice", id) });
@@ -129,7 +129,7 @@ async fn a_write_whose_first_attempt_was_cut_off_has_an_unknown_outcome() -> any
     cluster.kill(leader)?;
     assert_eq!(write.await?.unwrap_err().reason(), "OUTCOME_UNKNOWN");
 
-    // No attempt of this one reaches a node.
+    // No attempt of this write reaches a node.
     let error = client.create_grant(may_view("alice", "draft")).await.unwrap_err();
     assert!(matches!(error, Error::Unreachable { .. }), "{error:?}");
     cluster.finish()

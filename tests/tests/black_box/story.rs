@@ -1,6 +1,7 @@
-//! The stories of `docs/elevation.md`, `docs/access-reviews.md`, `docs/audit.md` and `docs/signals.md`, line by line on three real nodes.
+//! Runs the walkthroughs of `docs/elevation.md`, `docs/access-reviews.md`, `docs/audit.md` and `docs/signals.md` on
+//! three real nodes.
 //!
-//! A block of the kind `console` holds commands behind `$ ` and, below each, what it prints, with `…` for any text.
+//! A `console` block contains commands after `$ `, each followed by its output, in which `…` matches any text.
 
 use std::process::Stdio;
 
@@ -13,12 +14,12 @@ const ELEVATION: &str = include_str!("../../../docs/elevation.md");
 const ACCESS_REVIEWS: &str = include_str!("../../../docs/access-reviews.md");
 const AUDIT: &str = include_str!("../../../docs/audit.md");
 const SIGNALS: &str = include_str!("../../../docs/signals.md");
-/// What the shell prints behind the output of a command.
+/// The marker that the shell prints after a command's output.
 const MARK: &str = "--- done ";
-/// What the one who started the nodes has to do itself, to know that they end by it.
+/// The harness runs this command itself, so that it knows that the node's exit is expected.
 const KILL: &str = "kill -9 \"$NODE_1\"";
 
-/// A command, and what it prints.
+/// A command and its expected output.
 #[derive(Debug)]
 struct Line<'a> {
     command: &'a str,
@@ -39,8 +40,8 @@ fn lines(text: &str) -> Vec<Line<'_>> {
     lines
 }
 
-/// Whether a text is what was expected, where `…` is any text. How wide a column is depends on what is in it, and not every time has as
-/// many digits, so any number of spaces is as good as one.
+/// Returns whether output matches the expected text, in which `…` matches any text. Runs of spaces are collapsed,
+/// because column widths and the lengths of timestamps vary.
 fn is_as_written(printed: &str, expected: &str) -> bool {
     let one_space = |text: &str| {
         let lines = text
@@ -66,26 +67,26 @@ fn is_as_written(printed: &str, expected: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn elevation_goes_as_it_is_written() -> anyhow::Result<()> {
+async fn the_elevation_walkthrough_works() -> anyhow::Result<()> {
     play(ELEVATION, 26).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn access_reviews_go_as_they_are_written() -> anyhow::Result<()> {
+async fn the_access_review_walkthrough_works() -> anyhow::Result<()> {
     play(ACCESS_REVIEWS, 15).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn evidence_is_as_it_is_written() -> anyhow::Result<()> {
+async fn the_audit_walkthrough_works() -> anyhow::Result<()> {
     play(AUDIT, 20).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn risk_counts_as_it_is_written() -> anyhow::Result<()> {
+async fn the_signals_walkthrough_works() -> anyhow::Result<()> {
     play(SIGNALS, 9).await
 }
 
-/// Runs the commands of a text, of which there are at least so many.
+/// Runs the commands of a document, which must have at least `least` of them.
 async fn play(story: &str, least: usize) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let endpoints: Vec<&str> = (1..=3).map(|id| cluster.node(id).client_address.as_str()).collect();
@@ -99,7 +100,7 @@ async fn play(story: &str, least: usize) -> anyhow::Result<()> {
     let mut input = shell.stdin.take().context("the shell listens")?;
     let mut output = BufReader::new(shell.stdout.take().context("the shell prints")?).lines();
     let lines = lines(story);
-    ensure!(lines.len() >= least, "the text has fewer commands than it had");
+    ensure!(lines.len() >= least, "the document has fewer commands than expected");
     let mut differs = Vec::new();
     for Line { command, prints } in lines {
         if command == KILL {

@@ -1,4 +1,4 @@
-//! Who connects and means no good, while others are served.
+//! Hostile connections do not keep a node from serving other clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,14 +21,14 @@ use crate::asking::{make_viewer, may_view, views};
 
 /// Connections that never finish their handshake.
 const HALF_OPEN: usize = 10_000;
-/// Connections that one address may have, where few are allowed for.
+/// The per-address connection limit in the test of that limit.
 const OF_SOURCE: usize = 50;
-/// Files that this process needs for itself.
+/// The file descriptors reserved for this process.
 const OWN_FILES: usize = 500;
-/// How long a check over a new connection may take beside a flood, on a machine that does both.
+/// The time limit for a check over a new connection during a flood from the same machine.
 const CHECK_WITHIN: Duration = Duration::from_secs(2);
 
-/// A node with TLS, and a grant. Whoever connects to it has the address of everybody else here, so many may have one.
+/// Starts a TLS node with one grant. All clients share one address, so the per-address limit is raised.
 async fn node() -> anyhow::Result<Cluster> {
     let cluster = Cluster::start_proving_with(1, &["--source-connections", "20000"]).await?;
     make_viewer(cluster.client(1)).await?;
@@ -36,7 +36,7 @@ async fn node() -> anyhow::Result<Cluster> {
     Ok(cluster)
 }
 
-/// Connects as a client of a cluster does that speaks only this version of TLS.
+/// Connects to the client listener with only this TLS version.
 async fn connect(
     cluster: &Cluster,
     version: &'static SupportedProtocolVersion,
@@ -44,7 +44,7 @@ async fn connect(
     connect_to(cluster, &cluster.node(1).client_address, version, b"h2").await
 }
 
-/// The same to any listener of the cluster, for the protocol that is spoken there.
+/// Connects to any listener of the cluster, with this TLS version and ALPN protocol.
 pub(crate) async fn connect_to(
     cluster: &Cluster,
     address: &str,
@@ -63,8 +63,7 @@ pub(crate) async fn connect_to(
     Ok(TlsConnector::from(Arc::new(config)).connect(ServerName::try_from("127.0.0.1")?, stream).await?)
 }
 
-/// Checks over connections that are open and over new ones, until it is told to stop. Returns how many, and how long the slowest
-/// took.
+/// Runs checks over existing and new connections until `stop` is set. Returns their number and the longest latency.
 async fn ask_until(stop: &AtomicBool, cluster: &Cluster) -> anyhow::Result<(usize, Duration)> {
     let open = cluster.client(1);
     let (mut count, mut slowest) = (0, Duration::ZERO);
@@ -80,7 +79,7 @@ async fn ask_until(stop: &AtomicBool, cluster: &Cluster) -> anyhow::Result<(usiz
     Ok((count, slowest))
 }
 
-/// Checks while something else goes on, which says what it did.
+/// Runs checks concurrently with `other`, which returns a description of its load.
 async fn ask_beside(cluster: &Cluster, other: impl Future<Output = anyhow::Result<String>>) -> anyhow::Result<()> {
     let stop = AtomicBool::new(false);
     let other = async {
@@ -96,7 +95,7 @@ async fn ask_beside(cluster: &Cluster, other: impl Future<Output = anyhow::Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn handshakes_that_never_end_keep_nobody_else_waiting() -> anyhow::Result<()> {
+async fn unfinished_handshakes_do_not_delay_other_clients() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
@@ -109,16 +108,16 @@ async fn handshakes_that_never_end_keep_nobody_else_waiting() -> anyhow::Result<
         let mut open = Vec::new();
         for nth in 0..most {
             let mut stream = TcpStream::connect(&cluster.node(1).client_address).await?;
-            // Every other one begins a handshake: a record of 512 bytes, of which one comes.
+            // Every second connection starts a handshake, sending one byte of a 512-byte record.
             if nth % 2 == 0 {
                 stream.write_all(&[22, 3, 1, 2, 0, 1]).await?;
             }
             open.push(stream);
         }
-        // They stay open until the node gives them up.
+        // The connections stay open until the node closes them.
         let first = open.first_mut().context("there is none")?;
         let ended = tokio::time::timeout(PATIENCE, first.read_to_end(&mut Vec::new())).await;
-        let _ = ended.context("the node waits for a handshake that does not go on")?;
+        let _ = ended.context("the node did not close a stalled handshake")?;
         Ok(format!("{} connections without a handshake", open.len()))
     };
     ask_beside(&cluster, flood).await?;
@@ -126,13 +125,13 @@ async fn handshakes_that_never_end_keep_nobody_else_waiting() -> anyhow::Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_address_does_not_take_the_places_of_others() -> anyhow::Result<()> {
+async fn one_address_cannot_exhaust_the_connections() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(1, &["--source-connections", &OF_SOURCE.to_string()]).await?;
     make_viewer(cluster.client(1)).await?;
     cluster.client(1).create_grant(may_view("alice", "plan")).await?;
     let mut open = Vec::new();
     for nth in 0..2 * OF_SOURCE {
-        // All of loopback is this machine, so there are others to come from.
+        // Any loopback address is local, so this one can act as a second source.
         let socket = TcpSocket::new_v4()?;
         socket.bind("127.0.0.2:0".parse()?)?;
         let mut stream = socket.connect(cluster.node(1).client_address.parse()?).await?;
@@ -150,9 +149,9 @@ async fn one_address_does_not_take_the_places_of_others() -> anyhow::Result<()> 
     cluster.finish()
 }
 
-/// In TLS 1.3 nothing is renegotiated, but either end may have the other change its keys, as often as it likes.
+/// TLS 1.3 has no renegotiation, but either peer may request key updates without limit.
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_that_are_changed_without_end_keep_nobody_else_waiting() -> anyhow::Result<()> {
+async fn a_flood_of_key_updates_does_not_delay_other_clients() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let cluster = node().await?;
     let mut stream = connect(&cluster, &rustls::version::TLS13).await?;
@@ -161,7 +160,7 @@ async fn keys_that_are_changed_without_end_keep_nobody_else_waiting() -> anyhow:
         while begun.elapsed() < Duration::from_secs(2) {
             stream.get_mut().1.refresh_traffic_keys()?;
             changes += 1;
-            // The node may have had enough, or leave what it has to say about it until somebody reads.
+            // The node may close the connection, or block until its replies are read.
             let flushed = tokio::time::timeout(Duration::from_millis(200), stream.flush()).await;
             if !matches!(flushed, Ok(Ok(()))) {
                 break;
@@ -174,7 +173,7 @@ async fn keys_that_are_changed_without_end_keep_nobody_else_waiting() -> anyhow:
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_talks_a_node_into_an_older_tls() -> anyhow::Result<()> {
+async fn a_node_refuses_tls_1_2() -> anyhow::Result<()> {
     let cluster = node().await?;
     assert!(connect(&cluster, &rustls::version::TLS13).await.is_ok());
     let refused = connect(&cluster, &rustls::version::TLS12).await.expect_err("it is too old");

@@ -1,4 +1,4 @@
-//! Nodes that prove to each other who they are.
+//! Mutual TLS authentication between nodes.
 
 use std::process::ExitStatus;
 
@@ -12,24 +12,24 @@ use tokio::net::TcpStream;
 use crate::asking::{assert_allowed, assert_denied, make_viewer, may_view, views};
 use crate::shell::run_in;
 
-/// The exit status of a node that is not let in.
+/// The exit status of a node that fails to join.
 const FAILED: i32 = 2;
 
-/// Waits until a node has ended, and returns what it said last.
+/// Waits for a node to exit, and returns its status and log.
 async fn last_words(cluster: &mut Cluster, id: u64) -> anyhow::Result<(ExitStatus, String)> {
     let ended = cluster.until_ended(id).await?;
     Ok((ended, cluster.node(id).log()))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_is_made_by_tokens_and_a_revocation_counts_everywhere() -> anyhow::Result<()> {
+async fn nodes_join_with_tokens_and_a_revocation_applies_on_all() -> anyhow::Result<()> {
     let mut cluster = Cluster::start_proving(3).await?;
     make_viewer(cluster.client(1)).await?;
     cluster.client(2).create_grant(may_view("alice", "plan")).await?;
     assert_allowed(&cluster, &views("alice", "plan")).await;
     cluster.client(3).revoke_grants(requests::revoke("plan")).await?;
     assert_denied(&cluster, &views("alice", "plan")).await;
-    // A node that comes back is who it was.
+    // A restarted node keeps its identity.
     cluster.kill(2)?;
     cluster.restart(2).await?;
     assert_denied(&cluster, &views("alice", "plan")).await;
@@ -38,12 +38,12 @@ async fn a_cluster_is_made_by_tokens_and_a_revocation_counts_everywhere() -> any
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_lets_in_one_node_once() -> anyhow::Result<()> {
+async fn a_join_token_admits_one_node_once() -> anyhow::Result<()> {
     let mut cluster = Cluster::start_proving(1).await?;
     let token = cluster.client(1).create_join_token(v1::CreateJoinTokenRequest::default()).await?.token;
     cluster.launch_with_token(2, 1, &token)?;
     cluster.promote(2).await?;
-    // Another that has found it comes too late, under another id and under the same.
+    // A used token is refused, both with another node id and with the same one.
     cluster.launch_with_token(3, 1, &token)?;
     let (status, said) = last_words(&mut cluster, 3).await?;
     assert_eq!(status.code(), Some(FAILED));
@@ -51,7 +51,7 @@ async fn a_token_lets_in_one_node_once() -> anyhow::Result<()> {
     assert!(!said.contains(&token), "the token is shown");
     let listed = cluster.client(1).list_join_tokens(v1::ListJoinTokensRequest {}).await?.join_tokens;
     assert_eq!(listed.iter().map(|token| token.used_by).collect::<Vec<_>>(), [2]);
-    // One that repeats the request of node 2 word for word, but for the key that it wants a certificate for.
+    // Repeat the request of node 2, with a different key in the certificate request.
     let request = v1::JoinRequest {
         id: 2,
         peer: "127.0.0.1:1".to_owned(),
@@ -65,7 +65,7 @@ async fn a_token_lets_in_one_node_once() -> anyhow::Result<()> {
     let refused = cluster.client(1).join(request).await.unwrap_err();
     assert!(refused.to_string().contains("was used for another request"), "{refused}");
 
-    // One that was revoked, one that was mistyped, and none.
+    // A revoked token, a truncated one, and none.
     let revoked = cluster.client(1).create_join_token(v1::CreateJoinTokenRequest::default()).await?;
     let id = revoked.join_token.context("there is no token")?.id;
     cluster.client(1).revoke_join_token(v1::RevokeJoinTokenRequest { id, options: None }).await?;
@@ -80,14 +80,14 @@ async fn a_token_lets_in_one_node_once() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_was_removed_is_talked_to_no_more() -> anyhow::Result<()> {
+async fn peers_reject_a_removed_node() -> anyhow::Result<()> {
     let mut cluster = Cluster::start_proving(3).await?;
     make_viewer(cluster.client(1)).await?;
     let leader = cluster.leader().await?;
     let removed = cluster.followers().await?[0];
     cluster.client(leader).remove_node(v1::RemoveNodeRequest { id: removed }).await?;
     cluster.client(leader).create_grant(may_view("alice", "plan")).await?;
-    // It comes back with the certificate that it had, which is good for weeks.
+    // The node restarts with its old certificate, which is valid for weeks.
     cluster.kill(removed)?;
     cluster.restart_unready(removed)?;
     let refused = format!("node {removed} is not a member");
@@ -107,7 +107,7 @@ async fn an_authority_is_replaced_while_the_cluster_works() -> anyhow::Result<()
     make_viewer(cluster.client(1)).await?;
     cluster.client(1).create_grant(may_view("alice", "plan")).await?;
     let old = cluster.client(1).list_authorities(v1::ListAuthoritiesRequest {}).await?.authorities;
-    // A node that is down meanwhile is told by those that are not.
+    // A node that is down during the rotation learns of it from its peers.
     let down = cluster.followers().await?[0];
     cluster.kill(down)?;
     let up = cluster.up();
@@ -141,7 +141,7 @@ async fn an_authority_is_replaced_while_the_cluster_works() -> anyhow::Result<()
     cluster.finish()
 }
 
-/// Waits until nodes know of so many authorities.
+/// Waits until the nodes trust `count` certificate authorities.
 async fn until_known(cluster: &Cluster, nodes: &[u64], count: usize) -> anyhow::Result<()> {
     wait::until_true("nodes to have heard of authorities", PATIENCE, async || {
         let known = |id: &u64| std::fs::read_to_string(cluster.authorities(*id)).unwrap_or_default();
@@ -150,7 +150,7 @@ async fn until_known(cluster: &Cluster, nodes: &[u64], count: usize) -> anyhow::
     .await
 }
 
-/// A folder with papers of another cluster.
+/// Creates a folder with the node credentials of another cluster.
 fn authority_of_somebody_else() -> anyhow::Result<tempfile::TempDir> {
     let (cluster, node) = (portcullis_model::ClusterId([7; 16]), portcullis_model::NodeId(1));
     let folder = tempfile::tempdir()?;
@@ -159,7 +159,7 @@ fn authority_of_somebody_else() -> anyhow::Result<tempfile::TempDir> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_wants_tls_of_a_node_without_is_told() -> anyhow::Result<()> {
+async fn a_tls_client_of_a_plaintext_node_gets_a_clear_error() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let stranger = authority_of_somebody_else()?;
     let authorities = stranger.path().join("tls/ca.crt").display().to_string();
@@ -170,7 +170,7 @@ async fn whoever_wants_tls_of_a_node_without_is_told() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_said_without_tls() -> anyhow::Result<()> {
+async fn a_tls_node_serves_nothing_in_plaintext() -> anyhow::Result<()> {
     let mut cluster = Cluster::start_proving(1).await?;
     let address = cluster.node(1).client_address.clone();
     let authorities = cluster.authorities(1).display().to_string();
@@ -185,14 +185,14 @@ async fn nothing_is_said_without_tls() -> anyhow::Result<()> {
     stranger.assert_refused(&["signed by an authority that is not trusted", "`tls/ca.crt`"]);
     let nothing = run_in(&[("PORTCULLIS_CA_FILE", "/nowhere")], &flags).await?;
     nothing.assert_refused(&["--ca-file: `/nowhere` cannot be read"]);
-    // Not even what is wrong with it.
+    // Not even an HTTP error is sent in plaintext.
     let mut stream = TcpStream::connect(&address).await?;
     stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await?;
     let mut answer = Vec::new();
     let _ = stream.read_to_end(&mut answer).await;
     assert!(!answer.windows(4).any(|window| window == b"HTTP"), "{answer:?}");
 
-    // What began with TLS goes on with it.
+    // A node that was created with TLS cannot restart without it.
     cluster.kill(1)?;
     cluster.set_flags(1, &[]);
     cluster.restart_unready(1)?;

@@ -7,11 +7,11 @@ use portcullis_tests::Cluster;
 
 use crate::asking::{assert_allowed, make_viewer, may_view, views};
 
-/// The exit status of a node that cannot go on.
+/// The exit status after a fatal error.
 const FAILED: i32 = 2;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_knows_too_little_is_not_let_in() -> anyhow::Result<()> {
+async fn a_node_with_too_old_a_version_cannot_join() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let request = v1::JoinRequest {
         id: 2,
@@ -47,12 +47,12 @@ async fn a_node_stops_at_a_command_that_it_does_not_know() -> anyhow::Result<()>
     Ok(())
 }
 
-/// Appends to a node's log what a newer leader would: a command of which this build knows nothing but its version.
+/// Appends to a node's log a command from a newer leader, of which this build can read only the version.
 fn append_newer(cluster: &Cluster) -> anyhow::Result<()> {
-    /// The second kind of payload of an entry is a command.
+    /// Mirrors an entry's payload, whose second variant is a command.
     #[derive(serde::Serialize)]
     enum Payload {
-        #[expect(dead_code, reason = "it holds the place of the first kind")]
+        #[expect(dead_code, reason = "placeholder for the first variant")]
         Blank,
         Command(Vec<u8>),
     }

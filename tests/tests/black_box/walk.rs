@@ -1,5 +1,5 @@
-//! The commands of `docs/secured.md`, as they stand there: each on a machine of its own, which is a network namespace where these can
-//! be made, and an address of the loopback device elsewhere.
+//! Runs the commands of `docs/secured.md` verbatim. Each machine is a network namespace if those can be created, and a
+//! loopback address otherwise.
 
 use std::fs::File;
 use std::path::Path;
@@ -16,16 +16,16 @@ use crate::readme::interop_python;
 
 const WALK: &str = include_str!("../../../docs/secured.md");
 const MACHINES: [u8; 3] = [1, 2, 3];
-/// The network of the machines in the text, and where these are without namespaces.
+/// The network prefix in the document, and its replacement without namespaces.
 const NETWORK: &str = "10.77.0.";
 const LOOPBACK: &str = "127.77.0.";
 
-/// A block of the text.
+/// A code block of the document.
 #[derive(Debug)]
 struct Block<'a> {
     language: &'a str,
     machine: u8,
-    /// Whether it goes on while the next are run.
+    /// Whether the block keeps running while later ones run.
     serves: bool,
     text: &'a str,
 }
@@ -45,7 +45,7 @@ fn blocks<'a>(text: &'a str) -> Vec<Block<'a>> {
 
 /// Three machines that reach each other.
 struct Machines {
-    /// What the names of their namespaces begin with; `None` without any.
+    /// The prefix of the namespace names; `None` without namespaces.
     prefix: Option<String>,
     services: Vec<Child>,
 }
@@ -85,7 +85,7 @@ impl Machines {
         }
     }
 
-    /// A program on a machine.
+    /// Returns a command that runs a program on a machine.
     fn command(&self, machine: u8, program: &str) -> Command {
         let Some(prefix) = &self.prefix else { return Command::new(program) };
         let mut command = Command::new("ip");
@@ -93,7 +93,7 @@ impl Machines {
         command
     }
 
-    /// The text with the addresses that the machines have.
+    /// Replaces the addresses in `text` with the machines' actual addresses.
     fn addressed(&self, text: &str) -> String {
         if self.prefix.is_some() { text.to_owned() } else { text.replace(NETWORK, LOOPBACK) }
     }
@@ -102,14 +102,14 @@ impl Machines {
 impl Drop for Machines {
     fn drop(&mut self) {
         for service in &mut self.services {
-            // One that has ended already needs no end.
+            // The process may have exited already.
             let _ = service.kill().and_then(|()| service.wait());
         }
         self.delete();
     }
 }
 
-/// Runs a block of shell in a folder. What it exports is there for the next block of the machine.
+/// Runs a shell block in a folder. Its exported variables carry over to the machine's next block.
 fn run(machines: &mut Machines, folder: &Path, block: &Block<'_>) -> anyhow::Result<()> {
     let exports = folder.join(format!("exports-{}", block.machine));
     let (text, exports) = (machines.addressed(block.text), exports.display());
@@ -143,13 +143,13 @@ fn run_python(machines: &Machines, folder: &Path, block: &Block<'_>, python: &st
     Ok(())
 }
 
-/// Asks a node from the third machine, as the text says of programs in Rust.
+/// Sends a check to a node from the third machine, as the document describes for Rust programs.
 fn run_rust(machines: &Machines, folder: &Path, node: u8) -> anyhow::Result<Result<v1::Decision, Error>> {
     let read = |name: &str| std::fs::read_to_string(folder.join(name));
     let (trust, credential) = (Trust::Authorities(read("ca.crt")?), Credential::new(read("web.key")?.trim()));
     let options = Options::new([machines.addressed(&format!("{NETWORK}{node}:8620"))]);
     let namespace = machines.prefix.as_ref().map(|prefix| File::open(format!("/run/netns/{prefix}3"))).transpose()?;
-    // It is a thread that enters a namespace.
+    // `setns` affects only the calling thread.
     let asking = std::thread::spawn(move || {
         namespace.map(|namespace| setns(namespace, CloneFlags::CLONE_NEWNET)).transpose()?;
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
@@ -161,11 +161,11 @@ fn run_rust(machines: &Machines, folder: &Path, node: u8) -> anyhow::Result<Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_secured_cluster_is_made_as_it_is_written() -> anyhow::Result<()> {
+async fn the_secured_cluster_walkthrough_works() -> anyhow::Result<()> {
     let _machine = schedule::shared().await;
     let (mut machines, folder) = (Machines::new(), tempfile::tempdir()?);
     let blocks = blocks(WALK);
-    ensure!(blocks.len() > 10, "the text has other blocks than it had");
+    ensure!(blocks.len() > 10, "the document has fewer blocks than expected");
     for block in &blocks {
         if block.language == "python" {
             assert_eq!(run_rust(&machines, folder.path(), block.machine)??, v1::Decision::Allow);

@@ -1,7 +1,7 @@
-//! Tenants are walls: whatever is asked of any method, what comes of it does not depend on what another tenant has.
+//! Tenant isolation: no method's result depends on another tenant's data.
 //!
-//! The tenant `other` has one of everything, all by the same name. Each message is sent twice, once with that name and once with one that
-//! nobody has, and has to come to the same.
+//! The tenant `other` has one record of every kind, all with the same name. Each request is sent twice, once with that
+//! name and once with an unused one, and the results must match.
 
 mod messages;
 
@@ -21,13 +21,13 @@ use crate::methods::Method;
 use crate::shell::run_by;
 use messages::About;
 
-/// How often each method is called, unless `PORTCULLIS_WALLS_ROUNDS` says otherwise. The number of a round is its seed.
+/// The number of calls per method, unless `PORTCULLIS_WALLS_ROUNDS` overrides it. A round's number is its seed.
 const ROUNDS: u64 = 40;
 const STRANGER: &str = "user:stranger";
-/// What does not exist. The names are as long as those of what does.
+/// Names that do not exist, with the same lengths as those that do.
 const NOTHING: About<'static> = About { tenant: "never", word: "ghost", key: "aaaaaaaaaaaaaaaa" };
 const SCHEMA: &str = "definition user {}\ndefinition folder {}\ndefinition document {\nrelation parent: folder\n}";
-/// What there is in `other`. Whatever says `hidden` is in no message.
+/// The commands that populate `other`. The word `hidden` must not appear in any response.
 const FURNITURE: &str = "\
 role create vault --permission document#view document#hidden
 role create hidden --permission document#edit
@@ -43,16 +43,16 @@ webhook create vault --url https://127.0.0.1:1/hidden";
 
 struct World {
     cluster: Cluster,
-    /// The API key of the stranger.
+    /// The API key of the caller who has no access to `other`.
     key: String,
-    /// The id of somebody else's.
+    /// The id of another subject's API key.
     other_key: String,
 }
 
 /// What a caller learns.
 #[derive(Debug, PartialEq, Eq)]
 enum Learned {
-    /// An answer, which has the word so often.
+    /// A response, with the number of occurrences of the word.
     Answer(usize),
     Refusal {
         code: Code,
@@ -62,7 +62,7 @@ enum Learned {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stranger_cannot_tell_a_tenant_from_none_and_takes_nothing_of_it() -> anyhow::Result<()> {
+async fn an_outsider_cannot_detect_a_tenant_or_consume_its_quota() -> anyhow::Result<()> {
     let world = World::furnished().await?;
     world.own("mine").await?;
     let usage = async || {
@@ -90,13 +90,13 @@ async fn no_id_of_one_tenant_resolves_in_another() -> anyhow::Result<()> {
     let methods = Method::all();
     let drawn = methods.iter().filter(|method| method.input.is_some()).map(Method::name);
     let untried: Vec<&str> = drawn.filter(|name| !understood.contains(*name)).collect();
-    assert!(untried.is_empty(), "no message made sense to {untried:?}: say in `messages.rs` what they take");
+    assert!(untried.is_empty(), "no request was valid for {untried:?}: describe their fields in `messages.rs`");
     world.cluster.finish()
 }
 
-/// Whoever administers one tenant writes to `system` when it gives rights over that.
+/// A tenant's administrator writes to `system` when it grants permissions on that tenant.
 #[tokio::test(flavor = "multi_thread")]
-async fn no_precondition_tells_what_may_not_be_read() -> anyhow::Result<()> {
+async fn preconditions_do_not_leak_unreadable_records() -> anyhow::Result<()> {
     let world = World::furnished().await?;
     world.own("mine").await?;
     let stranger = world.cluster.node(1).client_of(&world.key)?;
@@ -113,7 +113,7 @@ async fn no_precondition_tells_what_may_not_be_read() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_has_a_part_in_something_needs_no_right() -> anyhow::Result<()> {
+async fn a_subject_needs_no_permission_for_its_own_requests_and_grants() -> anyhow::Result<()> {
     let world = World::furnished().await?;
     let reviewed =
         ["entitlement", "create", "asked", "--role=vault", "--scope=document:b", "--who=user:vault", "--max=1h"];
@@ -155,19 +155,19 @@ impl World {
         self.cluster.client(1)
     }
 
-    /// Makes a tenant that the stranger administers.
+    /// Creates a tenant that the outside caller administers.
     async fn own(&self, tenant: &str) -> anyhow::Result<()> {
         self.root().create_tenant(v1::CreateTenantRequest { id: tenant.to_owned(), options: None }).await?;
         self.root().create_grant(right(STRANGER, "admin", tenant)).await?;
         Ok(())
     }
 
-    /// The names of what there is, as if it were in this tenant.
+    /// Returns the names of the existing records, addressed to this tenant.
     fn there<'a>(&'a self, tenant: &'a str) -> About<'a> {
         About { tenant, word: "vault", key: &self.other_key }
     }
 
-    /// Calls every method about both. Returns those whose message made sense.
+    /// Calls every method with both sets of names, and returns the methods whose request was valid.
     async fn compare(&self, round: u64, one: About<'_>, other: About<'_>) -> anyhow::Result<Vec<String>> {
         let (mut methods, mut dice, mut understood) = (Method::all(), StdRng::seed_from_u64(round), Vec::new());
         methods.shuffle(&mut dice);
@@ -193,14 +193,14 @@ impl World {
         let message = method.input.as_ref().map(|input| messages::draw(input, about, seed));
         Ok(match method.call(self.root(), &self.key, about.tenant, message.as_ref()).await? {
             Ok(answer) => {
-                assert!(memmem::find(&answer, b"hidden").is_none(), "{} tells of `other`", method.name());
+                assert!(memmem::find(&answer, b"hidden").is_none(), "{} leaks data of `other`", method.name());
                 Learned::Answer(memmem::find_iter(&answer, about.word).count())
             }
             Err(status) => {
                 let reason = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
                 let words =
                     status.message().replace(&format!("{}`", about.tenant), "TENANT`").replace(about.word, "WORD");
-                // Revisions and times move on between two calls.
+                // Revisions and times advance between the two calls.
                 let words = words
                     .replace(about.key, "KEY")
                     .replace(|letter: char| letter.is_ascii_digit() || letter == '.', "");

@@ -1,4 +1,4 @@
-//! Watching: every change once, as a whole and in order, at whichever node, whatever fails.
+//! A watch delivers every change once, atomically and in order, on any node and despite failures.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -31,9 +31,9 @@ fn write(operation: Operation, relationships: &[&str]) -> v1::WriteRelationships
     v1::WriteRelationshipsRequest { updates, ..v1::WriteRelationshipsRequest::default() }
 }
 
-/// The next message, within what a test waits for.
+/// Returns the next message, or fails after the test timeout.
 async fn next(watch: &mut Watch) -> anyhow::Result<v1::WatchResponse> {
-    Ok(tokio::time::timeout(PATIENCE, watch.message()).await.context("nothing was told")??)
+    Ok(tokio::time::timeout(PATIENCE, watch.message()).await.context("the watch delivered nothing")??)
 }
 
 async fn next_commit(watch: &mut Watch) -> anyhow::Result<v1::WatchResponse> {
@@ -50,7 +50,7 @@ fn position(message: &v1::WatchResponse) -> v1::Position {
     message.position.clone().unwrap_or_default()
 }
 
-/// A commit in the words of a test.
+/// Summarizes a commit as text.
 fn words(commit: &v1::WatchResponse) -> String {
     let words = |change: &v1::Change| match change.change.as_ref() {
         Some(Change::RelationshipTouched(relationship)) => format!("+{relationship}"),
@@ -69,13 +69,13 @@ fn words(commit: &v1::WatchResponse) -> String {
     commit.changes.iter().map(words).collect::<Vec<_>>().join(", ")
 }
 
-/// So many commits, each with its revision.
+/// Reads `count` commits, whose revisions must increase.
 async fn commits(watch: &mut Watch, count: usize) -> anyhow::Result<Vec<v1::WatchResponse>> {
     let mut commits: Vec<v1::WatchResponse> = Vec::new();
     while commits.len() < count {
         let commit = next_commit(watch).await?;
         let before = commits.last().map_or(0, |before| position(before).revision);
-        ensure!(position(&commit).revision > before, "{commit:?} comes behind revision {before}");
+        ensure!(position(&commit).revision > before, "{commit:?} arrived after revision {before}");
         commits.push(commit);
     }
     Ok(commits)
@@ -90,14 +90,14 @@ fn now() -> Timestamp {
     Timestamp(i64::try_from(since.as_millis()).expect("the clock is right"))
 }
 
-/// Changes something of every kind, and returns what is to be told of it.
+/// Makes a change of every kind, and returns the expected commits.
 async fn change_everything(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
     let (one, two, three) = (cluster.client(1), cluster.client(2), cluster.client(3));
     make_viewer(one).await?;
     let because = v1::WriteOptions { reason: "because".to_owned(), ..v1::WriteOptions::default() };
     two.create_grant(v1::CreateGrantRequest { options: Some(because), ..may_view("alice", "plan") }).await?;
     three.write_relationships(write(Touch, &["group:eng#member@user:a", "group:eng#member@user:b"])).await?;
-    // What another tenant does is its own affair.
+    // Another tenant's changes are not delivered.
     one.create_tenant(v1::CreateTenantRequest { id: "other".to_owned(), ..v1::CreateTenantRequest::default() }).await?;
     one.for_tenant("other").write_relationships(write(Touch, &["group:other#member@user:a"])).await?;
     one.revoke_grants(requests::revoke("plan")).await?;
@@ -107,7 +107,7 @@ async fn change_everything(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
     let delete = v1::DeleteRelationshipsRequest { filter: Some(all), ..v1::DeleteRelationshipsRequest::default() };
     two.delete_relationships(delete).await?;
     three.delete_role(v1::DeleteRoleRequest { id: "viewer".to_owned(), ..v1::DeleteRoleRequest::default() }).await?;
-    // Refused, so nothing is told.
+    // A refused write is not delivered.
     three.create_grant(may_view("bob", "plan")).await.expect_err("its role is gone");
     one.write_schema(v1::WriteSchemaRequest { schema: SCHEMA.to_owned(), ..v1::WriteSchemaRequest::default() }).await?;
     let short = format!("document:plan#viewer@user:a[expiration:{}]", now().plus_ms(1_500));
@@ -123,7 +123,7 @@ async fn change_everything(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
         "no role viewer",
         &format!("schema of {} bytes", SCHEMA.len()),
         &format!("+{short}"),
-        // It ends by itself.
+        // The relationship expires.
         "-document:plan#viewer@user:a",
     ]
     .map(str::to_owned)
@@ -131,7 +131,7 @@ async fn change_everything(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_node_tells_the_same_as_a_whole_and_in_order() -> anyhow::Result<()> {
+async fn every_node_delivers_the_same_commits_atomically_and_in_order() -> anyhow::Result<()> {
     let cluster = Cluster::start_with_spilling_node(3).await?;
     let mut watches: Vec<Watch> = (1..=3).map(|id| cluster.client(id).watch(v1::WatchRequest::default())).collect();
     let mut tokens = BTreeSet::new();
@@ -147,7 +147,7 @@ async fn every_node_tells_the_same_as_a_whole_and_in_order() -> anyhow::Result<(
     for watch in &mut watches {
         let commits = commits(watch, expected.len()).await?;
         assert_eq!(commits.iter().map(words).collect::<Vec<_>>(), expected);
-        assert!(told.is_none_or(|told| told == commits), "every node tells the same");
+        assert!(told.is_none_or(|told| told == commits), "every node delivers the same commits");
         told = Some(commits);
     }
     let told = told.unwrap_or_default();
@@ -156,15 +156,15 @@ async fn every_node_tells_the_same_as_a_whole_and_in_order() -> anyhow::Result<(
     let ended_by = told.last().and_then(|last| last.actor.clone()).unwrap_or_default().caller;
     assert!(ended_by.starts_with("node:"), "{ended_by}");
 
-    // From wherever, and at whichever node, the rest is told.
+    // A watch resumes from any token on any node.
     let tokens = [vec![beginning], told.iter().map(|commit| position(commit).token).collect()].concat();
     for (nth, token) in tokens.iter().enumerate().take(told.len()) {
         let id = u64::try_from(nth % 3)? + 1;
         let rest = commits(&mut cluster.client(id).watch(since(token)), told.len() - nth).await?;
-        assert_eq!(rest, told[nth..], "behind {token} at node {id}");
+        assert_eq!(rest, told[nth..], "after {token} at node {id}");
     }
 
-    // And of what is not asked for nothing.
+    // Filters exclude all other changes.
     let beginning = since(&tokens[0]);
     let types = vec!["document".to_owned()];
     let filter = v1::RelationshipFilter { subject: "user:b".to_owned(), ..v1::RelationshipFilter::default() };
@@ -196,7 +196,7 @@ async fn every_node_tells_the_same_as_a_whole_and_in_order() -> anyhow::Result<(
     cluster.finish()
 }
 
-/// Follows until a revision is reached, and returns what was told of grants, each with its revision.
+/// Watches until the revision sent on `last`, and returns each commit with its revision.
 async fn follow(mut watch: Watch, last: tokio::sync::oneshot::Receiver<u64>) -> anyhow::Result<Vec<(u64, String)>> {
     let mut told: Vec<(u64, String)> = Vec::new();
     let (mut at, mut last, mut end) = (0, std::pin::pin!(last), None);
@@ -209,7 +209,7 @@ async fn follow(mut watch: Watch, last: tokio::sync::oneshot::Receiver<u64>) -> 
             }
         };
         let revision = position(&message).revision;
-        ensure!(revision >= at, "revision {revision} comes behind {at}");
+        ensure!(revision >= at, "revision {revision} arrived after {at}");
         ensure!(message.is_checkpoint || revision > at, "revision {revision} comes twice");
         at = revision;
         if !message.is_checkpoint {
@@ -220,7 +220,7 @@ async fn follow(mut watch: Watch, last: tokio::sync::oneshot::Receiver<u64>) -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_goes_on_elsewhere_without_gap_or_repetition() -> anyhow::Result<()> {
+async fn a_watch_fails_over_without_gaps_or_duplicates() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start_with_spilling_node(3).await?;
     make_viewer(cluster.client(1)).await?;
@@ -231,7 +231,7 @@ async fn a_watch_goes_on_elsewhere_without_gap_or_repetition() -> anyhow::Result
     let following = tokio::spawn(follow(watch, last));
     let writers = Writers::start(&all);
     writers.go_on().await?;
-    // One of them is the node that is watched, and one after the other leads.
+    // Killing each node in turn covers both the watched node and the leader.
     for id in 1..=3 {
         cluster.kill(id)?;
         writers.go_on().await?;
@@ -248,23 +248,23 @@ async fn a_watch_goes_on_elsewhere_without_gap_or_repetition() -> anyhow::Result
     let told = following.await??;
     acknowledged.assert_all_there(&cluster).await?;
 
-    // Told is what is there, once.
+    // Each existing grant was delivered exactly once.
     let made = told.iter().filter_map(|(_, words)| words.strip_suffix(" STATE_ACTIVE"));
     let mut made: Vec<String> = made.map(str::to_owned).collect();
     made.sort();
     assert_eq!(made, grant_ids(cluster.client(2), v1::GrantFilter::default()).await?);
     assert_eq!(told.last().map(|(at, words)| (*at, words.as_str())), Some((end.revision, "end STATE_ACTIVE")));
-    // And what every node tells of it afterwards.
+    // Every node replays the same commits afterwards.
     for id in 1..=3 {
         let again = commits(&mut cluster.client(id).watch(since(&beginning)), told.len()).await?;
         let again: Vec<_> = again.iter().map(|commit| (position(commit).revision, words(commit))).collect();
-        assert!(again == told, "node {id} tells something else");
+        assert!(again == told, "node {id} delivers different commits");
     }
     cluster.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_was_sent_a_snapshot_tells_everything() -> anyhow::Result<()> {
+async fn a_node_that_installed_a_snapshot_delivers_every_change() -> anyhow::Result<()> {
     let mut cluster = Cluster::start_with(3, &["--snapshot-every", "100"]).await?;
     make_viewer(cluster.client(1)).await?;
     let behind = cluster.followers().await?[0];
@@ -274,7 +274,7 @@ async fn a_node_that_was_sent_a_snapshot_tells_everything() -> anyhow::Result<()
     let generation = std::fs::read_to_string(cluster.node(behind).data_dir.join("state/GENERATION"))?;
     cluster.kill(behind)?;
     let writers = Writers::start(&cluster.client_of_all()?);
-    wait::until_true("the log to be cut off", PATIENCE, async || {
+    wait::until_true("the log to be purged", PATIENCE, async || {
         writers.go_on().await?;
         let mut is_cut_off = true;
         for id in cluster.up() {
@@ -283,7 +283,7 @@ async fn a_node_that_was_sent_a_snapshot_tells_everything() -> anyhow::Result<()
         Ok(is_cut_off)
     })
     .await?;
-    // The watch goes on by itself where it was, once the node is there again, while others write.
+    // The watch resumes automatically when the node is back, during concurrent writes.
     cluster.restart_unready(behind)?;
     writers.go_on().await?;
     writers.stop().await;
@@ -299,12 +299,12 @@ async fn a_node_that_was_sent_a_snapshot_tells_everything() -> anyhow::Result<()
     .await?;
     let elsewhere = cluster.followers().await?.into_iter().find(|id| *id != behind).context("no other follower")?;
     let expected = commits(&mut cluster.client(elsewhere).watch(since(&beginning)), made).await?;
-    assert!(told == expected, "node {behind} and node {elsewhere} tell something else");
+    assert!(told == expected, "node {behind} and node {elsewhere} deliver different commits");
     cluster.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_watched_is_refused_by_name() -> anyhow::Result<()> {
+async fn invalid_watches_are_refused_with_a_reason() -> anyhow::Result<()> {
     let flags = ["--history-retention-s", "1", "--watchers-max", "2"];
     let mut cluster = Cluster::start_with(1, &flags).await?;
     let client = cluster.node(1).client_within(Duration::from_secs(1))?;
@@ -336,7 +336,7 @@ async fn what_cannot_be_watched_is_refused_by_name() -> anyhow::Result<()> {
         assert!(refused.to_string().contains(says), "{refused}");
     }
 
-    // A tenant that goes ends its watches, behind what came before.
+    // Deleting a tenant ends its watches, after the earlier changes are delivered.
     let other = client.for_tenant("other");
     client.create_tenant(v1::CreateTenantRequest { id: "other".to_owned(), ..<_>::default() }).await?;
     let mut watch = other.watch(none());
@@ -351,19 +351,19 @@ async fn what_cannot_be_watched_is_refused_by_name() -> anyhow::Result<()> {
         next_commit(&mut watch).await.expect_err("its tenant is gone").downcast::<portcullis_client::Error>()?;
     assert_eq!(ended.reason(), "TENANT_NOT_FOUND", "{ended}");
 
-    // What is too old to be read is too old to go on from.
+    // A watch cannot start before the retained history.
     client.create_grant(may_view("alice", "plan")).await?;
     client.revoke_grants(requests::revoke("plan")).await?;
-    let refused = wait::until("history to go", PATIENCE, async || {
+    let refused = wait::until("history to be compacted", PATIENCE, async || {
         Ok(client.watch(since(&old)).message().await.err().filter(|error| error.reason() != "TOO_MANY_WATCHERS"))
     })
     .await?;
     assert_eq!(refused.reason(), "REVISION_NOT_RETAINED", "{refused}");
     assert!(refused.to_string().contains("history begins at revision "), "{refused}");
-    // Whoever watched meanwhile has missed nothing.
+    // A watch that was already open has missed nothing.
     let told = commits(&mut first, 2).await?;
     assert_eq!(told.iter().map(words).collect::<Vec<_>>(), ["plan STATE_ACTIVE", "plan STATE_REVOKED"]);
-    // And no watch holds up a node that is to stop.
+    // An open watch does not delay shutdown.
     let stopped = cluster.terminate(1).await?;
     assert!(stopped.success(), "{stopped}");
     assert!(!cluster.node(1).log().contains("cut off"), "{}", cluster.node(1).log());
@@ -371,7 +371,7 @@ async fn what_cannot_be_watched_is_refused_by_name() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tenant_is_told_of_its_own_however_much_others_do() -> anyhow::Result<()> {
+async fn a_tenant_receives_its_own_changes_while_others_write() -> anyhow::Result<()> {
     const TENANTS: u64 = 4;
     let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(1).await?;
@@ -386,7 +386,7 @@ async fn a_tenant_is_told_of_its_own_however_much_others_do() -> anyhow::Result<
         next(&mut watch).await?;
         watches.push(watch);
     }
-    // One writes all the time, and the others less and less.
+    // The first tenant writes in every iteration, and later ones less and less often.
     let writers = (0..TENANTS).map(|nth| {
         let client = client.for_tenant(&name(nth));
         async move {
@@ -409,14 +409,14 @@ async fn a_tenant_is_told_of_its_own_however_much_others_do() -> anyhow::Result<
         let told = commits(watch, written.len()).await?;
         let told: Vec<_> = told.iter().map(|commit| (position(commit).revision, words(commit))).collect();
         assert_eq!(told, written);
-        // What others do is left behind all the same.
+        // Checkpoints still advance past other tenants' changes.
         while position(&next(watch).await?).revision < last {}
     }
     cluster.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_takes_nothing_is_disconnected_and_may_go_on() -> anyhow::Result<()> {
+async fn a_stalled_watcher_is_disconnected_and_can_resume() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let cluster = Cluster::start_with(1, &["--watcher-patience-s", "1"]).await?;
     let client = cluster.client(1);
@@ -425,7 +425,7 @@ async fn who_takes_nothing_is_disconnected_and_may_go_on() -> anyhow::Result<()>
     let mut messages = slow.watch(v1::WatchRequest::default()).await?.into_inner();
     let beginning = messages.message().await?.context("the watch ended")?;
 
-    // More than a connection takes on by itself, and nobody reads.
+    // Write more than the connection buffers, while the watcher does not read.
     let long = "x".repeat(900);
     let mut written = Vec::new();
     for commit in 0..8 {
@@ -446,7 +446,7 @@ async fn who_takes_nothing_is_disconnected_and_may_go_on() -> anyhow::Result<()>
             Ok(Some(message)) => {
                 token = position(&message).token;
                 told.extend((!message.is_checkpoint).then(|| position(&message).revision));
-                assert!(message.is_checkpoint || message.changes.len() == 1_000, "it is told as a whole");
+                assert!(message.is_checkpoint || message.changes.len() == 1_000, "a commit is delivered atomically");
             }
             Ok(None) => anyhow::bail!("the watch ended and did not say why"),
             Err(status) => break status,
@@ -454,7 +454,7 @@ async fn who_takes_nothing_is_disconnected_and_may_go_on() -> anyhow::Result<()>
     };
     assert_eq!(ended.code(), tonic::Code::ResourceExhausted, "{ended}");
     assert!(ended.message().contains(&format!("watch on from `{token}`")), "{ended}, and the last was {token}");
-    assert!(told.len() < written.len(), "it was told everything: {told:?}");
+    assert!(told.len() < written.len(), "every commit was delivered: {told:?}");
     let rest = commits(&mut client.watch(since(&token)), written.len() - told.len()).await?;
     told.extend(rest.iter().map(|commit| position(commit).revision));
     assert_eq!(told, written);
@@ -463,7 +463,7 @@ async fn who_takes_nothing_is_disconnected_and_may_go_on() -> anyhow::Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_is_cut_off_sends_its_watchers_elsewhere() -> anyhow::Result<()> {
+async fn an_isolated_node_ends_its_watches_as_not_fresh() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start_with_spilling_node(3).await?;
     make_viewer(cluster.client(1)).await?;
@@ -481,7 +481,7 @@ async fn a_node_that_is_cut_off_sends_its_watchers_elsewhere() -> anyhow::Result
     cluster.resume(2)?;
     cluster.resume(3)?;
     cluster.until_ready(1).await?;
-    // The others may be told of in the meantime, and the same watch goes on.
+    // The same watch resumes once the node has rejoined the majority.
     cluster.client(2).create_grant(may_view("alice", "plan")).await?;
     assert_eq!(words(&next_commit(&mut watch).await?), "plan STATE_ACTIVE");
     cluster.finish()

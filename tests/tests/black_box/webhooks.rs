@@ -1,4 +1,4 @@
-//! Webhooks: every event is told at least once and in order, whatever fails, and to nobody whom it must not be told.
+//! Webhooks deliver every event at least once and in order despite failures, and never to a forbidden destination.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,10 +18,10 @@ use crate::callers::assert_on_no_disk;
 use crate::endpoint::{Endpoint, Taken};
 use crate::shell;
 
-/// Lets webhooks reach endpoints of tests.
+/// Allows webhooks to reach the test endpoints.
 const LOOPBACK: [&str; 2] = ["--webhook-allow", "127.0.0.0/8"];
 
-/// Makes a webhook of all events, and returns its secret.
+/// Creates a webhook for all events, and returns its secret.
 async fn make(client: &Client, url: &str) -> anyhow::Result<String> {
     let request =
         v1::CreateWebhookRequest { id: "hook".to_owned(), url: url.to_owned(), ..v1::CreateWebhookRequest::default() };
@@ -33,7 +33,7 @@ async fn webhook(client: &Client) -> anyhow::Result<v1::Webhook> {
     client.get_webhook(request).await?.webhook.context("there is no webhook in the answer")
 }
 
-/// What was told, each event once, in the order in which they first came. Each is signed, and the same whenever it comes.
+/// Returns the distinct delivered events in order of first arrival. Each must be signed, and identical on redelivery.
 fn told(taken: &[Taken], secret: &str) -> anyhow::Result<Vec<String>> {
     let (mut bodies, mut told) = (BTreeMap::new(), Vec::new());
     let mut last = (0, 0);
@@ -46,7 +46,7 @@ fn told(taken: &[Taken], secret: &str) -> anyhow::Result<Vec<String>> {
             continue;
         }
         let place = place(one.header("webhook-id"))?;
-        ensure!(place > last, "{place:?} comes behind {last:?}");
+        ensure!(place > last, "{place:?} arrived after {last:?}");
         last = place;
         let data = &event["data"];
         let ids = ["grant", "request", "role"].iter().find_map(|object| data[object]["id"].as_str());
@@ -57,17 +57,17 @@ fn told(taken: &[Taken], secret: &str) -> anyhow::Result<Vec<String>> {
     Ok(told)
 }
 
-/// The revision and the effect that the id of an event ends with.
+/// Parses the revision and effect index at the end of an event id.
 fn place(id: &str) -> anyhow::Result<(u64, u64)> {
     let mut parts = id.rsplit('-');
     let (effect, revision) = (parts.next().context("no effect")?, parts.next().context("no revision")?);
     Ok((revision.parse()?, effect.parse()?))
 }
 
-/// Waits until the last event was told that is expected, and returns what was told.
+/// Waits for the last expected event, then asserts that exactly the expected events were delivered.
 async fn until_told(endpoint: &Endpoint, secret: &str, expected: &[String]) -> anyhow::Result<()> {
     let last = expected.last().context("nothing is expected")?;
-    let what = format!("`{last}` to be told");
+    let what = format!("`{last}` to be delivered");
     let told = wait::until(&what, PATIENCE, async || {
         let told = told(&endpoint.taken(), secret)?;
         Ok(told.contains(last).then_some(told))
@@ -78,11 +78,11 @@ async fn until_told(endpoint: &Endpoint, secret: &str, expected: &[String]) -> a
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_event_is_told_in_order_whatever_fails() -> anyhow::Result<()> {
+async fn every_event_is_delivered_in_order_despite_failures() -> anyhow::Result<()> {
     let mut cluster = Cluster::start_with(3, &LOOPBACK).await?;
     let (all, mut endpoint) = (cluster.client_of_all()?, Endpoint::open().await?);
     make_viewer(&all).await?;
-    // What was before is not told.
+    // Changes made before the webhook existed are not delivered.
     let secret = make(&all, &endpoint.url()).await?;
     let mut expected = Vec::new();
     let grant = async |id: &str, expected: &mut Vec<String>| {
@@ -98,7 +98,7 @@ async fn every_event_is_told_in_order_whatever_fails() -> anyhow::Result<()> {
     expected.extend(["grant.revoked b", "role.changed editor", "role.deleted editor"].map(str::to_owned));
     until_told(&endpoint, &secret, &expected).await?;
 
-    // Nobody takes anything for a while, and the leader dies with what it knows.
+    // The endpoint is down, and the leader is killed with undelivered events.
     endpoint.close().await;
     for nth in 0..5 {
         grant(&format!("down-{nth}"), &mut expected).await?;
@@ -111,7 +111,7 @@ async fn every_event_is_told_in_order_whatever_fails() -> anyhow::Result<()> {
     endpoint.reopen().await?;
     until_told(&endpoint, &secret, &expected).await?;
 
-    // It dies while it tells.
+    // The leader is killed during delivery.
     cluster.restart(leader).await?;
     let leader = cluster.leader().await?;
     for nth in 0..40 {
@@ -122,7 +122,7 @@ async fn every_event_is_told_in_order_whatever_fails() -> anyhow::Result<()> {
     }
     until_told(&endpoint, &secret, &expected).await?;
     cluster.restart(leader).await?;
-    wait::until_true("everything to be noted", PATIENCE, async || {
+    wait::until_true("delivery progress to be recorded", PATIENCE, async || {
         let webhook = webhook(&all).await?;
         let last = endpoint.taken().last().map(|taken| place(taken.header("webhook-id"))).transpose()?;
         Ok(last.is_some_and(|(revision, _)| webhook.told_revision >= revision))
@@ -135,14 +135,14 @@ async fn every_event_is_told_in_order_whatever_fails() -> anyhow::Result<()> {
     cluster.finish()
 }
 
-/// Runs a command of `webhook` at the first node.
+/// Runs a `webhook` subcommand against node 1.
 async fn run(cluster: &Cluster, args: &[&str]) -> anyhow::Result<shell::Ran> {
     let endpoint = ["--endpoint", &cluster.node(1).client_address, "webhook"];
     shell::run_in(&[], &[&endpoint, args].concat()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_an_endpoint_never_takes_is_given_up_and_told_again_when_asked_for() -> anyhow::Result<()> {
+async fn a_rejected_event_becomes_a_dead_letter_and_can_be_redelivered() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(1, &[&LOOPBACK[..], &["--webhook-attempts", "2"]].concat()).await?;
     let endpoint = Endpoint::open().await?;
     let url = endpoint.url();
@@ -157,7 +157,7 @@ async fn what_an_endpoint_never_takes_is_given_up_and_told_again_when_asked_for(
 
     endpoint.answer(500);
     make_viewer(cluster.client(1)).await?;
-    wait::until_true("an event to be given up", PATIENCE, async || {
+    wait::until_true("an event to become a dead letter", PATIENCE, async || {
         Ok(webhook(cluster.client(1)).await?.dead_letters == 1)
     })
     .await?;
@@ -167,7 +167,7 @@ async fn what_an_endpoint_never_takes_is_given_up_and_told_again_when_asked_for(
     endpoint.answer(204);
     endpoint.forget();
 
-    // Those behind it are told, and of kinds that are not wanted nothing is.
+    // Later events are delivered, except for kinds that the webhook did not select.
     cluster.client(1).create_grant(may_view("alice", "plan")).await?;
     cluster.client(1).revoke_grants(requests::revoke("plan")).await?;
     cluster.client(1).create_grant(may_view("alice", "notes")).await?;
@@ -182,10 +182,10 @@ async fn what_an_endpoint_never_takes_is_given_up_and_told_again_when_asked_for(
     assert_eq!(again, "1 event is told again\n");
     until_told(&endpoint, &secret, &["role.changed viewer".to_owned()]).await?;
     assert_eq!(endpoint.taken()[0].header("webhook-id"), given_up[0].header("webhook-id"), "it is the same event");
-    wait::until_true("it to be noted", PATIENCE, async || Ok(webhook(cluster.client(1)).await?.dead_letters == 0))
+    wait::until_true("the redelivery to be recorded", PATIENCE, async || Ok(webhook(cluster.client(1)).await?.dead_letters == 0))
         .await?;
 
-    // The secret is shown once, and by nothing else.
+    // The secret is shown only at creation.
     for args in [&["get", "hook"][..], &["list"], &["dead-letters", "hook"]] {
         let shown = run(&cluster, args).await?.done();
         assert!(!shown.contains(&secret), "{shown}");
@@ -199,9 +199,9 @@ async fn what_an_endpoint_never_takes_is_given_up_and_told_again_when_asked_for(
     cluster.finish()
 }
 
-/// Reviewers learn by it that they are asked.
+/// These events notify reviewers of a request.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_becomes_of_a_request_is_told() -> anyhow::Result<()> {
+async fn access_request_events_are_delivered() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(1, &LOOPBACK).await?;
     let endpoint = Endpoint::open().await?;
     make_viewer(cluster.client(1)).await?;
@@ -235,7 +235,7 @@ async fn what_becomes_of_a_request_is_told() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_only_the_node_reaches_is_forbidden_by_name() -> anyhow::Result<()> {
+async fn internal_addresses_are_forbidden_with_a_reason() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let endpoint = Endpoint::open().await?;
     let client = cluster.client(1);
@@ -252,7 +252,7 @@ async fn what_only_the_node_reaches_is_forbidden_by_name() -> anyhow::Result<()>
         assert_eq!(refused.reason(), "WEBHOOK_URL_FORBIDDEN", "{url}: {refused}");
         assert!(refused.to_string().contains(says), "{url}: {refused}");
     }
-    // Where a name leads is known only when it is connected to.
+    // A host name is resolved only when the node connects.
     make(client, &endpoint.url().replace("http://127.0.0.1", "https://localhost")).await?;
     let refused = run(&cluster, &["test", "hook"]).await?;
     refused.assert_refused(&["is forbidden to webhooks, because it is of the node's own machine"]);
@@ -260,7 +260,7 @@ async fn what_only_the_node_reaches_is_forbidden_by_name() -> anyhow::Result<()>
     cluster.finish()
 }
 
-/// The example of the documentation takes what was signed, and nothing else.
+/// The example receiver in the documentation accepts only correctly signed events.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_example_receiver_verifies_signatures() -> anyhow::Result<()> {
     let cluster = Cluster::start_proving_with(1, &LOOPBACK).await?;
@@ -279,7 +279,7 @@ async fn the_example_receiver_verifies_signatures() -> anyhow::Result<()> {
         let request =
             v1::CreateWebhookRequest { id: id.to_owned(), url, secret, ..v1::CreateWebhookRequest::default() };
         let made = client.create_webhook(request).await?;
-        assert_eq!(made.secret.is_empty(), id == "known", "a secret that was given is not told again");
+        assert_eq!(made.secret.is_empty(), id == "known", "a supplied secret is not returned");
         let tested = client.test_webhook(v1::TestWebhookRequest { id: id.to_owned(), ..<_>::default() }).await?;
         assert_eq!(tested.error, if id == "known" { "" } else { "the endpoint answered with status 401" });
     }
@@ -292,7 +292,7 @@ async fn the_example_receiver_verifies_signatures() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_grant_says_where_it_is_not_usable_yet() -> anyhow::Result<()> {
+async fn a_grant_reports_which_webhooks_have_not_confirmed_it() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(1, &[&LOOPBACK[..], &["--webhook-attempts", "2"]].concat()).await?;
     let endpoint = Endpoint::open().await?;
     let url = endpoint.url();
@@ -308,7 +308,7 @@ async fn a_grant_says_where_it_is_not_usable_yet() -> anyhow::Result<()> {
         })
         .await
     };
-    // It is taken, and not done.
+    // Status 202 means accepted but not yet complete.
     endpoint.answer(202);
     cluster.client(1).create_grant(may_view("alice", "slow")).await?;
     until("slow", "hook: PENDING, not usable there yet").await?;

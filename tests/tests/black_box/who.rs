@@ -1,4 +1,4 @@
-//! Who could do something, when and by which path, is known exactly, and every node says the same.
+//! Every node reports exactly who had a permission, when, and through which path.
 
 use anyhow::Context;
 use futures::TryStreamExt;
@@ -29,7 +29,7 @@ fn who_views(resource: &str) -> v1::LookupPastSubjectsRequest {
     }
 }
 
-/// All that is found, in the order of the subjects.
+/// Returns all results, sorted by subject.
 async fn found(client: &Client, request: v1::LookupPastSubjectsRequest) -> Result<Vec<v1::PastSubject>, Error> {
     let messages: Vec<_> = client.lookup_past_subjects(request).await?.try_collect().await?;
     let mut found: Vec<_> = messages.into_iter().flat_map(|message| message.subjects).collect();
@@ -46,7 +46,7 @@ fn time(moment: Option<&v1::Moment>) -> anyhow::Result<Option<Timestamp>> {
     Ok(time.map(|time| timestamp("time", &time)).transpose()?)
 }
 
-/// The same in words: `user:alice -…` could from before the first moment until some time.
+/// Formats the results. `user:alice -…` means that the access began before the queried interval and ended within it.
 fn words(found: &[v1::PastSubject]) -> Vec<String> {
     let one = |one: &v1::PastSubject| {
         let end = |moment: &Option<v1::Moment>| if moment.is_some() { "…" } else { "" };
@@ -55,7 +55,7 @@ fn words(found: &[v1::PastSubject]) -> Vec<String> {
     found.iter().map(one).collect()
 }
 
-/// What checks say at a time.
+/// Returns the decision of a check at a time.
 async fn decision(client: &Client, who: &str, time: Timestamp) -> anyhow::Result<v1::Decision> {
     let consistency = Some(v1::Consistency { mode: Some(Mode::AtExactTime(wire_timestamp(time))) });
     let question = v1::CheckRequest { consistency, ..requests::question(who, "view", PLAN) };
@@ -63,7 +63,7 @@ async fn decision(client: &Client, who: &str, time: Timestamp) -> anyhow::Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_could_is_what_checks_would_have_said() -> anyhow::Result<()> {
+async fn past_subjects_match_historical_checks() -> anyhow::Result<()> {
     let cluster = Cluster::start_with_spilling_node(3).await?;
     let client = cluster.client(1);
     make_viewer(client).await?;
@@ -71,7 +71,7 @@ async fn who_could_is_what_checks_would_have_said() -> anyhow::Result<()> {
     client.write_relationships(updates(Touch, &relationships)).await?;
     let first = client.create_grant(requests::grant("team", "group:eng#member", VIEWER, "folder:q3")).await?.position;
 
-    // A group is left, a grant ends by itself, and somebody is locked for a time.
+    // One user leaves a group, one grant expires, and one user is locked temporarily.
     client.write_relationships(updates(Delete, &["group:eng#member@user:alice"])).await?;
     let until = Some(v1::create_grant_request::Until::Duration(portcullis_wire::Duration { seconds: 1, nanos: 0 }));
     let short = v1::CreateGrantRequest { until, ..requests::grant("short", "user:bob", VIEWER, PLAN) };
@@ -104,14 +104,14 @@ async fn who_could_is_what_checks_would_have_said() -> anyhow::Result<()> {
         format!("user:carol …- {by_long}"),
     ];
     assert_eq!(words(&everywhere), expected);
-    // What ends by itself may end as much sooner as clocks may be wrong, and never later.
+    // A grant may expire early by up to the clock error, but never late.
     let ended = time(everywhere[1].until.as_ref())?.context("the grant has ended")?;
     assert!(ended <= timestamp("end", &end)?, "{ended}");
     for id in 1..=3 {
         assert_eq!(found(cluster.client(id), asked.clone()).await?, everywhere, "node {id}");
     }
     for one in &everywhere {
-        // More than one thing may have happened within a millisecond: then only the last counts for that time.
+        // If several changes happen within a millisecond, a read at that time sees the last.
         let (since, until) = (time(one.since.as_ref())?, time(one.until.as_ref())?);
         if let Some(since) = since.filter(|since| Some(*since) != until) {
             assert_eq!(decision(client, &subject(one), since).await?, Allow, "{one:?}");
@@ -120,7 +120,7 @@ async fn who_could_is_what_checks_would_have_said() -> anyhow::Result<()> {
     assert_eq!(decision(client, "user:bob", ended).await?, Deny);
     assert_eq!(decision(client, "user:bob", ended.minus_ms(1)).await?, Allow);
 
-    // At one moment, and now.
+    // Query a single revision, and the present.
     let at_first = v1::LookupPastSubjectsRequest { first: None, last: at(first.as_ref()), ..asked.clone() };
     let now = v1::LookupPastSubjectsRequest { first: None, last: None, ..asked.clone() };
     for id in 1..=3 {
@@ -142,7 +142,7 @@ async fn who_could_is_what_checks_would_have_said() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn before_a_tenant_was_made_nobody_could_do_anything_in_it() -> anyhow::Result<()> {
+async fn no_subject_has_access_before_the_tenant_was_created() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(1);
     make_viewer(client).await?;
@@ -167,14 +167,14 @@ async fn before_a_tenant_was_made_nobody_could_do_anything_in_it() -> anyhow::Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_no_longer_kept_is_an_error() -> anyhow::Result<()> {
+async fn an_interval_before_the_retained_history_is_an_error() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(1, &["--history-retention-s", "1"]).await?;
     let client = cluster.client(1);
     make_viewer(client).await?;
     let first = client.create_grant(may_view("alice", "plan")).await?.position;
     let asked = v1::LookupPastSubjectsRequest { first: at(first.as_ref()), ..who_views(PLAN) };
     client.revoke_grants(requests::revoke("plan")).await?;
-    let refused = wait::until("history to go", PATIENCE, async || Ok(found(client, asked.clone()).await.err())).await?;
+    let refused = wait::until("history to be compacted", PATIENCE, async || Ok(found(client, asked.clone()).await.err())).await?;
     assert_eq!(refused.reason(), "REVISION_NOT_RETAINED", "{refused}");
     cluster.finish()
 }
@@ -191,7 +191,7 @@ const SCHEMA: &str = "
 ";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_terminal_shows_wildcards_conditions_and_all_types() -> anyhow::Result<()> {
+async fn the_cli_shows_wildcards_conditions_and_all_types() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     write_schema(&cluster, 1, SCHEMA).await?;
     let client = cluster.client(1);

@@ -1,4 +1,4 @@
-//! Whoever has kept a head is shown no other log: not an older copy of it, and not one that was written anew.
+//! A witness that has stored a tree head detects a rolled-back or rewritten audit log.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::endpoint::Endpoint;
 use crate::serving::copy_folder;
 use crate::shell::{Ran, run_in};
 
-/// Looks once at all nodes, with more arguments.
+/// Runs the witness once against all nodes, with additional arguments.
 async fn look(cluster: &Cluster, folder: &Path, key: &str, more: &[&str]) -> anyhow::Result<Ran> {
     let endpoints: Vec<&str> = cluster.up().iter().map(|id| cluster.node(*id).client_address.as_str()).collect();
     let (endpoints, folder) = (endpoints.join(","), folder.display().to_string());
@@ -32,7 +32,7 @@ async fn make_roles(cluster: &Cluster, prefix: &str, count: usize) -> anyhow::Re
     Ok(())
 }
 
-/// Has the only node of a cluster go on from an older copy of its data.
+/// Restarts the cluster's only node from an older copy of its data.
 async fn put_back(cluster: &mut Cluster, copy: &Path) -> anyhow::Result<()> {
     let data_dir = cluster.node(1).data_dir.clone();
     assert!(cluster.terminate(1).await?.success());
@@ -55,7 +55,7 @@ async fn heads_are_kept_and_published_while_the_log_grows() -> anyhow::Result<()
     let published: Vec<String> = endpoint.taken().into_iter().map(|taken| taken.body).collect();
     assert_eq!(published.len(), 3);
     assert!(published.iter().all(|body| body.starts_with("portcullis/")), "{published:?}");
-    // A node that is down is said, and no alarm.
+    // A node that is down is reported, but raises no alarm.
     let (leader, down) = (cluster.leader().await?, cluster.followers().await?[0]);
     let address = cluster.node(down).client_address.clone();
     let endpoints = format!("{},{address}", cluster.node(leader).client_address);
@@ -64,10 +64,10 @@ async fn heads_are_kept_and_published_while_the_log_grows() -> anyhow::Result<()
     let ran = run_in(&[("PORTCULLIS_ENDPOINT", &endpoints)], &args).await?;
     assert_eq!(ran.status, Some(0), "{ran:?}");
     assert!(ran.stdout.contains(&format!("{address} does not answer")), "{ran:?}");
-    // Heads that another key signs are an alarm, until that key is given, too.
+    // Heads signed with another key raise an alarm until that key is supplied too.
     cluster.restart(down).await?;
     let next = wait::until("another key to sign", PATIENCE, async || {
-        // Until all nodes are known to be able to, it is refused.
+        // Rotation is refused until all nodes are known to support it.
         Ok(cluster.client(leader).rotate_signing_key(v1::RotateSigningKeyRequest::default()).await.ok())
     })
     .await?
@@ -83,7 +83,7 @@ async fn heads_are_kept_and_published_while_the_log_grows() -> anyhow::Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_older_copy_is_an_alarm_and_so_is_what_is_written_behind_it() -> anyhow::Result<()> {
+async fn a_rolled_back_or_rewritten_log_raises_an_alarm() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(1).await?;
     make_viewer(cluster.client(1)).await?;
     let (data_dir, copies) = (cluster.node(1).data_dir.clone(), tempfile::tempdir()?);
@@ -104,7 +104,7 @@ async fn an_older_copy_is_an_alarm_and_so_is_what_is_written_behind_it() -> anyh
     assert!(ran.stdout.starts_with("ALARM: ") && ran.stdout.contains("rolled back"), "{ran:?}");
     assert_eq!(ran.stdout.lines().count(), 1, "{ran:?}");
 
-    // Whoever writes on until there are as many leaves is found out, too.
+    // A log that has regrown past its old size is detected too.
     make_roles(&cluster, "other", 40).await?;
     assert!(head(&cluster).await?.tree_size > size);
     let ran = look(&cluster, witnesses[1].path(), &key, &["-o", "json"]).await?;
@@ -114,13 +114,13 @@ async fn an_older_copy_is_an_alarm_and_so_is_what_is_written_behind_it() -> anyh
     let evidence: Value = serde_json::from_slice(&fs::read(cried["evidence"].as_str().unwrap_or_default())?)?;
     assert!(evidence["kept"]["treeSize"].as_u64() >= Some(size), "{evidence}");
     assert!(evidence["shown"].as_str().is_some_and(|shown| shown.starts_with("portcullis/")), "{evidence}");
-    // It stands, whatever the nodes show later.
+    // The alarm persists, whatever the nodes report later.
     assert_eq!(look(&cluster, witnesses[0].path(), &key, &[]).await?.status, Some(1));
     cluster.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_cluster_gives_away_what_a_new_witness_cannot_know() -> anyhow::Result<()> {
+async fn a_new_witness_detects_tampering_from_heads_kept_by_another_cluster() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(1).await?;
     let keeper = cluster.start_beside(1).await?;
     make_viewer(cluster.client(1)).await?;
@@ -132,7 +132,7 @@ async fn another_cluster_gives_away_what_a_new_witness_cannot_know() -> anyhow::
     let (key, folder) = (head(&cluster).await?.public_key, tempfile::tempdir()?);
     let publish = ["--publish", &format!("portcullis://{}", keeper.node(1).client_address)];
     wait::until("another cluster to keep a head", PATIENCE, async || {
-        // Until its nodes are known to be able to, it is refused.
+        // Publishing is refused until the other cluster's nodes are known to support it.
         Ok((look(&cluster, folder.path(), &key, &publish).await?.status == Some(0)).then_some(()))
     })
     .await?;
@@ -146,7 +146,7 @@ async fn another_cluster_gives_away_what_a_new_witness_cannot_know() -> anyhow::
     let size = head(&cluster).await?.tree_size;
     assert_eq!(kept().await?, [size]);
 
-    // Each witness is new, and has seen nothing itself.
+    // Each witness is new and has no stored heads.
     put_back(&mut cluster, copies.path()).await?;
     let ran = look(&cluster, tempfile::tempdir()?.path(), &key, &publish).await?;
     assert_eq!(ran.status, Some(1), "{ran:?}");

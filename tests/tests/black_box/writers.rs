@@ -1,4 +1,4 @@
-//! Writers that go on while nodes come and go, and remember what was acknowledged to them.
+//! Background writers that continue through node failures and record which writes were acknowledged.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,25 +11,25 @@ use tokio::task::JoinSet;
 
 use crate::asking::{assert_allowed, grant_ids, may_view, views};
 
-/// Tasks that write at the same time.
+/// The number of concurrent writer tasks.
 const WRITERS: usize = 4;
 /// Writes that have to be acknowledged in each phase.
 const PHASE_WRITES: usize = 100;
-/// Every how many of the acknowledged grants is asked about, at the end.
+/// At the end, one in this many acknowledged grants is checked.
 const SAMPLE: usize = 50;
 
-/// Writers that make grants, one after the other, through whichever node answers.
+/// Tasks that each create grants sequentially, through any available node.
 pub(crate) struct Writers {
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicUsize>,
     tasks: JoinSet<Vec<String>>,
 }
 
-/// What was acknowledged.
+/// The ids of the acknowledged grants.
 pub(crate) struct Acknowledged(BTreeSet<String>);
 
 impl Writers {
-    /// Starts them. The role of [`may_view`] has to be there.
+    /// Starts the writers. The role used by [`may_view`] must exist.
     pub(crate) fn start(client: &Client) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let acknowledged = Arc::new(AtomicUsize::new(0));
@@ -49,7 +49,7 @@ impl Writers {
         .await
     }
 
-    /// Stops them.
+    /// Stops the writers and returns the acknowledged grants.
     pub(crate) async fn stop(self) -> Acknowledged {
         self.stop.store(true, Ordering::SeqCst);
         Acknowledged(self.tasks.join_all().await.into_iter().flatten().collect())
@@ -57,7 +57,7 @@ impl Writers {
 }
 
 impl Acknowledged {
-    /// Every node that is up lists all of it, and says yes where it is asked.
+    /// Asserts that every node that is up lists all acknowledged grants, and allows a sample of them.
     pub(crate) async fn assert_all_there(&self, cluster: &Cluster) -> anyhow::Result<()> {
         for id in cluster.up() {
             let listed = grant_ids(cluster.client(id), v1::GrantFilter::default()).await?;
@@ -79,7 +79,7 @@ async fn write(writer: usize, client: Client, stop: Arc<AtomicBool>, count: Arc<
             break;
         }
         let document = format!("doc-{writer}-{nth}");
-        // One whose outcome is unknown is not counted, and may be there or not.
+        // A write with an unknown outcome may or may not have been applied, so it is not recorded.
         if client.create_grant(may_view("alice", &document)).await.is_ok() {
             acknowledged.push(document);
             count.fetch_add(1, Ordering::SeqCst);

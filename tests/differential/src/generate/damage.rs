@@ -1,10 +1,10 @@
-//! Schemas with a word or two changed at random.
+//! Corrupts schemas by changing a few tokens at random.
 
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
-/// What may be put in.
+/// The tokens that may be inserted.
 const WORDS: &[&str] = &[
     "definition",
     "caveat",
@@ -60,10 +60,10 @@ const WORDS: &[&str] = &[
     "->view",
 ];
 
-/// The share of changes that are of a kind that is known to be taken by one side.
+/// The share of changes that only one implementation is known to accept.
 const MEANT_SHARE: f64 = 0.2;
 
-/// The words of a schema, with blanks and line breaks, after one to three changes.
+/// Returns the tokens of a schema, including whitespace, after one to three changes.
 pub(crate) fn damaged(dice: &mut StdRng, text: &str) -> Vec<String> {
     let mut words = words(text);
     if dice.random_bool(MEANT_SHARE) {
@@ -90,7 +90,7 @@ pub(crate) fn damaged(dice: &mut StdRng, text: &str) -> Vec<String> {
     words
 }
 
-/// A change that one side is known to take.
+/// Makes a change that only one implementation is known to accept.
 fn meant(dice: &mut StdRng, words: &mut Vec<String>) {
     let places = |before: &str| -> Vec<usize> {
         let found = words.windows(2).enumerate().filter(|(_, pair)| pair[0].trim() == before);

@@ -1,4 +1,5 @@
-//! Schemas at random. Most are sound; arrows over wildcards and the like are left in, because both sides should refuse them.
+//! Generates random schemas. Most are valid. Errors such as arrows over wildcards are kept, because both
+//! implementations should reject them.
 
 use std::collections::BTreeSet;
 
@@ -12,19 +13,19 @@ use crate::world::{Allowed, Caveat, Definition, Expression, Mode, Permission, Re
 const TYPES: &[&str] = &["team", "group", "acme/folder", "document"];
 const RELATIONS: &[&str] = &["owner", "viewer", "parent", "member", "banned"];
 const PERMISSIONS: &[&str] = &["view", "edit", "manage", "access"];
-/// How deep expressions are, in levels.
+/// The maximum nesting depth of an expression.
 const DEPTH: u32 = 3;
 
 /// The share of schemas in which a relation may allow `user with x` and `user#y`, which SpiceDB confuses.
 const CONFUSED_SHARE: f64 = 0.02;
-/// How often each operator is taken.
+/// The operators, repeated to weight the choice.
 const OPERATORS: &[char] = &['+', '+', '+', '&', '-'];
 
-/// What is in a schema before its expressions are made.
+/// A schema before its expressions are generated.
 struct Outline {
     uses: BTreeSet<&'static str>,
     caveats: Vec<Caveat>,
-    /// Of each type, its relations and permissions.
+    /// Each type with its relations and permissions.
     members: Vec<(String, Vec<String>, Vec<String>)>,
     may_confuse: bool,
 }
@@ -67,7 +68,7 @@ impl Outline {
         let made = relations.iter().map(|name| Relation { name: name.clone(), subjects: self.subjects(dice) });
         let relations_made = made.collect();
         let made = permissions.iter().enumerate().map(|(nth, name)| {
-            // Of the permissions of the definition those before it, so that none is computed from itself.
+            // Only earlier permissions are used, so that there are no cycles.
             let names = [&relations[..], &permissions[..nth]].concat();
             let types = if dice.random_bool(0.03) { some(dice, &["user", "team"], 1) } else { Vec::new() };
             Permission { name: name.clone(), types, expression: self.expression(dice, &names, relations, DEPTH) }
@@ -104,13 +105,13 @@ impl Outline {
         Allowed { object_type: object_type.to_owned(), which, caveat: caveat.map(|one| one.name.clone()), expires }
     }
 
-    /// An expression of these names, and of arrows over these relations.
+    /// Generates an expression from these names and from arrows over these relations.
     fn expression(&self, dice: &mut StdRng, names: &[String], relations: &[String], depth: u32) -> Expression {
         if depth == 0 || dice.random_bool(0.35) {
             return self.leaf(dice, names, relations);
         }
         let first = self.operand(dice, names, relations, depth);
-        // Mostly of one operator, sometimes of several side by side, whose order of precedence then matters.
+        // Operators are sometimes mixed, to test precedence.
         let operator = *OPERATORS.choose(dice).expect("there are operators");
         let rest = (0..dice.random_range(1..=2)).map(|_| {
             let other = *OPERATORS.choose(dice).expect("there are operators");
@@ -147,7 +148,7 @@ impl Outline {
     }
 }
 
-/// Whether SpiceDB takes one for the other.
+/// Returns whether SpiceDB confuses the two subject types.
 pub(crate) fn are_confused(one: &Allowed, other: &Allowed) -> bool {
     fn relation(allowed: &Allowed) -> Option<&str> {
         match &allowed.which {

@@ -1,4 +1,4 @@
-//! Relationships at random, as many as a schema allows among few objects, so that worlds are dense.
+//! Generates many random relationships among few objects, so that fixtures are dense.
 
 use std::collections::BTreeMap;
 
@@ -10,23 +10,23 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use crate::condition;
 use crate::world::{Allowed, Schema, Which, object_of};
 
-/// The ids that objects of each type have in relationships.
+/// The object ids used for every type.
 pub(crate) const IDS: &[&str] = &["one", "two", "three"];
-/// The most relationships of a world. SpiceDB takes 1,000 in a call.
+/// The maximum number of relationships in a fixture. SpiceDB accepts 1,000 per call.
 const TUPLES_MAX: usize = 150;
-/// The most where there may be loops, in which SpiceDB spends more time than it gives itself if there are many ways.
+/// The maximum for fixtures that may have cycles, where SpiceDB times out if there are many paths.
 const LOOPING_TUPLES_MAX: usize = 14;
-/// The share of worlds with a relationship that may not be allowed.
+/// The share of fixtures with a relationship that the schema may not allow.
 const STRAY_SHARE: f64 = 0.04;
 const PAST: &str = "2020-01-01T00:00:00Z";
 const FUTURE: &str = "2099-01-01T00:00:00Z";
 
 pub(crate) fn random(dice: &mut StdRng, schema: &Schema, may_loop: bool) -> Vec<Tuple> {
-    // Without loops, objects lead only to those that come later.
+    // To avoid cycles, objects point only to objects later in this order.
     let mut order: Vec<String> = schema.definitions.iter().flat_map(|one| ids(&one.name)).collect();
     order.shuffle(dice);
     let place = |object: &str| order.iter().position(|one| one == object);
-    // Of each relationship there is one.
+    // The map removes duplicate relationships.
     let mut tuples: BTreeMap<Relationship, Tuple> = BTreeMap::new();
     for definition in &schema.definitions {
         for (resource, relation) in
@@ -56,7 +56,7 @@ pub(crate) fn random(dice: &mut StdRng, schema: &Schema, may_loop: bool) -> Vec<
     tuples
 }
 
-/// A relationship that the schema may not allow: one with the subject of another.
+/// Returns a relationship with the subject of another one, which the schema may not allow.
 fn stray(dice: &mut StdRng, schema: &Schema, tuples: &[Tuple]) -> Option<Tuple> {
     let (mut stray, other) = (tuples.choose(dice)?.clone(), tuples.choose(dice)?.clone());
     stray.relationship.subject = other.relationship.subject;
@@ -66,7 +66,7 @@ fn stray(dice: &mut StdRng, schema: &Schema, tuples: &[Tuple]) -> Option<Tuple> 
         stray.relationship.relation = definition.relations.choose(dice)?.name.parse().ok()?;
     }
     let is_new = tuples.iter().all(|tuple| tuple.relationship != stray.relationship);
-    // A loop would be one more reason to differ.
+    // A cycle would add a second cause of mismatches.
     (is_new && object_of(&stray.relationship.subject) != Some(&stray.relationship.resource)).then_some(stray)
 }
 

@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 
 use super::server::Server;
 
-/// JSON fields that describe the call and not its answer.
+/// JSON fields that describe the call rather than its result.
 const VARYING: [&str; 3] = ["evaluation", "position", "visited"];
 
-/// What `record.py` keeps beside a data folder.
+/// The metadata that `record.py` stores with a data folder.
 #[derive(Deserialize)]
 struct Recorded {
     serve_flags: Vec<String>,
@@ -101,7 +101,7 @@ async fn check(folder: &Path) -> anyhow::Result<()> {
         repeat(&Client::new(Options::new([&server.endpoint]))?, call).await.context(call.method.clone())?;
     }
 
-    // It takes writes, and its audit log extends the head that the release signed.
+    // The node accepts writes, and its audit log extends the head that the release signed.
     let verify = args(&["audit", "verify", "now.jsonl", "--previous-head", "head.txt"]);
     let verify = [verify, recorded.audit_keys.clone()].concat();
     for command in [args(&["revoke", "bob"]), args(&["audit", "export", "--out", "now.jsonl"]), verify] {
@@ -139,7 +139,7 @@ async fn repeat(client: &Client, call: &RecordedCall) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether an answer has every field of the recorded one, with the same value.
+/// Returns whether a response has every field of the recorded one, with the same value.
 fn extends(new: &Value, old: &Value) -> bool {
     match (new, old) {
         (Value::Object(new), Value::Object(old)) => old

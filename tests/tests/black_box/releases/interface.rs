@@ -82,7 +82,7 @@ fn removals_and_new_requirements_break_a_baseline_and_additions_do_not() {
     assert_eq!(broken(&[&kept[..], &["command grant: requires --id"]].concat()), ["new: command grant: requires --id"]);
 }
 
-/// Returns the facts that are gone, and what a released command requires now and did not before.
+/// Returns the removed facts, and the new requirements of released commands.
 fn broken(baseline: &str, facts: &Facts) -> Vec<String> {
     let baseline: BTreeSet<&str> = baseline.lines().collect();
     assert!(!baseline.is_empty(), "the baseline is empty");
@@ -270,7 +270,7 @@ async fn http(server: &mut Server, facts: &mut Facts) -> anyhow::Result<()> {
             .await?;
         facts.insert(format!("route {route}"));
     }
-    // These are the last to appear: a node looks at its disk and its tenants only now and then.
+    // These appear last, because a node samples its disk and tenants periodically.
     let metrics = wait::until("the periodic metrics", TIMEOUT, async || {
         let metrics = server.get("/metrics").await?;
         Ok(["portcullis_disk_free_bytes", "portcullis_tenant_checks_total"]

@@ -24,7 +24,7 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Starts the node. It may not answer yet on return.
+    /// Starts the node without waiting for it to serve requests.
     pub(super) async fn start(folder: &Path, flags: &[String]) -> anyhow::Result<Self> {
         let reservation = schedule::shared().await;
         let address = || anyhow::Ok(format!("127.0.0.1:{}", ports::free()?));

@@ -1,21 +1,21 @@
-//! Messages of any type, drawn by dice, in which every name is made of one word.
+//! Generates random messages of any type, in which every name is built from one word.
 
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-/// What a message is about.
+/// The names that a message uses.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct About<'a> {
     pub(super) tenant: &'a str,
-    /// The id of whatever has one.
+    /// The id used for every record.
     pub(super) word: &'a str,
     /// The id of an API key.
     pub(super) key: &'a str,
 }
 
-/// Fields that most messages are refused without.
+/// Fields that most requests require.
 const NEEDED: [&str; 12] = [
     "item",
     "items",
@@ -30,10 +30,10 @@ const NEEDED: [&str; 12] = [
     "last",
     "seconds",
 ];
-/// What might lead out of a tenant, if names were put together without care.
+/// Names that could escape a tenant if keys were concatenated carelessly.
 const HOSTILE: [&str; 6] = ["", "*", "../other/@", "other\0@", "other/@", "@\u{ff}"];
 
-/// The same seed gives the same message, but for what it is about.
+/// Generates a message. The same seed gives the same message, apart from the names.
 pub(super) fn draw(descriptor: &MessageDescriptor, about: About<'_>, seed: u64) -> DynamicMessage {
     message(descriptor, about, &mut StdRng::seed_from_u64(seed))
 }
@@ -81,7 +81,7 @@ fn value(field: &FieldDescriptor, about: About<'_>, dice: &mut StdRng) -> Option
 
 fn text(field: &FieldDescriptor, about: About<'_>, dice: &mut StdRng) -> Option<String> {
     let within = field.parent_message().name();
-    // The word stands where `@` does.
+    // `@` is replaced with the word.
     let form = match field.name() {
         "tenant" => about.tenant,
         "id" if within.contains("Tenant") => about.tenant,
