@@ -15,7 +15,7 @@ use crate::callers::Gate;
 use crate::veil::LOCKED;
 use crate::{entitlements, error, paging};
 
-/// Stands for the id that the leader makes.
+/// Placeholder for the id that the leader generates.
 pub(crate) const TO_BE_MADE: &str = "new";
 
 pub(crate) struct Service {
@@ -136,7 +136,7 @@ impl AccessRequests for Service {
     }
 }
 
-/// Asks for a role, or says what would come of it.
+/// Creates an access request, or previews it if `validate_only` is set.
 async fn create(
     call: &Call<v1::CreateAccessRequestRequest>,
     tenant: &TenantId,
@@ -153,7 +153,7 @@ async fn create(
     Ok(v1::CreateAccessRequestResponse { request, position, ..v1::CreateAccessRequestResponse::default() })
 }
 
-/// What is asked for, with what the entitlement says of it.
+/// Parses the request and fills in the role and default scope from the entitlement.
 async fn asked(call: &Call<v1::CreateAccessRequestRequest>, tenant: &TenantId) -> Result<RequestAccess, Status> {
     let message = &call.message;
     let id = if message.id.is_empty() { TO_BE_MADE } else { &message.id };
@@ -162,7 +162,7 @@ async fn asked(call: &Call<v1::CreateAccessRequestRequest>, tenant: &TenantId) -
     let beneficiary: Option<Object> = wire::optional("beneficiary", &message.beneficiary).map_err(error::field)?;
     let beneficiary = beneficiary.or_else(|| call.person()).ok_or_else(|| {
         let who = call.admission.actor.person();
-        error::invalid("beneficiary", &format!("`{who}` is not one subject: name who is to have the role"))
+        error::invalid("beneficiary", &format!("`{who}` is not a single subject: specify the subject that should receive the role"))
     })?;
     call.check_concerned(tenant, Concern::Entitlement(&entitlement)).await?;
     let source = call.source(None).await?;
@@ -228,7 +228,7 @@ fn missing(id: &RequestId) -> Status {
 }
 
 impl<T> Call<T> {
-    /// Who calls, or for whom, if that is one.
+    /// Returns the caller, or the subject that it acts for, unless that is a userset or wildcard.
     pub(crate) fn person(&self) -> Option<Object> {
         match self.admission.actor.person() {
             Subject::Object(object) => Some(object.clone()),

@@ -132,10 +132,10 @@ fn create(message: &v1::CreateAccessReviewRequest) -> Result<CreateReview, Field
     if let Some(v1::GrantFilter { session, tag, .. }) = &message.filter
         && !(session.is_empty() && tag.is_empty())
     {
-        return Err(FieldError::new("filter", "it selects by session or tag: give a subject, a role or a scope"));
+        return Err(FieldError::new("filter", "filtering by session or tag is not supported: specify a subject, a role or a scope"));
     }
     if filter.is_everything() != message.all {
-        let problem = "give a subject, a role or a scope, or say `all`, and not both";
+        let problem = "either specify a subject, a role or a scope, or set `all`, but not both";
         return Err(FieldError::new("filter", problem));
     }
     let id = if message.id.is_empty() { TO_BE_MADE } else { &message.id };
@@ -144,7 +144,7 @@ fn create(message: &v1::CreateAccessReviewRequest) -> Result<CreateReview, Field
         filter,
         reviewers: wire::fields("reviewers", &message.reviewers)?,
         due: match &message.until {
-            None => return Err(FieldError::new("due", "it is not said: give a time or a duration")),
+            None => return Err(FieldError::new("due", "a value is required: specify a time or a duration")),
             Some(Until::Due(due)) => Due::At(wire::timestamp("due", due)?),
             Some(Until::Duration(duration)) => Due::After(wire::duration_ms("duration", duration)?.get()),
         },
@@ -155,14 +155,14 @@ fn create(message: &v1::CreateAccessReviewRequest) -> Result<CreateReview, Field
 fn decide(message: &v1::DecideAccessReviewRequest) -> Result<DecideReview, Status> {
     let given = &message.grants;
     if given.is_empty() {
-        return Err(error::invalid("grants", "there is none: give at least one grant id"));
+        return Err(error::invalid("grants", "at least one grant id is required"));
     }
     if given.len() > limit::UPDATES_MAX {
         return Err(error::too_many("grant ids", given.len(), limit::UPDATES_MAX));
     }
     let grants: BTreeSet<GrantId> = wire::fields("grants", given).map_err(error::field)?;
     let fate = wire::fate("decision", message.decision).map_err(error::field)?;
-    let fate = fate.ok_or_else(|| error::invalid("decision", "it is not said: keep or revoke"))?;
+    let fate = fate.ok_or_else(|| error::invalid("decision", "a value is required: specify keep or revoke"))?;
     Ok(DecideReview { review: wire::field("id", &message.id).map_err(error::field)?, grants, fate })
 }
 

@@ -19,7 +19,7 @@ use crate::needs::Needs;
 use crate::signing::Signing;
 use crate::witnessing;
 
-/// How many leaves a message holds.
+/// Maximum number of leaves per message.
 const LEAVES: usize = 500;
 
 pub(crate) struct Service {
@@ -27,7 +27,7 @@ pub(crate) struct Service {
     pub(crate) credentials: Option<Credentials>,
 }
 
-/// The change log of one moment, and what its heads are signed with.
+/// A snapshot of the audit log and the signer of its tree heads.
 struct Signed {
     evidence: Evidence,
     signing: Signing,
@@ -64,7 +64,7 @@ impl Audit for Service {
         let range = log.evidence.size_of(call.message.to).and_then(|to| Ok((log.evidence.first(since)?, to)));
         let (from, to) = range.map_err(|problem| refused(&problem))?;
         if from > to {
-            return Err(error::invalid("to", &format!("`{to}` lies before the first leaf, {from}: give a later end")));
+            return Err(error::invalid("to", &format!("`{to}` is before the first requested leaf, {from}: specify a later end")));
         }
         let pieces = stream::iter((from..to).step_by(LEAVES).chain([to]));
         let messages = pieces.map(move |at| log.piece(from, at, to).map_err(|problem| refused(&problem)));
@@ -151,7 +151,7 @@ impl Audit for Service {
 }
 
 impl Service {
-    /// The change log, once it is as fresh as was asked for.
+    /// Returns the audit log once it is as fresh as `consistency` requires.
     async fn log<T: Needs>(&self, call: &Call<T>, consistency: Option<&v1::Consistency>) -> Result<Signed, Status> {
         call.source_of_now(consistency).await?;
         let cluster = call.node.cluster().ok_or_else(|| error::administer(&AdministerError::NotInitialised))?;
@@ -179,7 +179,8 @@ impl Signed {
         })
     }
 
-    /// Some leaves from `at` on; behind the last, the head of the tree that they end, and what lies before `from`.
+    /// Returns a batch of leaves starting at `at`. Once `at` reaches `to`, returns the tree head at `to` and the hashes
+    /// that cover the leaves before `from`.
     fn piece(&self, from: u64, at: u64, to: u64) -> Result<v1::ReadLeavesResponse, EvidenceError> {
         if at == to {
             let before = self.evidence.before(from)?.into_iter().map(|hash| hash.to_vec()).collect();

@@ -1,4 +1,4 @@
-//! Who signs the certificates of nodes.
+//! Rotating, listing and dropping the certificate authorities that sign node certificates.
 
 use portcullis_model::{Authority, Fingerprint, TenantId};
 use portcullis_node::Action;
@@ -17,7 +17,7 @@ pub(crate) async fn rotate(
 ) -> Result<v1::RotateAuthorityResponse, Status> {
     let trust = trust(&call).await?;
     let (Some(credentials), Some(before)) = (credentials, trust.authorities.last()) else {
-        return Err(error::proves_nothing("nobody signs for them"));
+        return Err(error::proves_nothing("there is no certificate authority"));
     };
     let papers = credentials.papers();
     let made =
@@ -42,7 +42,7 @@ pub(crate) async fn drop(call: Call<v1::DropAuthorityRequest>) -> Result<v1::Dro
     Ok(v1::DropAuthorityResponse { position: Some(position(&node, &written)) })
 }
 
-/// An authority without its private key.
+/// Converts a certificate authority to its wire form, without the private key.
 pub(crate) fn wire(authority: &Authority) -> v1::Authority {
     v1::Authority {
         fingerprint: authority.fingerprint.to_string(),

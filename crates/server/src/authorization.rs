@@ -144,7 +144,7 @@ impl Authorization for Service {
     }
 }
 
-/// Decides many questions.
+/// Evaluates a batch of checks.
 async fn batch(
     call: Call<v1::BatchCheckRequest>,
     tenant: TenantId,
@@ -186,7 +186,7 @@ async fn batch(
 }
 
 fn question(item: Option<&v1::CheckItem>) -> Result<Question, FieldError> {
-    let item = item.ok_or_else(|| FieldError::new("item", "there is none: give subject, permission and resource"))?;
+    let item = item.ok_or_else(|| FieldError::new("item", "a value is required: specify subject, permission and resource"))?;
     Ok(Question {
         subject: wire::field("item.subject", &item.subject)?,
         permission: wire::field("item.permission", &item.permission)?,
@@ -211,7 +211,7 @@ fn decision(answer: &Answer) -> Decision {
     }
 }
 
-/// The parameters on which an answer depends.
+/// Returns the missing caveat parameters of a conditional decision.
 fn missing(answer: &Answer) -> Vec<String> {
     match &answer.decision {
         node::Decision::Conditional(missing) => missing.iter().map(ToString::to_string).collect(),
@@ -219,7 +219,7 @@ fn missing(answer: &Answer) -> Vec<String> {
     }
 }
 
-/// The grant that an answer rests on, if it rests on one.
+/// Returns the id of the grant that the decision is based on, or an empty string.
 fn grant_id(answer: &Answer) -> String {
     answer.grant.as_ref().map(ToString::to_string).unwrap_or_default()
 }
@@ -241,7 +241,7 @@ pub(crate) fn evaluation(node: &Node, served: &Served) -> v1::Evaluation {
     }
 }
 
-/// What made an explained answer fresh.
+/// Describes how the freshness of an explained decision was established.
 fn lease_used(node: &Node, served: &Served) -> v1::LeaseUsed {
     let lease = node.lease();
     let is_leased = matches!(served.by, ServedBy::Lease | ServedBy::Waiting);

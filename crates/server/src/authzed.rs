@@ -1,7 +1,7 @@
-//! `authzed.api.v1`, the interface of SpiceDB, for those who have clients of it.
+//! `authzed.api.v1`, the SpiceDB-compatible API.
 //!
-//! Every call is answered by the same node functions as the calls of `portcullis.v1`, for the tenant that the metadata
-//! `portcullis-tenant` names, or the default tenant. `docs/spicedb.md` says where the answers differ from SpiceDB's.
+//! Calls are served by the same node functions as those of `portcullis.v1`, for the tenant in the `portcullis-tenant`
+//! metadata or else the default tenant. `docs/spicedb.md` lists the differences from SpiceDB.
 
 mod bulk;
 mod check;
@@ -34,20 +34,20 @@ use crate::call::Call;
 use crate::callers::Gate;
 use crate::needs::{Needs, TENANT};
 
-/// How the value of the metadata `authorization` begins.
+/// Prefix of the `authorization` metadata value.
 const BEARER: &str = "Bearer ";
 
-/// The services, for one node.
+/// The SpiceDB-compatible services of one node.
 #[derive(Clone)]
 struct Front {
     gate: Gate,
-    /// What callers have to know, if anything.
+    /// The preshared key that callers must present, if one is configured.
     key: Option<Arc<str>>,
-    /// Whether the listener takes no more calls.
+    /// Whether the listener has stopped accepting calls.
     stopped: watch::Receiver<bool>,
 }
 
-/// Adds the services to others.
+/// Adds the SpiceDB-compatible services to `routes`.
 pub(crate) fn add_to(routes: Routes, gate: &Gate, key: Option<&str>, stopped: &watch::Receiver<bool>) -> Routes {
     let front = || Front { gate: gate.clone(), key: key.map(Arc::from), stopped: stopped.clone() };
     let most = limit::MESSAGE_BYTES_MAX;
@@ -59,27 +59,27 @@ pub(crate) fn add_to(routes: Routes, gate: &Gate, key: Option<&str>, stopped: &w
 }
 
 impl Front {
-    /// Takes a request apart, if its caller knows the key.
+    /// Verifies the preshared key and returns the call and its tenant.
     async fn call<T: Needs>(&self, request: Request<T>) -> Result<(Call<T>, TenantId), Status> {
         let tenant = self.tenant(&request)?;
         Ok((Call::new(&self.gate, request).await?, tenant))
     }
 
-    /// The same where the answer is a stream.
+    /// Like `call`, for streaming methods.
     async fn streamed<T: Needs>(&self, request: Request<T>) -> Result<(Call<T>, TenantId), Status> {
         let tenant = self.tenant(&request)?;
         Ok((Call::streamed(&self.gate, request).await?, tenant))
     }
 
-    /// The tenant of a call, if its caller knows the key.
+    /// Verifies the preshared key and returns the request's tenant.
     fn tenant<T>(&self, request: &Request<T>) -> Result<TenantId, Status> {
         let metadata = request.metadata();
         if let Some(key) = &self.key {
             let given = metadata.get("authorization").and_then(|value| value.to_str().ok());
             let given = given.and_then(|given| given.strip_prefix(BEARER));
-            let given = given.ok_or_else(|| Status::new(Code::Unauthenticated, "no key: give the bearer token"))?;
+            let given = given.ok_or_else(|| Status::new(Code::Unauthenticated, "missing preshared key: send it as a bearer token"))?;
             if !is_same(given.as_bytes(), key.as_bytes()) {
-                return Err(Status::new(Code::PermissionDenied, "the bearer token is not the key of this server"));
+                return Err(Status::new(Code::PermissionDenied, "the bearer token does not match this server's preshared key"));
             }
         }
         let named = metadata.get(TENANT).map(|value| value.to_str().unwrap_or("?")).unwrap_or_default();
@@ -87,24 +87,24 @@ impl Front {
     }
 }
 
-/// Compares in a time that does not depend on where two keys differ.
+/// Compares two keys in a time that does not depend on where they differ.
 fn is_same(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && one.iter().zip(other).fold(0, |differs, (a, b)| differs | (a ^ b)) == 0
 }
 
-/// The token of what an answer was given from.
-#[expect(clippy::unnecessary_wraps, reason = "messages have it as an option")]
+/// Returns the consistency token of the state that a decision was evaluated on.
+#[expect(clippy::unnecessary_wraps, reason = "the response fields are optional")]
 fn token(node: &Node, served: &Served) -> Option<v1::ZedToken> {
     Some(wire::zed_token(node.group_id(), served.token))
 }
 
-/// The token of what is read of one revision.
-#[expect(clippy::unnecessary_wraps, reason = "messages have it as an option")]
+/// Returns the consistency token of `revision`.
+#[expect(clippy::unnecessary_wraps, reason = "the response fields are optional")]
 fn token_at(node: &Node, revision: Revision) -> Option<v1::ZedToken> {
     Some(wire::zed_token(node.group_id(), revision))
 }
 
-/// How fresh an answer has to be.
+/// Parses the requested consistency.
 fn freshness(given: Option<&v1::Consistency>) -> Result<portcullis_node::Freshness, Status> {
     Ok(crate::call::node_freshness(wire::freshness(given).map_err(crate::error::field)?))
 }
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_the_same_only_if_they_are() {
+    fn only_identical_keys_match() {
         for (one, other, expected) in [("", "", true), ("a", "a", true), ("a", "b", false), ("a", "ab", false)] {
             assert_eq!(is_same(one.as_bytes(), other.as_bytes()), expected);
         }

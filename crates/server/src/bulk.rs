@@ -1,4 +1,4 @@
-//! Relationships in bulk, for all who import or export them.
+//! Bulk import and export of relationships, shared by both APIs.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -20,22 +20,22 @@ use crate::reading::{Place, Reading, cursor_behind};
 use crate::relationships::counts;
 use crate::{error, needs};
 
-/// How many writes of an import are under way at a time.
+/// Maximum number of concurrent writes per import.
 const UNDER_WAY_MAX: usize = 32;
 /// An import fails when none of its writes has succeeded for this long.
 const PROGRESS_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long a write of an import waits before it is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// How many relationships a message of an export holds.
+/// Number of relationships per export message.
 const EXPORTED: usize = 1_000;
 
-/// What all writes of an import have in common.
+/// Options shared by all writes of an import.
 #[derive(Clone)]
 pub(crate) struct Import {
     pub(crate) tenant: TenantId,
     pub(crate) reason: Option<Reason>,
     pub(crate) metadata: Context,
-    /// What the names of the writes begin with; without, each has one that nobody knows.
+    /// Prefix of the writes' idempotency keys. If it is absent, each write gets a generated key.
     pub(crate) key: Option<IdempotencyKey>,
     pub(crate) ack: Ack,
     /// The deadline of the whole import, if it has one.
@@ -49,7 +49,7 @@ impl Import {
         deadline: Option<Instant>,
     ) -> Result<Self, FieldError> {
         if options.is_some_and(|options| !options.preconditions.is_empty()) {
-            let problem = "an import is many writes and takes none: use `WriteRelationships`";
+            let problem = "an import consists of many writes and does not support preconditions: use `WriteRelationships`";
             return Err(FieldError::new("options.preconditions", problem));
         }
         Ok(Self {
@@ -62,7 +62,7 @@ impl Import {
         })
     }
 
-    /// Carries out the writes, several at a time, and tells each that was; `told` says what an error of one is.
+    /// Executes the writes concurrently and yields each result. `told` converts a write error to a status.
     pub(crate) fn carry_out<S>(
         self,
         call: Call<()>,
@@ -140,7 +140,7 @@ fn key_of_write(key: &IdempotencyKey, nth: u64) -> IdempotencyKey {
     })
 }
 
-/// Updates as so many writes as it takes.
+/// Splits updates into batches that each fit in one write.
 pub(crate) fn pieces(updates: &[Update]) -> impl Stream<Item = Result<Vec<Update>, Status>> + use<> {
     let pieces: Vec<_> = updates.chunks(limit::UPDATES_MAX).map(|piece| Ok(piece.to_vec())).collect();
     stream::iter(pieces)
@@ -153,7 +153,7 @@ pub(crate) async fn load(
     deadline: Option<Instant>,
 ) -> Result<Response<Messages<v1::ImportRelationshipsResponse>>, Status> {
     let Some(mut first) = messages.try_next().await? else {
-        return Err(error::invalid("relationships", "there is none: give at least one"));
+        return Err(error::invalid("relationships", "at least one relationship is required"));
     };
     let tenant = wire::tenant(&first.tenant).map_err(error::field)?;
     let call = call.needing(needs::over(&[Right::Write], &tenant), &tenant).await?;
@@ -163,7 +163,7 @@ pub(crate) async fn load(
         Ok(OnConflict::Touch) => Update::touch,
         Ok(OnConflict::Fail) => Update::create,
         Err(_) => {
-            return Err(error::invalid("on_conflict", &format!("`{}` is unknown: see `OnConflict`", first.on_conflict)));
+            return Err(error::invalid("on_conflict", &format!("unknown value `{}`: see `OnConflict`", first.on_conflict)));
         }
     };
     let validate_only = first.validate_only;
@@ -225,7 +225,7 @@ fn relationships_of(
         ("validate_only", validate_only && !first.validate_only),
     ];
     match differences.into_iter().find(|(_, differs)| *differs) {
-        Some((field, _)) => Err(FieldError::new(field, "it differs from the first message: leave it out")),
+        Some((field, _)) => Err(FieldError::new(field, "the value differs from that in the first message: omit it")),
         None => Ok(relationships),
     }
 }
@@ -234,7 +234,7 @@ fn tuples(texts: &[String]) -> Result<Vec<Tuple>, FieldError> {
     texts.iter().enumerate().map(|(nth, text)| wire::field(&format!("relationships[{nth}]"), text)).collect()
 }
 
-/// Reads all relationships that match.
+/// Streams all relationships that match the filter.
 pub(crate) async fn export(
     call: Call<v1::ExportRelationshipsRequest>,
 ) -> Result<Response<Messages<v1::ExportRelationshipsResponse>>, Status> {
@@ -244,7 +244,7 @@ pub(crate) async fn export(
     let from = if message.page_token.is_empty() {
         Place::First(freshness(message.consistency.as_ref())?)
     } else if message.consistency.as_ref().is_some_and(|consistency| consistency.mode.is_some()) {
-        return Err(error::invalid("consistency", "a cursor has a revision of its own: leave one of the two out"));
+        return Err(error::invalid("consistency", "a page token already fixes the revision: omit one of the two fields"));
     } else {
         Place::parse(&message.page_token).map_err(|problem| error::invalid("page_token", &problem))?
     };

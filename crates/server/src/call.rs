@@ -1,4 +1,4 @@
-//! What every call has in common: its deadline and its caller.
+//! Per-call context: the deadline and the authorized caller.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,29 +22,30 @@ use crate::lookup::Stream;
 use crate::needs::Needs;
 use crate::{error, meter};
 
-/// The longest deadline that is honoured.
+/// Upper limit on a call's deadline.
 pub(crate) const DEADLINE_MAX: Duration = Duration::from_mins(5);
 
-/// Which share of a call's time is left for the answer to reach the caller, up to [`ANSWER_TIME_MAX`].
+/// Divisor that gives the share of a call's timeout reserved for sending the response, up to [`ANSWER_TIME_MAX`].
 const ANSWER_SHARE: u32 = 10;
-/// The most that is left for it.
+/// Maximum time reserved for sending the response.
 const ANSWER_TIME_MAX: Duration = Duration::from_millis(100);
 
-/// How often it is looked at whether a caller holds what it grants, while things are taken away in the tenant. Each look costs an entry.
+/// Maximum number of privilege-escalation checks for one write while access is concurrently revoked in the tenant. Each
+/// attempt costs a log entry.
 const GIFT_LOOKS_MAX: usize = 8;
 
-/// A call, taken apart.
+/// An authorized request with its deadline and message.
 pub(crate) struct Call<T> {
     pub(crate) node: Handle,
     pub(crate) admission: Admission,
     pub(crate) deadline: Instant,
     pub(crate) message: T,
-    /// What the call gives away, if its caller has to hold that itself.
+    /// The requested grant, if the caller must itself hold what it grants.
     pub(crate) gives: Option<Gift>,
     pub(crate) decisions: Log,
 }
 
-/// A role on a scope.
+/// A requested grant of a role on a scope.
 #[derive(Clone)]
 pub(crate) struct Gift {
     pub(crate) tenant: TenantId,
@@ -55,8 +56,7 @@ pub(crate) struct Gift {
 }
 
 impl<T: Needs> Call<T> {
-    /// Takes a request apart, if its caller has the rights that it needs. Without a `grpc-timeout` the default deadline of
-    /// checks holds.
+    /// Authenticates and authorizes a request. Without a `grpc-timeout`, the default check deadline applies.
     pub(crate) async fn new(gate: &Gate, request: Request<T>) -> Result<Self, Status> {
         let deadline = deadline(&request);
         let needed = || request.get_ref().needed(request.metadata());
@@ -65,7 +65,7 @@ impl<T: Needs> Call<T> {
         Ok(Self { node, admission, deadline, message: request.into_inner(), gives: None, decisions })
     }
 
-    /// Like [`Call::new`], for an answer that is a stream: without a `grpc-timeout` it has longer.
+    /// Like [`Call::new`], for streaming methods, which have a longer default deadline.
     pub(crate) async fn streamed(gate: &Gate, request: Request<T>) -> Result<Self, Status> {
         let timed = request.metadata().contains_key("grpc-timeout");
         let call = Self::new(gate, request).await?;
@@ -75,32 +75,32 @@ impl<T: Needs> Call<T> {
 }
 
 impl<T> Call<T> {
-    /// Takes a request apart that says itself why it is to be carried out.
+    /// Wraps a request without authenticating the caller. The handler must authorize the request itself.
     pub(crate) fn of_anybody(node: &Handle, request: Request<T>, caller: Subject) -> Self {
         let (deadline, admission) = (deadline(&request), Admission::assumed(caller));
         let (node, decisions) = (node.clone(), Log::default());
         Self { node, admission, deadline, message: request.into_inner(), gives: None, decisions }
     }
 
-    /// The same call about something else.
+    /// Returns a copy of the call with a different message.
     pub(crate) fn with<U>(&self, message: U) -> Call<U> {
         let (node, admission, deadline) = (self.node.clone(), self.admission.clone(), self.deadline);
         Call { node, admission, deadline, message, gives: self.gives.clone(), decisions: self.decisions.clone() }
     }
 
-    /// The call without what it is about, and that.
+    /// Separates the call context from its message.
     pub(crate) fn split(self) -> (Call<()>, T) {
         (self.with(()), self.message)
     }
 
-    /// The token of a revision at which something may be read as it was, that is as fresh as was asked for.
+    /// Returns the consistency token of a revision that satisfies `freshness` and can be read as a snapshot.
     pub(crate) async fn standing(&self, freshness: Freshness) -> Result<Token, Status> {
         let source = self.node.source(freshness, self.deadline).await;
         let source = source.map_err(|error| self.hinted(error::view(&error)))?;
         Ok(Token { group: self.node.group_id(), revision: source.revision() })
     }
 
-    /// Waits for what a list or a single record may be read from.
+    /// Waits for a read source that satisfies `consistency`, for a list or a single record.
     pub(crate) async fn source(&self, consistency: Option<&v1::Consistency>) -> Result<Source, Status> {
         let freshness = freshness(consistency)?;
         self.node.source(freshness, self.deadline).await.map_err(|error| self.hinted(error::view(&error)))
@@ -117,24 +117,24 @@ impl<T> Call<T> {
         Ok(())
     }
 
-    /// The same as [`Call::source`] for what has no past.
+    /// Like [`Call::source`], for data that has no history.
     pub(crate) async fn source_of_now(&self, consistency: Option<&v1::Consistency>) -> Result<Source, Status> {
         let field = match wire::freshness(consistency) {
             Ok(wire::Freshness::Exactly(_)) => "consistency.at_exact",
             Ok(wire::Freshness::ExactlyAt(_)) => "consistency.at_exact_time",
             Ok(_) | Err(_) => return self.source(consistency).await,
         };
-        Err(error::invalid(field, "no history is kept of this: leave it out"))
+        Err(error::invalid(field, "no history is kept for this data: omit the field"))
     }
 
-    /// The same call, if its caller has other rights than it was let in for.
+    /// Authorizes the call again with a different set of required permissions.
     pub(crate) async fn needing(mut self, rights: &'static [Right], tenant: &TenantId) -> Result<Self, Status> {
         let admitted = self.node.admit_to(&self.admission, rights, tenant.clone(), self.deadline).await;
         self.admission = admitted.map_err(|problem| self.hinted(error::rights(&problem)))?;
         Ok(self)
     }
 
-    /// Whether the caller has other rights.
+    /// Returns whether the caller has `rights` in `tenant`.
     pub(crate) async fn has(&self, rights: &'static [Right], tenant: &TenantId) -> Result<bool, Status> {
         match self.node.admit_to(&self.admission, rights, tenant.clone(), self.deadline).await {
             Ok(_) => Ok(true),
@@ -148,13 +148,13 @@ impl<T> Call<T> {
         }
     }
 
-    /// Says, when it is asked, whether an answer to the caller may still leave.
+    /// Returns a closure that reports whether the caller is still authorized to receive the response.
     pub(crate) fn still_admits(&self) -> impl Fn() -> bool + Send + Sync + 'static {
         let (node, admission, deadline) = (Arc::clone(&self.node), self.admission.clone(), self.deadline);
         move || node.still_admits(&admission, deadline)
     }
 
-    /// The same messages, as long as the caller has the rights that it began with: each is looked at before it leaves.
+    /// Wraps a stream so that the caller's permissions are rechecked before each message is sent.
     pub(crate) fn while_admitted<M: Send + 'static>(&self, messages: Stream<M>) -> Stream<M> {
         if !self.admission.is_proven() {
             return messages;
@@ -168,16 +168,16 @@ impl<T> Call<T> {
                 message
             }
         });
-        // An error is the last message of a stream.
+        // The stream ends after the first error.
         Box::pin(until_error(messages))
     }
 
-    /// Carries out a write, if the caller still has its rights where that is decided.
+    /// Executes a write, provided that the caller is still authorized when it is applied.
     pub(crate) fn carry_out(&self, draft: Draft) -> BoxFuture<'static, Result<Written, WriteError>> {
         self.with(()).try_write(draft).boxed()
     }
 
-    /// Like [`Call::carry_out`], for a call that began so long ago that its credential may have expired.
+    /// Like [`Call::carry_out`], for a long-running call during which the credential may have expired.
     pub(crate) fn carry_out_later(&self, draft: Draft) -> BoxFuture<'static, Result<Written, WriteError>> {
         let mut call = self.with(());
         async move {
@@ -187,12 +187,12 @@ impl<T> Call<T> {
         .boxed()
     }
 
-    /// Whether what the caller has shown serves for all that a role gives: a key may have been made for less.
+    /// Returns whether the caller's credential covers all permissions of `role`. An API key may be restricted to fewer.
     pub(crate) async fn key_covers(&self, role: &RoleId) -> Result<bool, Status> {
         self.with(()).key_holds(role).await.map_err(|problem| self.hinted(error::decide(&problem)))
     }
 
-    /// Carries out a write for the caller.
+    /// Executes a write on behalf of the caller.
     pub(crate) async fn write(
         &self,
         tenant: TenantId,
@@ -204,7 +204,7 @@ impl<T> Call<T> {
         self.carry_out(draft).await.map_err(|error| self.hinted(to_status(&error)))
     }
 
-    /// Returns the caller's write with all its options.
+    /// Builds the write request from the caller's options.
     pub(crate) async fn draft(
         &self,
         tenant: TenantId,
@@ -224,7 +224,7 @@ impl<T> Call<T> {
         Ok(draft)
     }
 
-    /// Whether a precondition holds tells what is in a tenant, so only who may read there may give one.
+    /// Requires `read` for a write with preconditions, because their results reveal the tenant's data.
     pub(crate) async fn check_may_require(&self, draft: &Draft) -> Result<(), Status> {
         let Draft { tenant, preconditions, actor, .. } = draft;
         if preconditions.is_empty() || self.has(&[Right::Read], tenant).await? {
@@ -232,17 +232,17 @@ impl<T> Call<T> {
         }
         let who = actor.person();
         Err(error::denied(format!(
-            "`{who}` may not `read` in tenant `{tenant}`, which preconditions do: leave them out"
+            "`{who}` lacks the `read` permission in tenant `{tenant}`, which preconditions require: omit them"
         )))
     }
 
-    /// An error that says who leads, where another node may do better.
+    /// Adds the leader's address to an `UNAVAILABLE` error.
     pub(crate) fn hinted(&self, status: Status) -> Status {
         hinted(&self.node, status)
     }
 }
 
-/// What does not depend on the message, and is compiled once.
+/// Methods that do not depend on the message type, so that they are compiled only once.
 impl Call<()> {
     async fn try_write(self, draft: Draft) -> Result<Written, WriteError> {
         let begun = Instant::now();
@@ -251,8 +251,8 @@ impl Call<()> {
         written
     }
 
-    /// Carries out a write by what was found about the caller. Where somebody has lost something since, which may have been this
-    /// caller, that is looked at again.
+    /// Executes a write, conditional on the caller's authorization still holding. If any caller has lost a permission
+    /// since then, authorizes this caller again and retries.
     async fn write_as_found(&self, draft: Draft) -> Result<Written, WriteError> {
         let mut admission = self.admission.clone();
         let mut looks = 0;
@@ -274,7 +274,8 @@ impl Call<()> {
         }
     }
 
-    /// Nobody grants what it does not hold. Returns what has to hold for the caller to still have what it gives.
+    /// Prevents privilege escalation: the caller must hold everything that it grants. Returns the precondition under
+    /// which it still does.
     async fn check_gift(&self) -> Result<Option<Precondition>, WriteError> {
         let Some(gift @ Gift { tenant, role, scope, end }) = &self.gives else { return Ok(None) };
         let who = self.admission.actor.person();
@@ -296,12 +297,14 @@ impl Call<()> {
         }
         Err(WriteError::RightLost(match self.holding(gift, None).await.map_err(failed)? {
             Holding::All(_) => format!(
-                "a grant of role `{role}` on `{scope}` would outlast the access of `{who}` that permits it: give it an earlier end, \
-                 or have `{who}` granted `escalate` on `tenant:{over}` in tenant `system`"
+                "a grant of role `{role}` on `{scope}` would outlast the access that lets `{who}` grant it: \
+                 set an earlier end, or grant `{who}` the `escalate` permission on `tenant:{over}` in tenant \
+                 `system`"
             ),
             Holding::Less | Holding::NoRole(_) => format!(
-                "`{who}` does not hold all that role `{role}` gives on `{scope}`, or not by this key, and may not grant what it does not \
-                 hold: have it granted `escalate` on `tenant:{over}` in tenant `system`, or let somebody else grant this"
+                "`{who}` cannot grant role `{role}` on `{scope}` because it, or its API key, does not hold \
+                 all of the role's permissions there: grant it `escalate` on `tenant:{over}` in tenant \
+                 `system`, or have another caller create the grant"
             ),
         }))
     }
@@ -312,12 +315,12 @@ impl Call<()> {
         let holds = async |scope| self.node.holds_role(who, tenant, (role, scope), until, self.deadline).await;
         let is_of_system = *tenant == TenantId::system();
         let holding = match holds(scope).await? {
-            // Rights over `system` apply to all tenants.
+            // Permissions on `system` apply to all tenants.
             Holding::Less if is_of_system && is_tenant(scope) => holds(&Right::scope(tenant)).await?,
             holding => holding,
         };
         Ok(match holding {
-            // A key has no more rights than it was made for.
+            // An API key is limited to the role that it was created with.
             Holding::All(_) if is_of_system && !self.key_holds(role).await? => Holding::Less,
             holding => holding,
         })
@@ -338,7 +341,7 @@ fn is_tenant(scope: &Object) -> bool {
     scope.object_type == Right::object_type()
 }
 
-/// The messages up to the first error, which is the last of them.
+/// Ends a stream after its first error.
 fn until_error<M>(
     messages: impl futures::Stream<Item = Result<M, Status>>,
 ) -> impl futures::Stream<Item = Result<M, Status>> {
@@ -349,7 +352,7 @@ fn until_error<M>(
     })
 }
 
-/// Until when a request may be worked on.
+/// Returns the deadline for processing a request.
 fn deadline<T>(request: &Request<T>) -> Instant {
     let timeout = timeout(request.metadata().get("grpc-timeout").and_then(|value| value.to_str().ok()));
     Instant::now() + working_time(timeout)
@@ -370,12 +373,12 @@ fn hinted(node: &Node, mut status: Status) -> Status {
     status
 }
 
-/// How fresh a caller wants an answer.
+/// Parses the requested consistency.
 pub(crate) fn freshness(consistency: Option<&v1::Consistency>) -> Result<Freshness, Status> {
     Ok(node_freshness(wire::freshness(consistency).map_err(error::field)?))
 }
 
-/// The same, of the node.
+/// Converts the wire crate's `Freshness` to the node's.
 pub(crate) fn node_freshness(freshness: wire::Freshness) -> Freshness {
     match freshness {
         wire::Freshness::Linearizable => Freshness::Linearizable,
@@ -387,7 +390,7 @@ pub(crate) fn node_freshness(freshness: wire::Freshness) -> Freshness {
     }
 }
 
-/// Where a write took place.
+/// Returns the log position and acknowledgement level of a write.
 pub(crate) fn position(node: &Node, written: &Written) -> v1::Position {
     let (acked, visible_after) = match written.acked {
         Acked::Everywhere { after_commit } => {
@@ -403,14 +406,14 @@ pub(crate) fn ack(options: Option<&v1::WriteOptions>) -> Result<Ack, FieldError>
     match v1::Ack::try_from(given) {
         Ok(v1::Ack::Unspecified | v1::Ack::Everywhere) => Ok(Ack::Everywhere),
         Ok(v1::Ack::Quorum) => Ok(Ack::Quorum),
-        Err(_) => Err(FieldError::new("options.ack", format!("`{given}` is not known: see `Ack`"))),
+        Err(_) => Err(FieldError::new("options.ack", format!("unknown value `{given}`: see `Ack`"))),
     }
 }
 
 fn preconditions(options: Option<&v1::WriteOptions>) -> Result<Vec<Precondition>, FieldError> {
     let given = options.map(|options| options.preconditions.as_slice()).unwrap_or_default();
     if given.len() > limit::UPDATES_MAX {
-        let problem = format!("{} given, the most is {}", given.len(), limit::UPDATES_MAX);
+        let problem = format!("{} preconditions exceed the limit of {}", given.len(), limit::UPDATES_MAX);
         return Err(FieldError::new("options.preconditions", problem));
     }
     let parse = |(nth, precondition)| {
@@ -427,32 +430,32 @@ fn precondition_of(precondition: &v1::Precondition) -> Result<Precondition, Fiel
         Some(Wire::Role(role)) => Target::Role(wire::field("role", role)?),
         Some(Wire::Grant(grant)) => Target::Grant(wire::field("grant", grant)?),
         Some(Wire::Relationship(filter)) => Target::tuples(wire::relationship_filter(Some(filter))?),
-        None => return Err(FieldError::new("target", "there is none: give a role, a grant or a relationship")),
+        None => return Err(FieldError::new("target", "a value is required: specify a role, a grant or a relationship")),
     };
     match Expectation::try_from(precondition.expectation) {
         Ok(Expectation::Exists) => Ok(Precondition::Exists(target)),
         Ok(Expectation::Missing) => Ok(Precondition::Missing(target)),
         Ok(Expectation::AtRevision) => Ok(Precondition::At(target, Revision(precondition.revision))),
         Ok(Expectation::Unspecified) | Err(_) => {
-            let problem = format!("`{}` is not an expectation: see `Precondition`", precondition.expectation);
+            let problem = format!("`{}` is not a valid expectation: see `Precondition`", precondition.expectation);
             Err(FieldError::new("expectation", problem))
         }
     }
 }
 
-/// How long the node may work on a call. An error that came at the caller's deadline would never be read, and the caller
-/// would be left to guess whether the node is gone or cannot prove that it is fresh.
+/// Returns how long the node may work on a call. An error sent at the caller's deadline would never be read, and the
+/// caller could not distinguish a node that is down from one that cannot prove freshness.
 fn working_time(timeout: Duration) -> Duration {
     timeout.saturating_sub((timeout / ANSWER_SHARE).min(ANSWER_TIME_MAX))
 }
 
-/// How long a call may take by its `grpc-timeout` header.
+/// Returns a call's timeout from its `grpc-timeout` header, applying the default and the cap.
 fn timeout(header: Option<&str>) -> Duration {
     let asked = header.and_then(asked_timeout);
     asked.unwrap_or(Duration::from_millis(limit::CHECK_DEADLINE_MS)).min(DEADLINE_MAX)
 }
 
-/// The value of a `grpc-timeout` header: up to eight digits and a unit.
+/// Parses a `grpc-timeout` header: up to eight digits and a unit.
 pub(crate) fn asked_timeout(header: &str) -> Option<Duration> {
     let (digits, unit) = header.split_at_checked(header.len().checked_sub(1)?)?;
     let count = digits.parse::<u64>().ok()?;

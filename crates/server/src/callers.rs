@@ -1,7 +1,9 @@
-//! Who calls, and whether it may: what a call presents becomes a claim, which the node judges.
+//! Authentication and authorization of callers. The credential of a call is parsed into a claim, which the node
+//! validates.
 //!
-//! Where callers are authenticated, each presents an API key or a token in the metadata `authorization`, or a certificate when it
-//! connects. A key or token counts before a certificate. Elsewhere a caller is believed who it is.
+//! With authentication enabled, a caller presents an API key or a token in the `authorization` metadata, or a client
+//! certificate. A key or token takes precedence over a certificate. With authentication disabled, the caller's stated
+//! identity is trusted.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -28,49 +30,49 @@ use crate::signals::Signals;
 use crate::tls::Arrived;
 use crate::{error, meter};
 
-/// The metadata in which a caller names itself, or for whom it acts where it is authenticated.
+/// Metadata key for the caller's identity or, with authentication enabled, the subject that it acts on behalf of.
 pub(crate) const AS: &str = "portcullis-as";
-/// The metadata in which a caller presents an API key or a token.
+/// Metadata key for an API key or a token.
 pub(crate) const AUTHORIZATION: &str = "authorization";
-/// Who calls when nobody is named.
+/// The identity of a caller that does not name itself.
 const DEFAULT: &str = "user:admin";
-/// How the value of the metadata `authorization` begins.
+/// Prefix of the `authorization` metadata value.
 const BEARER: &str = "Bearer ";
-/// What a caller is told that presents nothing.
-const NO_CREDENTIAL: &str = "no credential was presented: give an API key or a token as bearer, or connect with a certificate; with the command \
-                             line, name the file of a key by `--api-key-file`";
-/// How often it is looked whether the keys of an issuer have to be fetched.
+/// The error message for a caller without a credential.
+const NO_CREDENTIAL: &str = "no credential was presented: send an API key or a token as a bearer token, or connect with a client \
+ certificate; on the command line, pass a key file with `--api-key-file`";
+/// How often to check whether an issuer's JWKS is due for a refresh.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Whom to believe, as it is configured: TOML, with the tables `issuers` and `certificates` and the file `client-ca-file`.
+/// The authentication configuration: TOML with the tables `issuers` and `certificates` and the key `client-ca-file`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
 pub struct Trusted {
-    /// Whose tokens are taken.
+    /// Trusted token issuers.
     pub issuers: Issuers,
-    /// Who the certificates of clients are for.
+    /// Rules that map client certificates to subjects.
     pub certificates: Rules,
-    /// The authorities, in PEM, that sign certificates of clients.
+    /// PEM file of the certificate authorities that sign client certificates.
     pub client_ca_file: Option<PathBuf>,
 }
 
-/// Why nobody is believed as it is configured. Correct the file.
+/// An invalid authentication configuration. Correct the file.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustedError {
-    /// The authorities cannot be read.
+    /// The CA file cannot be read.
     #[error("client-ca-file: `{}` cannot be read", path.display())]
     File {
-        /// The file.
+        /// Path of the file.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: pem::Error,
     },
-    /// There are none.
-    #[error("client-ca-file: `{}` has no certificate of an authority: give a file in PEM", .0.display())]
+    /// The CA file contains no certificates.
+    #[error("client-ca-file: `{}` contains no CA certificate: provide a PEM file", .0.display())]
     NoAuthority(PathBuf),
 }
 
-/// How callers are told apart.
+/// How callers are authenticated.
 #[derive(Clone, Default)]
 pub struct Callers(Option<Arc<Authentication>>);
 
@@ -82,21 +84,21 @@ struct Authentication {
     begun: Instant,
 }
 
-/// The node as calls hold it.
+/// The type-erased node handle that calls use.
 pub(crate) type Handle = Walled<Arc<Node>>;
 
-/// What every call passes.
+/// The auth middleware that every call passes through.
 #[derive(Clone)]
 pub(crate) struct Gate {
     pub(crate) node: Handle,
     pub(crate) callers: Callers,
-    /// Where it is recorded what was decided.
+    /// The decision log.
     pub(crate) decisions: Log,
-    /// Who looks at what was denied.
+    /// The detection rules that observe denials.
     pub(crate) signals: Signals,
 }
 
-/// What a call needs of its caller.
+/// The permissions that a call requires.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Needed {
     pub(crate) rights: &'static [Right],
@@ -104,12 +106,12 @@ pub(crate) struct Needed {
 }
 
 impl Callers {
-    /// Believes whoever calls: for loopback, and for networks that are trusted.
+    /// Disables authentication, for loopback and trusted networks.
     pub fn believed() -> Self {
         Self(None)
     }
 
-    /// Has everybody prove who it is. Keys of issuers are fetched by a thread of their own, as long as this is in use.
+    /// Requires callers to authenticate. A dedicated thread refreshes the issuers' keys until this value is dropped.
     pub fn authenticated(trusted: &Trusted) -> Result<Self, TrustedError> {
         let authorities = trusted.client_ca_file.as_deref().map(authorities).transpose()?;
         let authentication = Arc::new(Authentication {
@@ -123,19 +125,20 @@ impl Callers {
         Ok(Self(Some(authentication)))
     }
 
-    /// The authorities that sign certificates of clients.
+    /// Returns the certificate authorities that sign client certificates.
     pub(crate) fn authorities(&self) -> &[CertificateDer<'static>] {
         self.0.as_ref().map_or(&[], |authentication| &authentication.authorities)
     }
 
-    /// Whether callers have to prove who they are.
+    /// Returns whether authentication is enabled.
     pub fn are_authenticated(&self) -> bool {
         self.0.is_some()
     }
 }
 
 impl Gate {
-    /// Lets a caller in that has what `needed` says; that is not asked where everybody is believed.
+    /// Authenticates the caller and checks the permissions that `needed` returns. `needed` is not called if
+    /// authentication is disabled.
     pub(crate) async fn admit<T>(
         &self,
         request: &Request<T>,
@@ -178,36 +181,36 @@ impl Gate {
         }
     }
 
-    /// Where callers are authenticated, nobody can be yet when there is no cluster: whoever makes one has to be on the machine
-    /// of the node.
+    /// With authentication enabled, only local callers may initialize a cluster, because no caller can be authorized
+    /// before it exists.
     pub(crate) fn check_may_initialise<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let is_local = request.extensions().get::<Arrived>().is_some_and(|arrived| arrived.is_local);
         if self.callers.are_authenticated() && !is_local {
-            let message = "a cluster is made from the machine of its first node: run `cluster init` there";
+            let message = "a cluster can only be initialized from the machine of its first node: run `cluster init` there";
             return Err(error::denied(message.to_owned()));
         }
         Ok(())
     }
 }
 
-/// Who calls when nobody is named.
+/// Returns the identity of a caller that does not name itself.
 pub(crate) fn default_caller() -> Subject {
     DEFAULT.parse().expect("INVARIANT: the name matches the grammar")
 }
 
 impl Authentication {
-    /// Whether a caller that is remembered may be so by what it presents. Of a token that is looked at each time, since its issuer may have
-    /// taken back a key.
+    /// Returns whether a cached admission may be reused. Tokens are verified on every call, because the issuer may have
+    /// withdrawn a key.
     fn still_vouches_for(&self, admission: &Admission, metadata: &MetadataMap, clock: &Clock) -> bool {
         admission.actor.verified != Verified::Token
             || bearer(metadata).is_some_and(|token| self.tokens.verify(token, clock, |_| None).is_ok())
     }
 
-    /// What a call presents, if anything; an error says why it is worth nothing, without a secret.
+    /// Extracts the call's credential, if any. An error says why it is invalid and contains no secret.
     fn claim(&self, metadata: &MetadataMap, extensions: &Extensions, clock: &Clock) -> Result<Option<Claim>, String> {
         if metadata.contains_key(AUTHORIZATION) {
             let bearer = bearer(metadata);
-            let bearer = bearer.ok_or("the metadata `authorization` must be `Bearer` and an API key or a token")?;
+            let bearer = bearer.ok_or("the `authorization` metadata must be `Bearer` followed by an API key or a token")?;
             if bearer.starts_with(api_key::PREFIX) {
                 let key = ApiKey::parse(bearer).map_err(|problem| problem.to_string())?;
                 return Ok(Some(Claim::Key(key.id(), key.object())));
@@ -225,12 +228,13 @@ impl Authentication {
         Ok(Some(proven(&identity)))
     }
 
-    /// Takes note of a failure, and says it. A source that fails too often is told to wait, and no longer logged. What is right is
-    /// taken from it all the same: many callers may come from one address, and nobody guesses a key.
+    /// Records an authentication failure and returns its status. A source that fails too often is asked to back off,
+    /// and its failures are not logged. Its valid credentials are still accepted: many callers may share an address,
+    /// and keys cannot be guessed.
     fn failed(&self, source: Option<IpAddr>, why: String) -> Status {
         meter::not_authenticated();
         let (mut failures, now) = (self.failures(), self.begun.elapsed());
-        // Those of whom it is not known where they call from are one source.
+        // Callers with an unknown address are treated as one source.
         let from = source.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
         let allowed = failures.allow(from, now);
         failures.failed(from, now);
@@ -238,7 +242,7 @@ impl Authentication {
         if let Err(problem) = allowed {
             return error::too_many_failures(&problem);
         }
-        tracing::warn!(?source, why, "a caller was not authenticated");
+        tracing::warn!(?source, why, "authentication failed");
         error::unauthenticated(why)
     }
 
@@ -247,7 +251,7 @@ impl Authentication {
     }
 }
 
-/// The API key or the token that a call presents.
+/// Returns the call's bearer credential: an API key or a token.
 fn bearer(metadata: &MetadataMap) -> Option<&str> {
     metadata.get(AUTHORIZATION)?.to_str().ok()?.strip_prefix(BEARER)
 }
@@ -262,16 +266,16 @@ fn proven(identity: &Identity) -> Claim {
     Claim::Proven { subject, groups, verified, issued, expires, context }
 }
 
-/// Whom a caller names, if it names somebody.
+/// Parses the `portcullis-as` metadata, if present.
 fn named(metadata: &MetadataMap) -> Result<Option<Object>, Status> {
     let Some(value) = metadata.get(AS) else { return Ok(None) };
     let Ok(named) = value.to_str() else {
-        return Err(error::invalid(AS, "the caller's name has characters outside ASCII"));
+        return Err(error::invalid(AS, "the caller's name contains non-ASCII characters"));
     };
     match named.parse().map_err(|problem| error::invalid(AS, &format!("{problem}")))? {
         Subject::Object(object) => Ok(Some(object)),
         Subject::Userset { .. } | Subject::Wildcard(_) => {
-            Err(error::invalid(AS, &format!("`{named}` is not one caller: give `type:id`, for example `user:alice`")))
+            Err(error::invalid(AS, &format!("`{named}` is not a single subject: use `type:id`, for example `user:alice`")))
         }
     }
 }
@@ -283,20 +287,20 @@ fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, TrustedError
     if found.is_empty() { Err(TrustedError::NoAuthority(path.to_owned())) } else { Ok(found) }
 }
 
-/// An error with its sources.
+/// Formats an error with its chain of sources.
 fn told(error: &dyn std::error::Error) -> String {
     let sources = std::iter::successors(error.source(), |error| error.source());
     sources.fold(error.to_string(), |told, source| format!("{told}: {source}"))
 }
 
-/// Fetches the keys of issuers when they are due. Fetching blocks, so it is a thread's only work.
+/// Starts the thread that refreshes the issuers' keys. Fetching blocks, so it needs a dedicated thread.
 fn keep_keys(authentication: &Arc<Authentication>) {
     let mut keepers = Vec::new();
     for trusted in authentication.tokens.trusted() {
         match Keeper::new(trusted.clone()) {
             Ok(keeper) => keepers.push(keeper),
             Err(problem) => {
-                tracing::error!(issuer = %trusted.issuer.issuer, why = told(&problem), "its tokens will not be taken");
+                tracing::error!(issuer = %trusted.issuer.issuer, why = told(&problem), "tokens from this issuer will be rejected");
             }
         }
     }
@@ -313,7 +317,7 @@ fn keep_keys(authentication: &Arc<Authentication>) {
         }
     };
     if let Err(problem) = std::thread::Builder::new().name("issuers".to_owned()).spawn(keep) {
-        tracing::error!(%problem, "the keys of issuers will not be fetched");
+        tracing::error!(%problem, "cannot start the thread that fetches issuer keys");
     }
 }
 
@@ -322,13 +326,13 @@ fn refresh(keeper: &mut Keeper, elapsed: std::time::Duration) {
     let Some(fetched) = keeper.step(elapsed, now()) else { return };
     let issuer = &keeper.trusted().issuer.issuer;
     match fetched {
-        Ok(_) => keeper.defects().iter().for_each(|why| tracing::warn!(%issuer, %why, "a key is skipped")),
+        Ok(_) => keeper.defects().iter().for_each(|why| tracing::warn!(%issuer, %why, "skipping an unusable issuer key")),
         Err(problem) if keeper.is_stale(elapsed) => tracing::error!(
             %issuer,
             why = told(&problem),
             "JWKS_STALE: keys that the issuer has withdrawn stay trusted until a fetch succeeds, or up to `jwks-max-age` if that is set"
         ),
-        Err(problem) => tracing::warn!(%issuer, why = told(&problem), "keys were not fetched"),
+        Err(problem) => tracing::warn!(%issuer, why = told(&problem), "failed to fetch issuer keys"),
     }
 }
 

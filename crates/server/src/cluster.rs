@@ -15,7 +15,7 @@ use crate::{authorities, callers, credentials, error, join_tokens, leader_prefer
 
 pub(crate) struct Service {
     pub(crate) gate: Gate,
-    /// What the node proves itself with, if it does.
+    /// The node's TLS credentials, if TLS is enabled.
     pub(crate) credentials: Option<Credentials>,
 }
 
@@ -26,8 +26,8 @@ impl Cluster for Service {
         let admin: Option<Object> = wire::optional("admin", &request.get_ref().admin).map_err(error::field)?;
         let authenticated = self.gate.callers.are_authenticated();
         if authenticated && admin.is_none() {
-            let problem = "there is none, and callers have to prove who they are: name who administers the cluster, such as \
-                           `--admin user:alice`";
+            let problem = "a value is required when authentication is enabled: name the cluster administrator, for example \
+             `--admin user:alice`";
             return Err(error::invalid("admin", problem));
         }
         let caller = admin.clone().map_or_else(callers::default_caller, Subject::Object);
@@ -75,7 +75,7 @@ impl Cluster for Service {
     }
 
     async fn join(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
-        // What lets a node in is its token, where nodes prove who they are.
+        // With TLS, a joining node is authenticated by its join token.
         let call = Call::of_anybody(&self.gate.node, request, callers::default_caller());
         let id = node_id(call.message.id)?;
         let region = wire::optional("region", &call.message.region).map_err(error::field)?;
@@ -145,7 +145,8 @@ impl Cluster for Service {
             asked => Revision(asked),
         };
         let hash = call.node.state_hash(revision).ok_or_else(|| {
-            let message = format!("the state hash at revision {revision} is not kept at this node, or not reached");
+            let message = format!("the state hash at revision {revision} is not available: this node has discarded it or has not \
+             reached that revision");
             error::not_found("STATE_HASH_NOT_KEPT", message)
         })?;
         let hash = wire::page_token(Some(&hash.to_bytes()));
@@ -241,14 +242,14 @@ impl Cluster for Service {
 }
 
 fn node_id(id: u64) -> Result<NodeId, Status> {
-    if id == 0 { Err(error::invalid("id", "`0` is not a node id: give one above 0")) } else { Ok(NodeId(id)) }
+    if id == 0 { Err(error::invalid("id", "`0` is not a valid node id: use a positive number")) } else { Ok(NodeId(id)) }
 }
 
-/// The addresses of a node's peer and client listeners.
+/// Validates a node's peer and client addresses.
 fn addresses(peer: &str, client: &str) -> Result<(String, String), Status> {
     for (name, address) in [("peer", peer), ("client", client)] {
         if !is_address(address) {
-            return Err(error::invalid(name, &format!("`{address}` is not an address: give `host:port`")));
+            return Err(error::invalid(name, &format!("`{address}` is not a valid address: use `host:port`")));
         }
     }
     Ok((peer.to_owned(), client.to_owned()))

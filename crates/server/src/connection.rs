@@ -1,4 +1,5 @@
-//! Connections that are not the system's: whoever owns the network, such as a simulation, dials and accepts them.
+//! Pluggable connections, dialed and accepted by a custom network such as the simulation instead of the operating
+//! system.
 
 use std::io;
 use std::pin::Pin;
@@ -13,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 use tower::Service;
 
-/// Bytes in both directions, in order.
+/// An ordered, bidirectional byte stream.
 pub trait Connection: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
 impl<C: AsyncRead + AsyncWrite + Unpin + Send + 'static> Connection for C {}
@@ -21,7 +22,7 @@ impl<C: AsyncRead + AsyncWrite + Unpin + Send + 'static> Connection for C {}
 /// Connects to `host:port`.
 pub type Dial = Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<Box<dyn Connection>>> + Send + Sync>;
 
-/// [`Dial`] as tonic calls it.
+/// Adapts [`Dial`] to tonic's connector interface.
 #[derive(Clone)]
 pub(crate) struct Dialler(pub(crate) Dial);
 
@@ -41,7 +42,7 @@ impl Service<Uri> for Dialler {
     }
 }
 
-/// A connection that came in, of which nothing more is known.
+/// An accepted connection without connection info.
 pub(crate) struct Accepted(pub(crate) Box<dyn Connection>);
 
 impl Connected for Accepted {

@@ -1,8 +1,8 @@
 //! `portcullis.v1.Credentials`.
 //!
-//! A secret of an API key is a grant in the tenant `system`: its subject is the object that stands for the key, its scope is
-//! whom the key acts for, and its role bounds what for. So it is listed, ends and is revoked like any other grant, at every
-//! node at once.
+//! Each secret of an API key is a grant in the `system` tenant. The grant's subject is the object that represents the
+//! key, its scope is the subject that the key acts for, and its role limits the key's permissions. Secrets are
+//! therefore listed, expired and revoked like any other grant, on all nodes at once.
 
 use portcullis_identity::api_key::{ApiKey, OBJECT_TYPE, RANDOM_BYTES};
 use portcullis_machine::command::{End, SetNotBefore};
@@ -20,9 +20,9 @@ use crate::call::{Call, position};
 use crate::callers::Gate;
 use crate::{error, paging};
 
-/// How many secrets of a key may count at a time.
+/// Maximum number of valid secrets per key.
 const SECRETS_MAX: usize = 2;
-/// What is needed to replace or revoke the keys of others.
+/// Permissions required to rotate or revoke another subject's keys.
 const OVER_OTHERS: &[Right] = &[Right::Administer, Right::Escalate];
 
 pub(crate) struct Service {
@@ -85,8 +85,8 @@ impl Credentials for Service {
         let live: Vec<&Grant> = secrets.iter().filter(|grant| grant.state.is_live()).collect();
         let Some(last) = live.last().filter(|_| live.len() < SECRETS_MAX) else {
             let message = format!(
-                "{SECRETS_MAX} secrets of the API key `{id}` count already: revoke the older one first, by `key revoke {id} \
-                 --secret {}`",
+                "API key `{id}` already has {SECRETS_MAX} valid secrets: revoke the older one first with `key \
+                 revoke {id} --secret {}`",
                 number(live.first().copied()).unwrap_or(1)
             );
             return Err(error::status(Code::FailedPrecondition, "TOO_MANY_SECRETS", message));
@@ -107,7 +107,7 @@ impl Credentials for Service {
         let secrets = secrets(&call, id).await?;
         let wanted = |grant: &&Grant| call.message.secret == 0 || number(Some(grant)) == Some(call.message.secret);
         let ids = secrets.iter().filter(wanted).map(|grant| grant.id.clone()).collect();
-        // One that is made meanwhile would be left.
+        // Without this precondition, a secret created concurrently would stay valid.
         let next = Precondition::Missing(Target::Grant(grant_id(id, secrets.len() + 1)));
         let options = call.message.options.as_ref();
         let written = write(&call, vec![next], Action::RevokeGrants(ids), options).await?;
@@ -150,26 +150,27 @@ impl Credentials for Service {
 }
 
 impl Service {
-    /// A call about a key that exists, whose caller may replace and revoke it: its own, or anybody's as an administrator.
+    /// Authorizes a call on an existing key. Callers may rotate and revoke their own keys, and administrators any key.
     async fn of_key<T>(&self, request: Request<T>, id: impl Fn(&T) -> &str) -> Result<(KeyId, Call<T>), Status>
     where
         T: crate::needs::Needs,
     {
         let call = Call::new(&self.gate, request).await?;
-        // The error does not repeat what was given, which may be the whole key.
+        // The error does not echo the input, which may be the whole key.
         let id: KeyId = wire::field("id", id(&call.message)).map_err(error::field)?;
         let is_own = is_own(&call, id, &secrets(&call, id).await?).await?;
-        // Whoever may not see the key is not told whether there is one.
+        // Unauthorized callers must not learn whether the key exists.
         let call = if is_own { call } else { call.needing(OVER_OTHERS, &TenantId::system()).await? };
         if secrets(&call, id).await?.is_empty() {
-            let message = format!("there is no API key `{id}`: see `key list`");
+            let message = format!("API key `{id}` does not exist: see `key list`");
             return Err(error::not_found("API_KEY_NOT_FOUND", message));
         }
         Ok((id, call))
     }
 }
 
-/// Whether a key is the caller's own. A key may replace and revoke another one of its holder only if it serves for as much.
+/// Returns whether a key belongs to the caller. One key may rotate or revoke another of the same owner only if it has
+/// all of that key's permissions.
 async fn is_own<T>(call: &Call<T>, id: KeyId, secrets: &[Grant]) -> Result<bool, Status> {
     let (None, Subject::Object(caller)) = (&call.admission.actor.on_behalf_of, &call.admission.actor.caller) else {
         return Ok(false);
@@ -184,14 +185,14 @@ async fn is_own<T>(call: &Call<T>, id: KeyId, secrets: &[Grant]) -> Result<bool,
     }
 }
 
-/// Makes the key of the first administrator, and returns all of it.
+/// Creates the first administrator's API key and returns it, including the secret.
 pub(crate) async fn first<T>(call: &Call<T>, admin: Object) -> Result<String, Status> {
     let key = ApiKey::generate(call.node.secret::<RANDOM_BYTES>());
     make(call, &key, 1, admin, (BuiltInRole::Admin.id(), End::Never), None).await?;
     Ok(key.reveal())
 }
 
-/// Makes a secret of a key.
+/// Creates the `nth` secret of a key.
 async fn make<T>(
     call: &Call<T>,
     key: &ApiKey,
@@ -214,8 +215,8 @@ async fn make<T>(
     Ok((shown, position(&call.node, &written)))
 }
 
-/// Writes with an idempotency key, so that a change of leader does not leave the outcome unknown. A caller's repeat of a call that makes
-/// a secret is refused as a reuse of its key, because the secret differs.
+/// Writes with an idempotency key, so that a leader change does not leave the outcome unknown. If the caller repeats a
+/// call that creates a secret, it is rejected as a reuse of the idempotency key, because the secret differs.
 async fn write<T>(
     call: &Call<T>,
     preconditions: Vec<Precondition>,
@@ -228,7 +229,7 @@ async fn write<T>(
     call.carry_out(draft).await.map_err(|problem| call.hinted(error::write(&problem)))
 }
 
-/// All secrets that a key ever had, in order.
+/// Returns every secret that a key has had, oldest first.
 async fn secrets<T>(call: &Call<T>, id: KeyId) -> Result<Vec<Grant>, Status> {
     let source = call.node.source(Freshness::Linearizable, call.deadline).await;
     let source = source.map_err(|problem| call.hinted(error::view(&problem)))?;
@@ -243,17 +244,17 @@ async fn secrets<T>(call: &Call<T>, id: KeyId) -> Result<Vec<Grant>, Status> {
     Ok(secrets)
 }
 
-/// The id of the grant that a secret of a key is.
+/// Returns the id of the grant that stores a key's `nth` secret.
 fn grant_id(id: KeyId, nth: usize) -> GrantId {
-    GrantId::new(&format!("{OBJECT_TYPE}.{id}.{nth}")).expect("INVARIANT: letters, digits and dots are a grant's id")
+    GrantId::new(&format!("{OBJECT_TYPE}.{id}.{nth}")).expect("INVARIANT: letters, digits and dots form a valid grant id")
 }
 
-/// Which secret of its key a grant is.
+/// Returns the number of the secret that a grant stores.
 fn number(grant: Option<&Grant>) -> Option<u32> {
     grant?.id.as_str().strip_prefix(OBJECT_TYPE)?.rsplit('.').next()?.parse().ok()
 }
 
-/// A grant as the secret of a key that it is, if it is one.
+/// Converts a grant to an `ApiKey` message, or returns `None` if it does not store a key's secret.
 fn shown(grant: &Grant) -> Option<v1::ApiKey> {
     let Subject::Object(key) = &grant.subject else { return None };
     let (id, _) = key.key.as_str().split_once('.').filter(|_| key.object_type.as_str() == OBJECT_TYPE)?;

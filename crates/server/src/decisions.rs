@@ -1,6 +1,7 @@
-//! What the decision log is told.
+//! Records decisions in the decision log.
 //!
-//! An allow that is taken back before it leaves is there, too: it was decided, and its caller is told to ask again.
+//! An allow that the response guard withdraws is also recorded: the decision was made, even though the caller is asked
+//! to retry.
 
 use portcullis_decisions::{Answer as Decision, Decided};
 use portcullis_model::TenantId;
@@ -9,7 +10,7 @@ use portcullis_node::{self as node, Answer, CheckError, Question, Served};
 use crate::call::Call;
 
 impl<T> Call<T> {
-    /// Records what was decided for the caller.
+    /// Records a decision made for the caller.
     pub(crate) fn record(&self, tenant: &TenantId, question: &Question, answer: &Answer, served: &Served) {
         if !self.decisions.is_on() {
             return;
@@ -29,7 +30,7 @@ impl<T> Call<T> {
             missing,
             grant: answer.grant.as_ref(),
             locked: answer.locked,
-            // What was in doubt in the past stays so, and is no again whenever that is asked.
+            // An uncertain historical result never resolves: repeating the check gives the same denial.
             in_doubt: answer.in_doubt && served.as_of().is_none(),
             revision: served.view.revision,
             as_of: served.as_of(),
@@ -37,7 +38,7 @@ impl<T> Call<T> {
         });
     }
 
-    /// The same of many questions. Those that have no answer are none.
+    /// Records the decisions of a batch, skipping checks that failed.
     pub(crate) fn record_all<'a>(
         &self,
         tenant: &TenantId,

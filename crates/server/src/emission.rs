@@ -1,5 +1,6 @@
-//! The last look before an allow leaves (R7): when the connection asks for it, and when it is written, however long it had to wait
-//! in between for its reader. One that was taken away since the check was answered becomes an error, which is safe to retry.
+//! The response guard (R7). An allow is revalidated when the connection polls for it, and again when it is written,
+//! however long a slow reader has delayed it. An allow that was revoked since the check becomes an error that is safe
+//! to retry.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -7,7 +8,7 @@ use tonic::{Code, Status};
 
 use crate::error;
 
-/// Says whether a response may still leave.
+/// Decides whether a response may still be sent.
 #[derive(Clone)]
 pub(crate) struct Emission(Arc<dyn Fn() -> bool + Send + Sync>);
 
@@ -21,22 +22,22 @@ impl Emission {
     }
 }
 
-/// Has a response looked at again before it leaves.
+/// Attaches a guard that revalidates the response before it is sent.
 pub(crate) fn guard<T>(response: &mut tonic::Response<T>, may_leave: impl Fn() -> bool + Send + Sync + 'static) {
     response.extensions_mut().insert(Emission::new(may_leave));
 }
 
-/// What looks again at answers that are told one after the other, each by itself.
+/// Guards for the individual messages of a streamed response.
 #[derive(Clone, Default)]
 pub(crate) struct Emissions(Arc<Mutex<Vec<Emission>>>);
 
 impl Emissions {
-    /// Has the answer that is told next looked at again before it leaves.
+    /// Attaches a guard to the next message of the stream.
     pub(crate) fn guard_next(&self, may_leave: impl Fn() -> bool + Send + Sync + 'static) {
         self.told().push(Emission::new(may_leave));
     }
 
-    /// What looks at the answers that were told since this was last asked, if there are any.
+    /// Takes the guards added since the last call, if any, and combines them into one.
     pub(crate) fn take(&self) -> Option<Emission> {
         let mut told = std::mem::take(&mut *self.told());
         let last = told.pop()?;
@@ -48,19 +49,19 @@ impl Emissions {
     }
 
     fn told(&self) -> MutexGuard<'_, Vec<Emission>> {
-        self.0.lock().expect("INVARIANT: nothing panics while holding what was told")
+        self.0.lock().expect("INVARIANT: nothing panics while holding the guards")
     }
 }
 
-/// A stream of answers that are looked at by these.
+/// Builds a streamed response that is guarded by `emissions`.
 pub(crate) fn streamed<T>(answers: T, emissions: Emissions) -> tonic::Response<T> {
     let mut response = tonic::Response::new(answers);
     response.extensions_mut().insert(emissions);
     response
 }
 
-/// What is said in place of an allow that must not leave any more.
+/// Returns the error that replaces an allow that failed revalidation.
 pub(crate) fn changed() -> Status {
-    let why = "the answer was taken away, or the node's lease ended, while the answer was on its way: ask again";
+    let why = "access was revoked or the node's read lease expired before the response was sent: retry the request";
     error::status(Code::Unavailable, "ANSWER_CHANGING", why.to_owned())
 }

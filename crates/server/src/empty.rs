@@ -1,4 +1,4 @@
-//! A service that decides nothing: what a listener and its messages cost without any work, for benchmarks to compare with.
+//! A no-op service. Benchmarks use it as a baseline for the cost of the listener and its messages.
 
 use std::net::SocketAddr;
 
@@ -15,7 +15,7 @@ use crate::listen::serve_grpc;
 use crate::lookup;
 use crate::serving::Limits;
 
-/// Opens a listener on a free port of loopback; returns where it is, and what serves it until it is dropped.
+/// Listens on a free loopback port. Returns the address and a future that serves it until dropped.
 pub fn serve() -> BoxFuture<'static, std::io::Result<(SocketAddr, BoxFuture<'static, ()>)>> {
     async {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -86,5 +86,5 @@ impl Authorization for Empty {
 }
 
 fn nothing<T>() -> future::Ready<Result<Response<T>, Status>> {
-    future::ready(Err(Status::unimplemented("the empty service knows `Check` only")))
+    future::ready(Err(Status::unimplemented("the empty service does not implement this method: call `Check`")))
 }

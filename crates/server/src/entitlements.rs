@@ -57,7 +57,7 @@ impl Entitlements for Service {
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
         let mut who: Option<Object> = wire::optional("who", &message.who).map_err(error::field)?;
         let own = call.person();
-        // Everybody sees what it may ask for itself, and only that.
+        // Without `read`, a caller sees only the entitlements that it may request itself.
         if (who.is_none() || who != own) && !call.has(&[Right::Read], &tenant).await? {
             let caller = call.admission.actor.person();
             who = Some(own.ok_or_else(|| error::denied(format!("`{caller}` may not read tenant `{tenant}`")))?);
@@ -119,12 +119,12 @@ fn entitlement(outcome: Outcome) -> Result<v1::Entitlement, Status> {
     }
 }
 
-/// There is no such entitlement.
+/// Returns the error for an entitlement that does not exist.
 pub(crate) fn missing(id: &EntitlementId) -> Status {
     error::not_found("ENTITLEMENT_NOT_FOUND", format!("entitlement `{id}` does not exist: see `entitlement list`"))
 }
 
-/// It is not known what somebody is in.
+/// Converts a failure to resolve a subject's group memberships.
 pub(crate) fn membership(error: &MembershipError) -> Status {
     match error {
         MembershipError::Refused(refusal) => error::refused(refusal),

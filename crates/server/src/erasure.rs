@@ -9,14 +9,14 @@ use tonic::{Code, Status};
 use crate::call::{Call, position};
 use crate::error;
 
-/// Looks at some more of what is stored, and takes the name out of it.
+/// Runs one step of an erasure: scans the next part of the stored data and erases the subject's name from it.
 pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::EraseSubjectResponse, Status> {
     let message = &call.message;
     let subject: Object = wire::field("subject", &message.subject).map_err(error::field)?;
     let reason = wire::reason(message.options.as_ref()).map_err(error::field)?;
     message.options.as_ref().map_or(Ok(()), refuse_unsupported)?;
     let erasing = Erasing::from_bytes(&message.cursor);
-    let erasing = erasing.ok_or_else(|| error::invalid("cursor", "it is none that an erasure has returned"))?;
+    let erasing = erasing.ok_or_else(|| error::invalid("cursor", "the cursor is invalid: use one returned by an erasure"))?;
     let step = call.node.erase(subject, erasing, message.forget_not_before, call.deadline).await;
     let (command, next) = step.map_err(|problem| match &problem {
         ErasureError::InUse(..) => error::status(Code::FailedPrecondition, "SUBJECT_IN_USE", problem.to_string()),
@@ -31,7 +31,8 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
         let draft = Draft {
             tenant: TenantId::system(),
             actor: call.admission.actor.clone(),
-            // A reason stands beside a leaf that names the erased, so it would have to be erased again.
+            // The reason is stored with an audit leaf that names the subject, so on an earlier step it would have to be
+            // erased too.
             reason: reason.filter(|_| command.last),
             idempotency_key: None,
             preconditions: Vec::new(),
@@ -47,10 +48,10 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
 fn refuse_unsupported(options: &v1::WriteOptions) -> Result<(), Status> {
     let v1::WriteOptions { reason: _, idempotency_key, preconditions, ack: _, metadata } = options;
     let unsupported = [
-        (!idempotency_key.is_empty(), "options.idempotency_key", "nothing is remembered of an erasure: leave it out"),
-        (!preconditions.is_empty(), "options.preconditions", "an erasure takes several commits: leave them out"),
-        (!metadata.is_empty(), "options.metadata", "it would be stored, and could name the subject: leave it out"),
-        (options.ack() == v1::Ack::Quorum, "options.ack", "an erasure is acknowledged everywhere: leave it out"),
+        (!idempotency_key.is_empty(), "options.idempotency_key", "an erasure keeps no idempotency record: omit the key"),
+        (!preconditions.is_empty(), "options.preconditions", "an erasure spans several commits and does not support preconditions: omit them"),
+        (!metadata.is_empty(), "options.metadata", "metadata would be stored and could identify the subject: omit it"),
+        (options.ack() == v1::Ack::Quorum, "options.ack", "an erasure is always acknowledged everywhere: omit the field"),
     ];
     unsupported
         .into_iter()

@@ -1,4 +1,4 @@
-//! Errors as callers see them: a gRPC code, a reason that programs can read, and words that people can.
+//! Maps errors to what callers receive: a gRPC code, a machine-readable reason and a human-readable message.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
-/// When a caller may try again after `UNAVAILABLE`.
+/// The suggested retry delay after `UNAVAILABLE`.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// The key of `ErrorInfo` under which the end of a watch says where to watch on from.
+/// The `ErrorInfo` key that holds the token from which to resume a watch.
 const TOKEN: &str = "token";
 
 pub(crate) fn status(code: Code, reason: &str, message: String) -> Status {
@@ -31,7 +31,7 @@ fn status_with(code: Code, reason: &str, message: String, metadata: HashMap<Stri
     status_until(retry_after, code, reason, message, metadata)
 }
 
-/// A status that says when it is worth trying again, if ever.
+/// Builds a status with an optional retry delay.
 fn status_until(
     retry_after: Option<Duration>,
     code: Code,
@@ -46,7 +46,7 @@ fn status_until(
     Status::with_error_details(code, message, details)
 }
 
-/// A tenant has used up a quota.
+/// The tenant has exhausted a quota.
 fn over_quota(over: &OverQuota) -> Status {
     let about =
         [("tenant", over.tenant.to_string()), ("quota", over.quota.to_string()), ("most", over.most.to_string())];
@@ -54,13 +54,13 @@ fn over_quota(over: &OverQuota) -> Status {
     status_until(over.wait, Code::ResourceExhausted, "QUOTA_EXCEEDED", over.to_string(), metadata)
 }
 
-/// A tenant asks for too much at a time.
+/// The tenant has too many concurrent requests.
 pub(crate) fn crowded(crowded: &Crowded) -> Status {
     let (code, message) = (Code::ResourceExhausted, crowded.to_string());
     status_until(Some(RETRY_AFTER), code, "TENANT_CROWDED", message, HashMap::new())
 }
 
-/// A field is not what it should be.
+/// A request field is invalid.
 pub(crate) fn field(error: FieldError) -> Status {
     let message = error.to_string();
     let mut details = ErrorDetails::with_error_info("INVALID_FIELD", Domain::NAME, HashMap::new());
@@ -68,47 +68,47 @@ pub(crate) fn field(error: FieldError) -> Status {
     Status::with_error_details(Code::InvalidArgument, message, details)
 }
 
-/// A field is not what it should be.
+/// The request field `name` is invalid.
 pub(crate) fn invalid(name: &str, problem: &str) -> Status {
     field(FieldError::new(name, problem))
 }
 
-/// Too much was given.
+/// A request has too many items.
 pub(crate) fn too_many(what: &str, given: usize, most: usize) -> Status {
-    let message = format!("{given} {what} given, the most is {most}: split the call");
+    let message = format!("{given} {what} exceed the limit of {most}: split the request");
     status(Code::ResourceExhausted, "TOO_MANY", message)
 }
 
-/// Something named is not there.
+/// The named resource does not exist.
 pub(crate) fn not_found(reason: &str, message: String) -> Status {
     status(Code::NotFound, reason, message)
 }
 
-/// What there is only where nodes prove who they are.
+/// The operation requires a cluster with TLS.
 pub(crate) fn proves_nothing(so: &str) -> Status {
     let message =
-        format!("the nodes of this cluster prove nothing to each other, so {so}: make a cluster with `--tls`");
+        format!("this cluster does not use TLS, so {so}: create a cluster with `--tls`");
     status(Code::FailedPrecondition, "TLS_REQUIRED", message)
 }
 
-/// Events may not be sent there.
+/// The webhook URL is not a permitted destination.
 pub(crate) fn webhook_url(problem: &SendError) -> Status {
     status(Code::InvalidArgument, "WEBHOOK_URL_FORBIDDEN", problem.to_string())
 }
 
-/// A caller has not proven who it is.
+/// The caller is not authenticated.
 pub(crate) fn unauthenticated(why: String) -> Status {
     status(Code::Unauthenticated, "UNAUTHENTICATED", why)
 }
 
-/// An address has presented too much that was worth nothing.
+/// An address has had too many authentication failures.
 pub(crate) fn too_many_failures(problem: &TooMany) -> Status {
     let mut details = ErrorDetails::with_error_info("TOO_MANY_FAILURES", Domain::NAME, HashMap::new());
     details.set_retry_info(Some(problem.wait));
     Status::with_error_details(Code::ResourceExhausted, problem.to_string(), details)
 }
 
-/// A caller is not let in.
+/// Converts an authentication or authorization failure.
 pub(crate) fn rights(error: &RightsError) -> Status {
     let message = error.to_string();
     match error {
@@ -117,7 +117,7 @@ pub(crate) fn rights(error: &RightsError) -> Status {
         | RightsError::KeyNarrow { .. }
         | RightsError::Locked(..)
         | RightsError::Suspended(..) => denied(message),
-        // Rights are in a tenant that is there as soon as there is a cluster.
+        // Permissions are stored in the `system` tenant, which exists as soon as the cluster is initialized.
         RightsError::Undecided(DecideError::Check(CheckError::TenantMissing(_))) => {
             administer(&AdministerError::NotInitialised)
         }
@@ -125,12 +125,13 @@ pub(crate) fn rights(error: &RightsError) -> Status {
     }
 }
 
-/// A caller may not do what it asks for.
+/// The caller lacks a required permission.
 pub(crate) fn denied(message: String) -> Status {
     status(Code::PermissionDenied, "PERMISSION_DENIED", message)
 }
 
-/// A write without an idempotency key of the caller's was not applied, or may not have been.
+/// Converts the error of a write for which the caller gave no idempotency key. The write failed or has an unknown
+/// outcome.
 pub(crate) fn write(error: &WriteError) -> Status {
     let status = keyed_write(error);
     if matches!(error, WriteError::Unknown(_)) { without_retry(status) } else { status }
@@ -142,7 +143,7 @@ fn without_retry(mut status: Status) -> Status {
     status
 }
 
-/// The same as [`write`] for a write that its caller can safely send again.
+/// Like [`write`], for a write that the caller can safely retry.
 pub(crate) fn keyed_write(error: &WriteError) -> Status {
     let message = error.to_string();
     match error {
@@ -173,7 +174,7 @@ pub(crate) fn refused(refusal: &Refusal) -> Status {
     status(code, refusal.reason(), refusal.to_string())
 }
 
-/// A read cannot be served here and now.
+/// Converts the error of a read that this node cannot serve.
 pub(crate) fn view(error: &ViewError) -> Status {
     let message = error.to_string();
     match error {
@@ -190,7 +191,7 @@ pub(crate) fn view(error: &ViewError) -> Status {
     }
 }
 
-/// There is no decision.
+/// Converts the error of a failed check request.
 pub(crate) fn decide(error: &DecideError) -> Status {
     match error {
         DecideError::View(error) => view(error),
@@ -200,7 +201,7 @@ pub(crate) fn decide(error: &DecideError) -> Status {
     }
 }
 
-/// It is not known who could.
+/// Converts the error of a historical subject lookup.
 pub(crate) fn lookback(error: &LookbackError) -> Status {
     match error {
         LookbackError::Decide(error) => decide(error),
@@ -210,7 +211,7 @@ pub(crate) fn lookback(error: &LookbackError) -> Status {
     }
 }
 
-/// A question has no decision.
+/// Converts an evaluation error.
 pub(crate) fn check(error: &CheckError) -> Status {
     let code = match error {
         CheckError::TenantMissing(_) => Code::NotFound,
@@ -225,7 +226,7 @@ pub(crate) fn check(error: &CheckError) -> Status {
     status(code, error.reason(), error.to_string())
 }
 
-/// A watch does not begin.
+/// Converts the error of a watch that fails to start.
 pub(crate) fn watch(error: &WatchError) -> Status {
     let message = error.to_string();
     match error {
@@ -237,31 +238,32 @@ pub(crate) fn watch(error: &WatchError) -> Status {
     }
 }
 
-/// A watch ends; everything up to a token was told.
+/// Converts the error that ends a watch. All events up to `told` were delivered.
 pub(crate) fn watch_ended(error: &WatchError, told: Token) -> Status {
     resumable(&watch(error), told)
 }
 
-/// A watch ends because its node does.
+/// Ends a watch because the node is stopping.
 pub(crate) fn watch_stopped(told: Token) -> Status {
-    let message = "the node is stopping: watch on at another".to_owned();
+    let message = "the node is stopping: resume the watch on another node".to_owned();
     resumable(&status(Code::Unavailable, "NODE_STOPPING", message), told)
 }
 
-/// A watch ends because nobody takes what it tells.
+/// Ends a watch because the client has stopped reading.
 pub(crate) fn watcher_too_slow(patience: Duration, told: Token) -> Status {
-    let message = format!("nothing was taken for {patience:?}: watch on from `{told}`, and for less or faster");
+    let message = format!("the client read no events for {patience:?}: resume the watch from `{told}`, and read faster or use a \
+     narrower filter");
     resumable(&status(Code::ResourceExhausted, "WATCHER_TOO_SLOW", message), told)
 }
 
-/// The same status, which says where to watch on from.
+/// Adds the resume token to a status.
 fn resumable(status: &Status, told: Token) -> Status {
     let reason = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
     let metadata = HashMap::from([(TOKEN.to_owned(), told.to_string())]);
     status_with(status.code(), &reason, status.message().to_owned(), metadata)
 }
 
-/// The cluster was not changed, or may not have been.
+/// Converts the error of a cluster change that failed or has an unknown outcome.
 pub(crate) fn administer(error: &AdministerError) -> Status {
     let message = error.to_string();
     match error {
@@ -273,19 +275,19 @@ pub(crate) fn administer(error: &AdministerError) -> Status {
     }
 }
 
-/// The leader answered a write with an outcome of another kind.
+/// The leader returned an outcome of the wrong type for a write.
 pub(crate) fn unexpected(outcome: &portcullis_machine::Outcome) -> Status {
-    tracing::error!(?outcome, "a write has the outcome of another");
+    tracing::error!(?outcome, "a write returned an outcome of an unexpected type");
     status(
         Code::Internal,
         "UNEXPECTED_OUTCOME",
-        "the write was carried out, but its outcome is of another kind".to_owned(),
+        "the write was applied, but returned an outcome of an unexpected type".to_owned(),
     )
 }
 
 #[cfg(test)]
 mod tests {
-    /// Where reasons are given, and where they are documented.
+    /// The source files that define error reasons.
     const SOURCES: [&str; 8] = [
         include_str!("error.rs"),
         include_str!("serving/answer.rs"),
@@ -302,9 +304,9 @@ mod tests {
     fn every_reason_is_documented() {
         let is_reason = |word: &&str| word.len() > 4 && word.bytes().all(|b| b.is_ascii_uppercase() || b == b'_');
         let reasons: Vec<&str> = SOURCES.iter().flat_map(|source| source.split('"')).filter(is_reason).collect();
-        assert!(reasons.len() > 30, "the sources give reasons in another way: {reasons:?}");
+        assert!(reasons.len() > 30, "too few reasons found in the sources: {reasons:?}");
         for reason in reasons {
-            assert!(DOCUMENTED.contains(&format!("| `{reason}` |")), "docs/errors.md does not tell of {reason}");
+            assert!(DOCUMENTED.contains(&format!("| `{reason}` |")), "docs/errors.md does not document {reason}");
         }
     }
 }

@@ -25,7 +25,7 @@ impl ExternalSubjects for Service {
         let call = Call::new(&self.gate, request).await?;
         let message = &call.message;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let until = message.until.as_ref().ok_or_else(|| error::invalid("until", "say when the contract ends"))?;
+        let until = message.until.as_ref().ok_or_else(|| error::invalid("until", "a value is required: specify when the contract ends"))?;
         let step = Elevation::RegisterExternal(RegisterExternal {
             subject: wire::field("subject", &message.subject).map_err(error::field)?,
             sponsor: wire::field("sponsor", &message.sponsor).map_err(error::field)?,
@@ -111,7 +111,7 @@ fn action(step: Elevation) -> Action {
     Action::Elevate { step: Box::new(step), is_named: true }
 }
 
-/// The subject as it now is, and how many of its grants end sooner.
+/// Returns the updated subject and the number of its grants that were shortened.
 fn external(outcome: Outcome) -> Result<(Option<v1::ExternalSubject>, u64), Status> {
     match outcome {
         Outcome::External { external, capped } => Ok((Some(wire::wire_external(&external)), capped)),

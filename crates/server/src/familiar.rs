@@ -1,5 +1,5 @@
-//! Whom a connection was let in as last. Most calls over a connection present the same and need the same, so that only what came
-//! meanwhile has to be looked at.
+//! Per-connection auth cache. Most calls on a connection present the same credential and require the same permissions,
+//! so only the changes since the last call need to be checked.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -9,7 +9,7 @@ use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
 use crate::callers::{AS, AUTHORIZATION, Needed};
 
-/// The memory of one connection.
+/// The last successful authorization on a connection.
 #[derive(Clone, Default)]
 pub(crate) struct Familiar(Arc<Mutex<Option<Last>>>);
 
@@ -20,7 +20,7 @@ struct Last {
     found: Remembered,
 }
 
-/// What a call says of its caller. With the certificate, which is always that of the connection, it is all that there is.
+/// The identity metadata of a call. Together with the connection's certificate, it fully identifies the caller.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Presented {
     credential: Option<MetadataValue<Ascii>>,
@@ -34,7 +34,8 @@ impl Presented {
 }
 
 impl Familiar {
-    /// Lets the last caller in once more, if it is the same one and nothing can have changed.
+    /// Reuses the cached authorization if the caller and the required permissions are the same and it cannot have been
+    /// invalidated.
     pub(crate) fn admit<E>(
         &self,
         node: &Node,
@@ -51,18 +52,18 @@ impl Familiar {
         Ok(admission)
     }
 
-    /// Remembers a caller that was let in.
+    /// Caches a successful authorization.
     pub(crate) fn remember(&self, presented: Presented, needed: Needed, admission: &Admission) {
         *self.last() = admission.remembered().map(|found| Last { presented, needed, found });
     }
 
     fn last(&self) -> MutexGuard<'_, Option<Last>> {
-        self.0.lock().expect("INVARIANT: nothing panics while holding what was found last")
+        self.0.lock().expect("INVARIANT: nothing panics while holding the auth cache")
     }
 }
 
 impl fmt::Debug for Familiar {
-    /// What was presented may be secret.
+    /// Omits the contents, which may include a secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Familiar(…)")
     }

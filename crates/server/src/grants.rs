@@ -21,7 +21,8 @@ use crate::{error, paging};
 
 /// The end of the year 9999, which stands for the end of a permanent grant.
 const END_OF_TIME: Timestamp = Timestamp(253_402_300_800_000);
-/// How many grants one page examines for a session or a tag. A page that reaches this is short, and has a token.
+/// Maximum number of grants scanned per page when filtering by session or tag. A page that reaches the limit is short
+/// and has a next-page token.
 const LABEL_SCAN_MAX: usize = 2_000;
 
 pub(crate) struct Service {
@@ -114,7 +115,7 @@ impl Grants for Service {
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
         let given = &call.message.ids;
         if given.is_empty() {
-            return Err(error::invalid("ids", "there is none: give at least one grant id"));
+            return Err(error::invalid("ids", "at least one grant id is required"));
         }
         if given.len() > limit::UPDATES_MAX {
             return Err(error::too_many("grant ids", given.len(), limit::UPDATES_MAX));
@@ -185,7 +186,7 @@ impl Grants for Service {
     }
 }
 
-/// What a grant is grouped by.
+/// The session and tags of a grant.
 struct Labels {
     session: Option<Label>,
     tags: BTreeSet<Label>,
@@ -196,7 +197,7 @@ fn labels(message: &v1::CreateGrantRequest) -> Result<Labels, FieldError> {
 }
 
 impl Labels {
-    /// The same grant, grouped.
+    /// Attaches the labels to a grant creation.
     fn labelled(self, action: Action) -> Action {
         let Self { session, tags } = self;
         match action {
@@ -250,13 +251,13 @@ fn revoke(given: Option<&v1::GrantFilter>) -> Result<Action, Status> {
         return Ok(Action::Elevate { step: Box::new(step), is_named: true });
     }
     if filter.is_everything() {
-        let problem = "it selects every grant: give a subject, a role, a scope, a session or a tag";
+        let problem = "the filter matches every grant: specify a subject, a role, a scope, a session or a tag";
         return Err(error::invalid("filter", problem));
     }
     Ok(Action::RevokeByFilter(filter))
 }
 
-/// Grants that were read from `source`, as they are shown: what a lock covers is suspended.
+/// Converts grants read from `source` to their wire form. Grants covered by a lock are shown as suspended.
 pub(crate) async fn shown<T: Send + Sync>(
     call: &Call<T>,
     source: &Source,
@@ -265,7 +266,7 @@ pub(crate) async fn shown<T: Send + Sync>(
 ) -> Result<Vec<v1::Grant>, Status> {
     let suspended = call.node.suspended(source, tenant, grants, call.deadline).await;
     let suspended = suspended.map_err(|problem| call.hinted(error::decide(&problem)))?;
-    // Most tenants have none, so nothing more is read for them.
+    // Most tenants have no confirming webhooks, so this causes no further reads for them.
     let confirming = call.node.confirming(source, tenant).map_err(|problem| error::view(&problem))?;
     let show = |grant: &Grant| {
         let terms = call.node.terms(source, tenant, &grant.id)?.found;
@@ -290,7 +291,7 @@ fn confirmation(of: &Standing, grant: &Grant) -> Option<v1::grant::Confirmation>
     Some(v1::grant::Confirmation { webhook: of.webhook.id.to_string(), state: state.into(), error })
 }
 
-/// Nobody grants what it does not hold, unless it may escalate.
+/// Enables the privilege-escalation check for the call, unless the caller has `escalate`.
 async fn may_give<T: Needs>(mut call: Call<T>, tenant: &TenantId, action: &Action) -> Result<Call<T>, Status> {
     let Action::CreateGrant { role, scope, start, end, .. } = action else { return Ok(call) };
     if !call.admission.is_proven() {
@@ -311,7 +312,8 @@ async fn may_give<T: Needs>(mut call: Call<T>, tenant: &TenantId, action: &Actio
     Ok(call)
 }
 
-/// Keys are grants in `system`, and made by those who may make keys.
+/// Rejects a grant that would act as an API key. Keys are grants in `system`, but creating them needs its own
+/// permissions.
 fn check_is_no_key(tenant: &TenantId, action: &Action) -> Result<(), Status> {
     let Action::CreateGrant { id, subject, .. } = action else { return Ok(()) };
     let is_key = |text: &str, ending: char| text.strip_prefix(OBJECT_TYPE).is_some_and(|rest| rest.starts_with(ending));
@@ -319,11 +321,11 @@ fn check_is_no_key(tenant: &TenantId, action: &Action) -> Result<(), Status> {
         return Ok(());
     }
     if let Some(id) = id.as_ref().filter(|id| is_key(id.as_str(), '.')) {
-        return Err(error::invalid("id", &format!("`{id}` is for API keys: give another one, or use `key create`")));
+        return Err(error::invalid("id", &format!("`{id}` is reserved for API keys: choose another id, or use `key create`")));
     }
     let subject = subject.to_string();
     if is_key(&subject, ':') {
-        return Err(error::invalid("subject", "API keys get their rights from whose they are: use `key create`"));
+        return Err(error::invalid("subject", "an API key gets its permissions from its owner: use `key create`"));
     }
     Ok(())
 }

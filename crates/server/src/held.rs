@@ -1,4 +1,4 @@
-//! What becomes of a grant by those that have it.
+//! Operations on a grant by its holder: renew, keep alive, relinquish and consume.
 
 use portcullis_machine::Outcome;
 use portcullis_machine::elevation::{Elevation, EndGrant, Ending, ExtendGrant, Extension, Sight};
@@ -10,16 +10,16 @@ use tonic::Status;
 use crate::call::{Call, position};
 use crate::error;
 
-/// What is to become of a grant.
+/// The requested change to a grant.
 pub(crate) enum Change {
     Extend(Extension),
     End(Ending),
 }
 
-/// A grant as it now stands, and where.
+/// The updated grant and the position of the write.
 type Changed = (Option<v1::Grant>, Option<v1::Position>);
 
-/// Has a grant last longer, or end. Whoever has it may do so, and whoever may grant or revoke.
+/// Extends or ends a grant. The caller must be its holder, or be permitted to grant or revoke for others.
 pub(crate) async fn change<T: Sync>(
     call: &Call<T>,
     tenant: &str,
@@ -64,11 +64,11 @@ async fn step<T>(call: &Call<T>, tenant: &TenantId, grant: GrantId, how: Change)
     }
 }
 
-/// The grant that a write has changed, with what it is under.
+/// Returns the grant that a write changed, with its constraints.
 async fn changed<T>(call: &Call<T>, tenant: &TenantId, written: Written) -> Result<Changed, Status> {
     let position = position(&call.node, &written);
     let Outcome::Grant(grant) = written.outcome else { return Err(error::unexpected(&written.outcome)) };
-    // Its writer may be answered before the write is here.
+    // The write may be acknowledged before this node has applied it.
     let token = Token { group: call.node.group_id(), revision: written.revision };
     let source =
         call.node.source(Freshness::AtLeast(token), call.deadline).await.map_err(|error| error::view(&error))?;

@@ -1,4 +1,4 @@
-//! The HTTP listener: whether the node lives, whether it is ready, and its metrics.
+//! The HTTP listener: liveness, readiness and metrics.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use tonic::{Code, Extensions, Request};
 use crate::callers::{Gate, Needed};
 use crate::{ready, replication, tenant_metrics};
 
-/// How long it may take to find out whether somebody may see the metrics.
+/// Timeout for authorizing a metrics request.
 const ADMITTED_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
@@ -41,7 +41,7 @@ async fn ready(State(watched): State<Watched>) -> (StatusCode, String) {
     }
 }
 
-/// Shows the metrics to whoever may read the tenant `system`.
+/// Serves the metrics to callers with `read` on the `system` tenant.
 async fn show_metrics(State(watched): State<Watched>, headers: HeaderMap) -> Result<String, (StatusCode, String)> {
     let request = Request::from_parts(MetadataMap::from_headers(headers), Extensions::default(), ());
     let needed = || Ok(Needed { rights: &[Right::Read], tenant: TenantId::system() });

@@ -1,4 +1,4 @@
-//! Letting nodes in by tokens.
+//! Join tokens, which let new nodes join the cluster.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use tonic::Status;
 use crate::call::{Call, position};
 use crate::{authorities, error};
 
-/// For how long a token is good whose caller says nothing.
+/// Default time to live of a join token.
 const LASTING: Duration = Duration::from_hours(1);
 
-/// What lets in the node that asks: nothing where it gives no token.
+/// Builds the command that admits a joining node, or returns `None` if the request has no token.
 pub(crate) fn admission(request: &v1::JoinRequest, node: NodeId) -> Result<Option<AdmitByToken>, Status> {
     if request.token.is_empty() {
         return Ok(None);
@@ -28,14 +28,14 @@ pub(crate) fn admission(request: &v1::JoinRequest, node: NodeId) -> Result<Optio
     Ok(Some(AdmitByToken { node, token: secret.id(), proof: secret.proof(), applicant }))
 }
 
-/// Gives a node that was let in what it needs to prove who it is.
+/// Issues TLS credentials to a node that has been admitted.
 pub(crate) async fn admit(
     call: &Call<v1::JoinRequest>,
     credentials: &Credentials,
     answer: v1::JoinResponse,
 ) -> Result<v1::JoinResponse, Status> {
     let trust = trust(call).await?;
-    let signer = trust.authorities.last().ok_or_else(|| Status::internal("the cluster has no authority"))?;
+    let signer = trust.authorities.last().ok_or_else(|| Status::internal("the cluster has no certificate authority"))?;
     let papers = credentials.papers();
     let name = NodeName { cluster: papers.name.cluster, node: NodeId(call.message.id) };
     let hosts = hosts([call.message.peer.as_str(), &call.message.client]);
@@ -50,7 +50,7 @@ pub(crate) async fn admit(
     })
 }
 
-/// The hosts of addresses, each once.
+/// Returns the distinct hosts of `addresses`.
 pub(crate) fn hosts<'a>(addresses: impl IntoIterator<Item = &'a str>) -> Vec<String> {
     let host = |address: &str| {
         let (host, _) = address.rsplit_once(':')?;
@@ -64,10 +64,10 @@ pub(crate) async fn create(call: Call<v1::CreateJoinTokenRequest>) -> Result<v1:
     let lasting = match &call.message.lasting {
         None => LASTING,
         Some(lasting) => Duration::try_from(*lasting)
-            .map_err(|_| error::invalid("lasting", "it is negative, or too long: give a time such as `1h`"))?,
+            .map_err(|_| error::invalid("lasting", "the duration is negative or too long: use a value such as `1h`"))?,
     };
     let trust = trust(&call).await?;
-    let signer = trust.authorities.last().ok_or_else(|| error::proves_nothing("nodes are let in without tokens"))?;
+    let signer = trust.authorities.last().ok_or_else(|| error::proves_nothing("nodes join without tokens"))?;
     let secret = JoinSecret::generate(signer.fingerprint);
     let lasting_ms = u64::try_from(lasting.as_millis()).unwrap_or(u64::MAX);
     let expires = call.node.wall().reading.plus_ms(lasting_ms);
@@ -99,7 +99,7 @@ pub(crate) async fn revoke(call: Call<v1::RevokeJoinTokenRequest>) -> Result<v1:
     Ok(v1::RevokeJoinTokenResponse { position: Some(position(&node, &written)) })
 }
 
-/// What the cluster trusts, as fresh as can be.
+/// Reads the cluster's latest trust state: its certificate authorities and join tokens.
 pub(crate) async fn trust<T>(call: &Call<T>) -> Result<Trust, Status> {
     call.node.trust(call.deadline).await.map_err(|error| call.hinted(error::view(&error)))
 }

@@ -21,9 +21,9 @@ pub(crate) async fn set(call: Call<v1::SetLeaderPreferenceRequest>) -> Result<v1
     let regions: Vec<Region> = wire::fields("regions", &call.message.regions).map_err(error::field)?;
     let mut seen = std::collections::BTreeSet::new();
     if let Some(repeated) = regions.iter().find(|region| !seen.insert(*region)) {
-        return Err(error::invalid("regions", &format!("`{repeated}` is named twice: name each region once")));
+        return Err(error::invalid("regions", &format!("`{repeated}` is listed twice: list each region once")));
     }
-    // A leader of an older build could not read the request, and the caller would hear that the outcome is unknown.
+    // A leader on an older version could not decode the request, and the caller would get an unknown outcome.
     if let Some(active) = call.node.active_version().filter(|active| *active < since::LEADER_PREFERENCE) {
         let needed = since::LEADER_PREFERENCE;
         let why = format!(

@@ -1,4 +1,4 @@
-//! How read leases are granted, between the wire and the machine.
+//! Converts the read-lease configuration between wire and state machine types.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use portcullis_lease::{Configuration, Roster};
 use portcullis_machine::command::ConfigureLeases;
 use portcullis_wire::{FieldError, v1};
 
-/// What a caller wants changed.
+/// Parses a requested configuration change.
 pub(crate) fn change(request: &v1::SetLeaseConfigRequest) -> Result<ConfigureLeases, FieldError> {
     Ok(ConfigureLeases {
         length: time("length", request.length)?,
@@ -18,7 +18,7 @@ pub(crate) fn change(request: &v1::SetLeaseConfigRequest) -> Result<ConfigureLea
     })
 }
 
-/// What there is.
+/// Converts the current configuration to its wire form.
 pub(crate) fn wire(configuration: &Configuration) -> v1::LeaseConfig {
     let parameters = configuration.parameters();
     let time = |time: Duration| portcullis_wire::Duration::try_from(time).ok();
@@ -40,7 +40,7 @@ pub(crate) fn wire(configuration: &Configuration) -> v1::LeaseConfig {
 fn time(name: &str, given: Option<portcullis_wire::Duration>) -> Result<Option<Duration>, FieldError> {
     let parse = |given: portcullis_wire::Duration| {
         let problem =
-            format!("{} s {} ns is not a duration: give one that is not negative", given.seconds, given.nanos);
+            format!("{} s {} ns is not a valid duration: it must not be negative", given.seconds, given.nanos);
         Duration::try_from(given).map_err(|_| FieldError::new(name, problem))
     };
     given.map(parse).transpose()
@@ -51,6 +51,6 @@ fn roster(roster: &v1::LeaseRoster) -> Result<Roster, FieldError> {
     match (roster.all, nodes.is_empty()) {
         (true, true) => Ok(Roster::Everyone),
         (false, _) => Ok(Roster::Only(nodes)),
-        (true, false) => Err(FieldError::new("roster", "it is either all members or some nodes: give one of them")),
+        (true, false) => Err(FieldError::new("roster", "specify either all members or a list of nodes, but not both")),
     }
 }

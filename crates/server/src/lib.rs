@@ -1,6 +1,7 @@
-//! The listeners of a node: gRPC for clients, gRPC for other nodes, HTTP for whoever watches it.
+//! A node's listeners: gRPC for clients, gRPC for peers, and HTTP for monitoring.
 //!
-//! A file per service. What a service does is parse, ask the node, and say what came of it; it decides nothing.
+//! There is one file per service. A service parses the request, calls the node and converts the result; it makes no
+//! decisions itself.
 
 mod access_requests;
 mod access_reviews;

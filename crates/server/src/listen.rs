@@ -1,4 +1,4 @@
-//! Opening the listeners, and closing them.
+//! Starting and stopping the listeners.
 
 mod cluster_identity;
 
@@ -52,36 +52,36 @@ use crate::{
     tenants, tls,
 };
 
-/// How long calls that are under way may take when the node stops. Callers repeat what is cut off at another node.
+/// Grace period for in-flight calls at shutdown. Clients retry aborted calls on another node.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often the listeners are checked for having ended.
+/// How often to check whether a listener has exited.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
-/// Why a listener does not open. The node must not start.
+/// A failure to open a listener. The node must not start.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    /// The address cannot be listened on.
+    /// The address cannot be bound.
     #[error("the {name} listener cannot open `{address}`: {}", bind_remedy(source))]
     Bind {
-        /// Which listener.
+        /// The listener's name.
         name: &'static str,
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         source: std::io::Error,
     },
-    /// The address can be reached from other machines, and nothing protects it.
+    /// The address is reachable from other machines and is unprotected.
     #[error(
-        "the {name} listener `{address}` is not on loopback, and {lacks}: listen on 127.0.0.1, give `--tls`, or `--insecure` if the \
-         network itself is trusted"
+        "the {name} listener `{address}` is not on loopback, and {lacks}: listen on 127.0.0.1, pass `--tls`, \
+         or pass `--insecure` if the network is trusted"
     )]
     Insecure {
-        /// Which listener.
+        /// The listener's name.
         name: &'static str,
         /// The address.
         address: SocketAddr,
-        /// What it would need.
+        /// The missing protection.
         lacks: &'static str,
     },
 }
@@ -91,31 +91,31 @@ fn bind_remedy(error: &std::io::Error) -> &'static str {
         std::io::ErrorKind::AddrInUse => "is the port in use? choose another address",
         std::io::ErrorKind::AddrNotAvailable => "this machine does not have that address: choose one of its own",
         std::io::ErrorKind::PermissionDenied => "this user may not open that port: choose one above 1023",
-        _ => "the system refused",
+        _ => "the operating system returned an error",
     }
 }
 
-/// The listeners of a node, open but not yet served.
+/// A node's listeners, bound but not yet serving.
 pub struct Listeners {
     client: TcpListener,
     peer: TcpListener,
     http: TcpListener,
 }
 
-/// Listeners that are served.
+/// Listeners that are serving.
 pub struct Running {
-    /// In the order in which they stop.
+    /// In shutdown order.
     served: [Served; 3],
 }
 
-/// One of them.
+/// One running listener.
 struct Served {
     name: &'static str,
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
 
-/// Refuses an address that other machines can reach though something `lacks`, unless that was asked for.
+/// Rejects a non-loopback address that `lacks` some protection, unless `insecure` is set.
 pub fn check_insecure(
     name: &'static str,
     address: SocketAddr,
@@ -128,22 +128,22 @@ pub fn check_insecure(
     }
 }
 
-/// How listeners are served.
+/// Configuration of the listeners.
 #[derive(Clone)]
 pub struct Serving {
-    /// What callers of `authzed.api.v1` have to know, if anything.
+    /// The preshared key for `authzed.api.v1`, if any.
     pub authzed_key: Option<String>,
-    /// What the node proves itself with, where all connections begin with a handshake.
+    /// The node's TLS credentials. If they are set, all listeners use TLS.
     pub credentials: Option<Credentials>,
-    /// How callers are told apart.
+    /// How callers are authenticated.
     pub callers: Callers,
-    /// How webhooks are told what changes.
+    /// Webhook delivery settings.
     pub webhooks: Webhooks,
-    /// How many connections clients may have open from one address, or one network of IPv6.
+    /// Maximum number of client connections per IPv4 address or IPv6 network.
     pub source_connections: NonZeroUsize,
-    /// Where it is recorded what was decided.
+    /// The decision log.
     pub decisions: Log,
-    /// By which rules alerts are raised.
+    /// The detection rules that raise alerts.
     pub signals: Signals,
 }
 
@@ -160,14 +160,14 @@ impl Listeners {
         })
     }
 
-    /// Where clients and other nodes are listened for; a port of 0 has become a real one.
+    /// Returns the bound client and peer addresses, with port 0 resolved to the assigned port.
     pub fn addresses(&self) -> std::io::Result<(SocketAddr, SocketAddr)> {
         Ok((self.client.local_addr()?, self.peer.local_addr()?))
     }
 
-    /// Serves the node until [`Running::stop`]. Clients are served by another runtime, `clients`, than the one that calls
-    /// this, so that a flood of them cannot keep nodes from talking to each other. Fails if the system does not let a listener
-    /// be handed over, or where the node's certificates are of no use; the node must not go on then.
+    /// Serves the node until [`Running::stop`]. Clients are served on the separate runtime `clients`, so that a flood
+    /// of requests cannot block traffic between nodes. Fails if a listener cannot be moved to that runtime or the
+    /// node's certificates are unusable; the node must then stop.
     pub fn serve(
         self,
         node: &Arc<Node>,
@@ -201,7 +201,7 @@ impl Listeners {
 }
 
 impl Running {
-    /// Waits until a listener has ended by itself, and names it. The node must then stop.
+    /// Waits until a listener exits unexpectedly, and returns a message that names it. The node must then stop.
     pub async fn failed(&self) -> String {
         loop {
             if let Some(ended) = self.served.iter().find(|served| served.task.is_finished()) {
@@ -211,9 +211,9 @@ impl Running {
         }
     }
 
-    /// Takes no more calls, and waits for those under way, [`STOP_TIMEOUT`] at most for each listener.
+    /// Stops accepting calls and waits for those in flight, up to [`STOP_TIMEOUT`] per listener.
     ///
-    /// Clients come first: what their calls wait for, such as the outcome of a write, arrives from other nodes.
+    /// The client listener stops first, because its calls wait for messages from peers, such as the outcome of a write.
     pub async fn stop(self) {
         for served in self.served {
             served.stop().await;
@@ -233,18 +233,19 @@ impl Served {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::error!(%error, listener = self.name, "a listener did not stop cleanly"),
             Err(_) => {
-                tracing::warn!(listener = self.name, "calls that were still under way are cut off");
+                tracing::warn!(listener = self.name, "aborting in-flight calls after the shutdown timeout");
                 self.task.abort();
             }
         }
     }
 }
 
-/// How handshakes are made at the listeners for nodes, for clients, and for HTTP, where there are any.
+/// Returns the TLS configurations of the peer, client and HTTP listeners, if TLS is enabled.
 fn secured(node: &Arc<Node>, serving: &Serving) -> std::io::Result<Option<[Arc<ServerConfig>; 3]>> {
     let Some(credentials) = &serving.credentials else { return Ok(None) };
     let node = Arc::downgrade(node);
-    // Whoever was not removed: one that this node has not heard of yet proves by its certificate that it was let in.
+    // Accept any node that has not been removed. If this node does not know it yet, its certificate proves that it was
+    // admitted.
     let members: Members =
         Arc::new(move |id| node.upgrade().is_some_and(|node| node.is_shut_out(id).is_ok_and(|is| !is)));
     let configs = [
@@ -337,8 +338,8 @@ fn peer_services(node: &Arc<Node>, proves: bool, stopped: watch::Receiver<bool>)
     Routes::new(service)
 }
 
-/// Serves other nodes over connections that come in some other way than [`Listeners`] opens. Ends with `stopped`, or once no
-/// more connections come in and those that are there have ended.
+/// Serves peers over connections from a source other than [`Listeners`]. Ends on `stopped`, or when the stream and all
+/// open connections have ended.
 pub fn serve_peers<C, I>(node: &Arc<Node>, connections: C, stopped: watch::Receiver<bool>) -> JoinHandle<()>
 where
     C: Stream<Item = std::io::Result<I>> + Send + 'static,
@@ -366,7 +367,7 @@ pub(crate) fn serve_grpc(
     }
 }
 
-/// A listener belongs to the runtime that it was opened in, until it is handed over to the one that this is called in.
+/// Moves a listener from the runtime that opened it to the current runtime.
 fn handed_over(listener: TcpListener) -> std::io::Result<TcpListener> {
     TcpListener::from_std(listener.into_std()?)
 }

@@ -78,7 +78,8 @@ impl Locks for Service {
     }
 }
 
-/// Requires `administer` for a lock that names an administrator of the tenant, because the lock suspends its rights.
+/// Requires `administer` for a lock on an administrator of the tenant, because the lock suspends that administrator's
+/// permissions.
 async fn authorize_target<T>(call: Call<T>, tenant: &TenantId, action: &Action) -> Result<Call<T>, Status> {
     let Action::CreateLock { target, .. } = action else { return Ok(call) };
     let Subject::Object(target) = target.as_subject() else { return Ok(call) };

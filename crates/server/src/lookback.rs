@@ -1,4 +1,5 @@
-//! Who could do something, and when: the lookup of `portcullis.v1.Authorization` over a stretch of the past.
+//! `LookupPastSubjects` of `portcullis.v1.Authorization`: which subjects had a permission during a past interval, and
+//! when.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ pub(crate) async fn past_subjects(
     let last = when("last", message.last.as_ref())?;
     let begun = call.node.look_back(&tenant, asked, (first, last), call.deadline).await;
     let lookback = begun.map_err(|problem| call.hinted(error::lookback(&problem)))?;
-    // What was so stays so: nothing that is found has to be looked at again before it leaves.
+    // History is immutable, so results need no revalidation before they are sent.
     let next = async |(node, mut lookback): (Handle, Lookback)| {
         let found = node.spells(&mut lookback).await.map_err(|problem| error::lookback(&problem))?;
         let subject = |spell| past_subject(node.group_id(), spell);
@@ -40,14 +41,14 @@ pub(crate) async fn past_subjects(
     Ok(stream::try_unfold((call.node.clone(), lookback), next).boxed())
 }
 
-/// A moment that may be asked about: one of the past, or the present.
+/// Parses an endpoint of the interval: a past revision or time, or the present.
 fn when(field: &str, consistency: Option<&v1::Consistency>) -> Result<When, Status> {
     match wire::freshness(consistency).map_err(|problem| error::field(problem.within(field)))? {
         Freshness::Linearizable => Ok(When::Now),
         Freshness::Exactly(token) => Ok(When::Revision(token)),
         Freshness::ExactlyAt(time) => Ok(When::Time(time)),
         Freshness::FailClosed | Freshness::AtLeast(_) | Freshness::MinimizeLatency => {
-            Err(error::invalid(field, "this is no moment: give `at_exact`, `at_exact_time` or `linearizable`"))
+            Err(error::invalid(field, "this mode does not identify a point in time: use `at_exact`, `at_exact_time` or `linearizable`"))
         }
     }
 }

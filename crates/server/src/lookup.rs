@@ -15,19 +15,19 @@ use crate::callers::Handle;
 use crate::emission::{self, Emissions};
 use crate::error;
 
-/// Messages as they are found.
+/// A stream of response messages.
 pub(crate) type Stream<T> = Pin<Box<dyn futures::Stream<Item = Result<T, Status>> + Send>>;
 
-/// Says whether answers to the caller may still leave.
+/// Reports whether the caller is still authorized to receive results.
 type Admits = Arc<dyn Fn() -> bool + Send + Sync>;
 
-/// A lookup that is under way for a caller.
+/// A lookup in progress.
 pub(crate) struct Under {
     pub(crate) node: Handle,
     pub(crate) lookup: Lookup,
     tenant: TenantId,
     sought: Sought,
-    /// How many more may be found.
+    /// Number of results that may still be returned.
     left: usize,
     admits: Admits,
 }
@@ -103,7 +103,7 @@ impl Under {
         let beginning = if page_token.is_empty() {
             Beginning::First(call::freshness(consistency)?)
         } else if consistency.is_some_and(|consistency| consistency.mode.is_some()) {
-            return Err(error::invalid("consistency", "a cursor has a revision of its own: leave one of the two out"));
+            return Err(error::invalid("consistency", "a page token already fixes the revision: omit one of the two fields"));
         } else {
             Beginning::Behind(Cursor::parse(page_token, &tenant, &sought).map_err(|error| spoilt_cursor(&error))?)
         };
@@ -129,7 +129,8 @@ impl Under {
         &self.sought
     }
 
-    /// The next that are found, no more than are wanted. Looked at for the last time when the connection asks for them (R7).
+    /// Returns the next batch of results, up to the limit. They are revalidated when the connection polls for them
+    /// (R7).
     pub(crate) async fn found(&mut self) -> Result<Option<Vec<Found>>, Status> {
         if self.left == 0 {
             return Ok(None);
@@ -137,19 +138,19 @@ impl Under {
         let found = self.node.found(&mut self.lookup).await.map_err(|error| error::decide(&error))?;
         Ok(found.map(|mut found| {
             found.truncate(self.left);
-            // A wildcard is not counted, and comes last.
+            // A wildcard comes last and is not included in the limit.
             self.left -= found.iter().filter(|found| found.who.one().is_some()).count();
             found
         }))
     }
 
-    /// Looks again whether something that was found earlier may leave.
+    /// Revalidates an earlier result before it is sent.
     pub(crate) fn check_may_leave(&self, found: &Found) -> Result<(), Status> {
         let found = std::slice::from_ref(found);
         self.node.check_may_leave(&self.lookup, found).map_err(|error| error::decide(&error))
     }
 
-    /// The cursor behind the last of what was found, or nothing behind a wildcard.
+    /// Returns the cursor after the last result, or an empty string if that is a wildcard.
     fn cursor(&self, found: &[Found]) -> String {
         let last = found.last().and_then(|found| found.who.one());
         last.map(|id| self.cursor_behind(id)).unwrap_or_default()
@@ -173,7 +174,7 @@ impl Under {
         emission::streamed(stream::try_unfold((self, leaving, message), next).boxed(), emissions)
     }
 
-    /// What looks again at answers that are found here.
+    /// Creates the response guard for this lookup's results.
     pub(crate) fn leaving(&self) -> (Leaving, Emissions) {
         let emissions = Emissions::default();
         let lookup = Arc::new(self.lookup.found_already());
@@ -182,7 +183,7 @@ impl Under {
     }
 }
 
-/// What was found and may have to wait for its reader.
+/// Guards lookup results that a slow reader may delay.
 pub(crate) struct Leaving {
     node: Handle,
     lookup: Arc<Lookup>,
@@ -191,14 +192,14 @@ pub(crate) struct Leaving {
 }
 
 impl Leaving {
-    /// Has what is told next looked at again before it leaves.
+    /// Revalidates `found` before the next message is sent.
     pub(crate) fn guard_next(&self, found: Vec<Found>) {
         let (node, lookup, admits) = (Arc::clone(&self.node), Arc::clone(&self.lookup), Arc::clone(&self.admits));
         self.emissions.guard_next(move || admits() && node.check_may_leave(&lookup, &found).is_ok());
     }
 }
 
-/// The type of subjects, and the relation of usersets.
+/// Parses a subject type with an optional userset relation: `type` or `type#relation`.
 pub(crate) fn subject_kind(text: &str) -> Result<(TypeName, Option<RelationName>), FieldError> {
     Ok(match text.split_once('#') {
         None => (wire::field("subject_type", text)?, None),

@@ -1,4 +1,4 @@
-//! What is counted, for the HTTP listener to show.
+//! The metrics that the HTTP listener exports.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -58,19 +58,19 @@ struct Checks {
     failed: Counter,
 }
 
-/// How calls that decide something were served.
+/// Counters of decision requests, by how freshness was established.
 struct Decisions {
-    /// By the lease, at once.
+    /// Served under the read lease without waiting.
     lease: Counter,
-    /// By the lease, after a wait.
+    /// Served under the read lease after a wait.
     waited: Counter,
-    /// By the leader's word.
+    /// Served after a read index from the leader.
     leader: Counter,
-    /// Less than a linearizable answer was asked for.
+    /// The caller did not request linearizable consistency.
     unproven: Counter,
 }
 
-/// What this node has sent to others.
+/// Counters of messages sent to peers.
 struct Messages {
     calls: Counter,
     notes: Counter,
@@ -82,7 +82,7 @@ struct Writes {
     unknown: Counter,
     failed: Counter,
     seconds: Histogram,
-    /// From the commit of a write until no node can show the state before it.
+    /// Time from the commit of a write until no node can serve the state before it.
     visibility: Histogram,
 }
 
@@ -100,33 +100,33 @@ pub fn set_dropped_log_lines(total: u64) {
     counter!("portcullis_log_lines_dropped_total", "group" => group()).absolute(total);
 }
 
-/// Counts a handshake that came to nothing.
+/// Counts a failed TLS handshake.
 pub(crate) fn handshake(listener: &'static str, what: &'static str) {
     counter!("portcullis_handshakes_failed_total", "listener" => listener, "why" => what).increment(1);
 }
 
-/// Counts a caller that has presented something worth nothing, or nothing.
+/// Counts a call with an invalid or missing credential.
 pub(crate) fn not_authenticated() {
     counter!("portcullis_authentication_failures_total").increment(1);
 }
 
-/// Tells how many connections a listener has.
+/// Sets the number of open connections of a listener.
 pub(crate) fn connections(listener: &'static str, count: usize) {
     #[expect(clippy::cast_precision_loss, reason = "a gauge is a float, and exact up to 2^53")]
     gauge!("portcullis_connections", "listener" => listener).set(count as f64);
 }
 
-/// Counts a connection that was closed though its other end was there.
+/// Counts a connection that this node closed while the remote end was still connected.
 pub(crate) fn connection_closed(listener: &'static str, why: &'static str) {
     counter!("portcullis_connections_closed_total", "listener" => listener, "why" => why).increment(1);
 }
 
-/// Counts a message to another node that has an answer.
+/// Counts a request to a peer.
 pub(crate) fn called() {
     MESSAGES.calls.increment(1);
 }
 
-/// Counts a message to another node that has none.
+/// Counts a one-way message to a peer.
 pub(crate) fn noted() {
     MESSAGES.notes.increment(1);
 }
@@ -142,7 +142,7 @@ pub(crate) fn decided(answered: &Result<(Answer, Served), DecideError>) {
     }
 }
 
-/// Counts how a call that decides something was served.
+/// Counts a decision request by how its freshness was established.
 pub(crate) fn served(by: ServedBy) {
     match by {
         ServedBy::Lease => SERVED.lease.increment(1),
@@ -152,7 +152,7 @@ pub(crate) fn served(by: ServedBy) {
     }
 }
 
-/// Counts a check, also one within a batch.
+/// Counts a single check, or one item of a batch.
 pub(crate) fn checked(answer: &Result<Answer, CheckError>) {
     match answer {
         Ok(answer) => decided_as(&answer.decision),
@@ -168,7 +168,7 @@ fn decided_as(decision: &Decision) {
     }
 }
 
-/// Counts a write of a client.
+/// Records the result and latency of a client write.
 pub(crate) fn wrote(written: &Result<Written, WriteError>, took: Duration) {
     match written {
         Ok(written) => {
@@ -196,7 +196,7 @@ pub(crate) fn wrote(written: &Result<Written, WriteError>, took: Duration) {
     WRITES.seconds.record(took);
 }
 
-/// Counts an attempt to tell a webhook an event, and what came of it.
+/// Records the result and latency of a webhook delivery attempt.
 pub(crate) fn webhook_told(settled: Settled, took: Duration) {
     let result = match settled {
         Settled::Told => "told",
@@ -207,7 +207,7 @@ pub(crate) fn webhook_told(settled: Settled, took: Duration) {
     histogram!("portcullis_webhook_delivery_seconds", "group" => group()).record(took);
 }
 
-/// Tells how long the event has waited that webhooks were to be told first; nothing waits at a node that does not lead.
+/// Sets the age of the oldest undelivered webhook event. It is 0 on a node that is not the leader.
 pub(crate) fn webhooks_behind(ms: u64) {
     gauge!("portcullis_webhook_lag_seconds", "group" => group()).set(Duration::from_millis(ms).as_secs_f64());
 }
@@ -217,12 +217,12 @@ pub(crate) fn alert_raised(rule: AlertRule) {
     counter!("portcullis_alerts_total", "group" => group(), "rule" => rule.name()).increment(1);
 }
 
-/// Counts an event that was handed to a watcher.
+/// Counts an event delivered to a watcher.
 pub(crate) fn told() {
     WATCHES.told.increment(1);
 }
 
-/// Counts a watcher that was disconnected because it took nothing.
+/// Counts a watcher that was disconnected because it stopped reading.
 pub(crate) fn watcher_too_slow() {
     WATCHES.too_slow.increment(1);
 }

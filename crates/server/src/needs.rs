@@ -1,4 +1,4 @@
-//! What each call needs: the one table of it. A call whose message is not here does not compile.
+//! The table of permissions that each method requires. A method whose request type is missing here does not compile.
 
 use std::borrow::Cow;
 
@@ -11,26 +11,26 @@ use tonic::{Status, Streaming};
 use crate::callers::Needed;
 use crate::error;
 
-/// The metadata in which calls of `authzed.api.v1` name their tenant.
+/// Metadata key for the tenant of an `authzed.api.v1` call.
 pub(crate) const TENANT: &str = "portcullis-tenant";
 
-/// Something that is asked for, and needs rights.
+/// A request type that requires permissions.
 pub(crate) trait Needs {
-    /// All of them are needed.
+    /// The caller must have all of these.
     const RIGHTS: &'static [Right];
 
-    /// The tenant over which; empty for the default tenant.
+    /// Returns the tenant in which the permissions are required; empty for the default tenant.
     fn over<'a>(&'a self, metadata: &'a MetadataMap) -> Cow<'a, str>;
 
-    /// What is needed.
+    /// Returns the required permissions and their tenant.
     fn needed(&self, metadata: &MetadataMap) -> Result<Needed, Status> {
         let tenant = wire::tenant(&self.over(metadata)).map_err(error::field)?;
         Ok(Needed { rights: over(Self::RIGHTS, &tenant), tenant })
     }
 }
 
-/// What is needed over one tenant in place of what is needed over most: in `system`, relationships make the groups and the scopes by
-/// which rights are given.
+/// Adjusts the required permissions for `tenant`. Writing relationships in `system` also requires `escalate`, because
+/// they define the groups and scopes through which permissions are granted.
 pub(crate) fn over(rights: &'static [Right], tenant: &TenantId) -> &'static [Right] {
     match rights {
         [Right::Write] if tenant.as_str() == SYSTEM => &[Right::Write, Right::Escalate],
@@ -38,7 +38,7 @@ pub(crate) fn over(rights: &'static [Right], tenant: &TenantId) -> &'static [Rig
     }
 }
 
-/// Rows of messages and the rights that they need, over the tenant that `$over` finds.
+/// Implements `Needs` for a list of request types and their permissions. `$over` extracts the tenant.
 macro_rules! needs {
     ($over:expr => $($message:ty: [$($right:ident),*];)+) => {$(
         impl Needs for $message {
@@ -79,13 +79,13 @@ needs! { |message, _| Cow::Borrowed(&message.tenant) =>
     v1::ListGrantsRequest: [Read];
     v1::RevokeGrantsRequest: [Revoke];
 
-    // A lock takes away as a revocation does; without it, what it covered is allowed again.
+    // Creating a lock removes access like a revocation; deleting it restores access like a grant.
     v1::CreateLockRequest: [Revoke];
     v1::DeleteLockRequest: [Grant];
     v1::GetLockRequest: [Read];
     v1::ListLocksRequest: [Read];
 
-    // Whoever watches people needs to know nothing of what they may do.
+    // A risk-scoring service does not need to read anyone's permissions.
     v1::SetRiskScoreRequest: [Score];
     v1::DeleteRiskScoreRequest: [Score];
     v1::GetRiskScoreRequest: [Read];
@@ -98,16 +98,17 @@ needs! { |message, _| Cow::Borrowed(&message.tenant) =>
     v1::DeleteEntitlementRequest: [Define];
     v1::CreateSeparationRequest: [Define];
     v1::ListSeparationsRequest: [Read];
-    // It lets somebody have what nobody could.
+    // Deleting a separation allows role combinations that were forbidden.
     v1::DeleteSeparationRequest: [Define, Escalate];
-    // It takes away as a revocation does, and its end or its extension lets more be given.
+    // Registering an external subject restricts access like a revocation; deleting or extending it allows more to be
+    // granted.
     v1::CreateExternalSubjectRequest: [Revoke];
     v1::UpdateExternalSubjectRequest: [Revoke, Grant];
     v1::DeleteExternalSubjectRequest: [Grant];
     v1::GetExternalSubjectRequest: [Read];
     v1::ListExternalSubjectsRequest: [Read];
     v1::GetEntitlementRequest: [Read];
-    // Everybody may ask, and see what is its own: whether it may have it is decided where it is asked for.
+    // Any caller may request access and see its own requests. Eligibility is checked when the request is applied.
     v1::ListEntitlementsRequest: [];
     v1::CreateAccessRequestRequest: [];
     v1::GetAccessRequestRequest: [];
@@ -115,7 +116,7 @@ needs! { |message, _| Cow::Borrowed(&message.tenant) =>
     v1::WithdrawAccessRequestRequest: [];
     v1::ReviewAccessRequestRequest: [Review];
     v1::CancelAccessRequestRequest: [Revoke];
-    // Whoever makes one has others revoke for it.
+    // Creating an access review delegates revocation to its reviewers.
     v1::CreateAccessReviewRequest: [Revoke];
     v1::GetAccessReviewRequest: [Read];
     v1::ListAccessReviewsRequest: [Read];
@@ -136,8 +137,8 @@ needs! { |message, _| Cow::Borrowed(&message.tenant) =>
     v1::ListDeadLettersRequest: [Read];
 }
 
-// Rights over a tenant are grants in `system`, and whoever may grant over that tenant may grant these. What it does not hold
-// itself, it may give only if it may escalate: that is looked at where the role is known.
+// Permissions on a tenant are grants in `system`, and a caller with `grant` on that tenant may create them. Granting
+// more than the caller holds requires `escalate`, which is checked later, once the role is known.
 needs! { |message, _| over_scope(&message.tenant, &message.scope) =>
     v1::CreateGrantRequest: [Grant];
 }
@@ -162,7 +163,7 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::RemoveNodeRequest: [Administer];
     v1::TransferLeaderRequest: [Administer];
     v1::StateHashRequest: [Audit];
-    // The change log is of all tenants.
+    // The audit log covers all tenants.
     v1::GetTreeHeadRequest: [Audit];
     v1::ReadLeavesRequest: [Audit];
     v1::ProveInclusionRequest: [Audit];
@@ -170,7 +171,8 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::ListSigningKeysRequest: [Audit];
     v1::EraseSubjectRequest: [Administer, Audit];
     v1::RotateSigningKeyRequest: [Administer];
-    // Whoever brings heads of another cluster needs to know nothing of this one. Heads may be shown to everybody.
+    // Submitting another cluster's tree heads needs no read access to this one. Witnessed heads are visible to every
+    // caller.
     v1::WitnessHeadRequest: [Witness];
     v1::ListWitnessedHeadsRequest: [];
     v1::GetLeaseConfigRequest: [Read];
@@ -188,17 +190,17 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::CreateApiKeyRequest: [Administer, Escalate];
     v1::SetNotBeforeRequest: [Administer];
     v1::ListApiKeysRequest: [Read];
-    // Everybody may replace and revoke its own: that is looked at where it is known whose they are.
+    // Any caller may rotate and revoke its own keys. Ownership is checked in the handler.
     v1::RotateApiKeyRequest: [];
     v1::RevokeApiKeyRequest: [];
     v1::WhoAmIRequest: [];
-    // Its first message says over which tenant.
+    // The tenant is in the first message, so the handler authorizes these.
     Streaming<v1::ImportRelationshipsRequest>: [];
     Streaming<v1::LoadRelationshipsRequest>: [];
 }
 
 needs! { |_, metadata| metadata.get(TENANT).map_or(Cow::Borrowed(""), |value| {
-        // What is not readable is no name of a tenant.
+        // Map a non-ASCII value to an invalid tenant name.
         Cow::Borrowed(value.to_str().unwrap_or("?"))
     }) =>
     authzed::CheckPermissionRequest: [Check];
@@ -222,7 +224,8 @@ needs! { |_, metadata| metadata.get(TENANT).map_or(Cow::Borrowed(""), |value| {
 
 const SYSTEM: &str = "system";
 
-/// The tenant that a grant in `system` gives rights over, for grants there; otherwise the tenant of the grant.
+/// Returns the tenant to authorize against: the tenant that the scope names for a grant in `system`, and otherwise the
+/// grant's own tenant.
 fn over_scope<'a>(tenant: &'a str, scope: &'a str) -> Cow<'a, str> {
     match scope.strip_prefix("tenant:") {
         Some(over) if tenant == TenantId::system().as_str() => Cow::Borrowed(over),

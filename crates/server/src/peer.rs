@@ -17,15 +17,15 @@ use crate::callers::Handle;
 use crate::error;
 use crate::tls::Arrived;
 
-/// The reason by which a node that was removed is told so.
+/// The error reason that informs a node that it was removed.
 const REMOVED: &str = "NODE_REMOVED";
 
 #[derive(Clone)]
 pub(crate) struct Service {
     pub(crate) node: Handle,
-    /// Whether the listener takes no more calls. A stream of notes would keep it open.
+    /// Whether the listener has stopped. A stream of one-way messages would otherwise keep it open.
     pub(crate) stopped: watch::Receiver<bool>,
-    /// Whether nodes have to prove who they are.
+    /// Whether peers must authenticate with a certificate.
     pub(crate) proves: bool,
 }
 
@@ -65,12 +65,13 @@ impl Peer for Service {
     }
 }
 
-/// How long a node is heard after its id was used up: it may hold a lease for so long, and what it has registered counts.
+/// How long one-way messages are still accepted from a retired node. It may hold a lease for that long, and its
+/// registrations still matter.
 const LAST_WORDS_MAX: Duration = Duration::from_secs(90);
-/// How often it is looked whether the id of a node that sends notes is used up.
+/// How often to check whether the sender of a one-way stream has been retired.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// What is left to say for a node whose stream of notes was open when its id was used up.
+/// The grace period of a one-way stream that was open when its sender was retired.
 #[derive(Default)]
 struct LastWords {
     looked: Option<Instant>,
@@ -78,7 +79,7 @@ struct LastWords {
 }
 
 impl LastWords {
-    /// Whether the node is heard no more.
+    /// Returns whether the sender is retired and its grace period has ended.
     fn are_over(&mut self, now: Instant, is_retired: impl FnOnce() -> bool) -> bool {
         if self.looked.is_none_or(|looked| now >= looked + LOOK_EVERY) {
             self.looked = Some(now);
@@ -100,7 +101,7 @@ impl Service {
         })
     }
 
-    /// Refuses calls that are meant for another cluster, group or node.
+    /// Rejects calls addressed to another cluster, group or node.
     fn check_addressee(&self, request: &CallRequest) -> Result<(), String> {
         let own = self.node.cluster();
         let theirs = <[u8; 16]>::try_from(request.cluster.as_slice()).ok().map(ClusterId);
@@ -111,9 +112,9 @@ impl Service {
                     "the cluster identities differ: this is a node of cluster {own}, and the call is from cluster {theirs}"
                 ));
             }
-            // It must not vote or follow before the cluster has let it in under its id.
+            // A node must not vote or follow before the cluster has admitted it under its id.
             (None, _) => return Err("this node belongs to no cluster yet".to_owned()),
-            (_, None) => return Err("the call names no cluster".to_owned()),
+            (_, None) => return Err("the call has no cluster id".to_owned()),
         }
         if request.group != GroupId::FIRST.0 {
             return Err(format!("this node has no group {}", request.group));
@@ -124,19 +125,19 @@ impl Service {
         Ok(())
     }
 
-    /// Refuses calls of a node that has shown another's certificate, or none.
+    /// Rejects calls from a node that presented no certificate, or that of another node.
     fn check_shown(&self, shown: Option<NodeId>, from: u64) -> Result<(), String> {
         match shown {
             _ if !self.proves => Ok(()),
             Some(shown) if shown.0 == from => Ok(()),
             Some(shown) => {
-                Err(format!("the call says that it is of node {from}, and the certificate is of node {shown}"))
+                Err(format!("the call claims to be from node {from}, but the certificate belongs to node {shown}"))
             }
-            None => Err("the connection shows no certificate".to_owned()),
+            None => Err("the peer presented no certificate".to_owned()),
         }
     }
 
-    /// Refuses calls of nodes whose id is used up, once they vote no more.
+    /// Rejects calls from a retired node once it is no longer a voter.
     fn check_sender(&self, from: u64) -> Result<(), Status> {
         let from = NodeId(from);
         match self.node.is_shut_out(from) {
@@ -144,7 +145,7 @@ impl Service {
             Ok(true) => {
                 let why =
                     format!("node id {from} is retired: wipe the node's data folder and let it join under a new id");
-                // As long as its removal is under way, the others may need its vote.
+                // While its removal is in progress, the other nodes may still need its vote.
                 let reason = if self.node.has_left(from) { REMOVED } else { "NODE_RETIRED" };
                 Err(error::status(Code::FailedPrecondition, reason, why))
             }
@@ -153,12 +154,12 @@ impl Service {
     }
 }
 
-/// Whether this is what a node hears that was removed.
+/// Returns whether a status says that this node was removed.
 pub(crate) fn says_removed(status: &Status) -> bool {
     status.get_details_error_info().is_some_and(|info| info.reason == REMOVED)
 }
 
-/// The node that has shown its certificate when the connection was made.
+/// Returns the node id from the connection's certificate.
 fn shown<T>(request: &Request<T>) -> Option<NodeId> {
     request.extensions().get::<Arrived>()?.node
 }
@@ -168,10 +169,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_whose_id_is_used_up_is_heard_until_it_can_hold_no_lease() {
+    fn a_retired_node_is_accepted_until_its_lease_must_have_expired() {
         let (mut last_words, begun) = (LastWords::default(), Instant::now());
         assert!(!last_words.are_over(begun, || false));
-        assert!(!last_words.are_over(begun, || unreachable!("it was looked at just now")));
+        assert!(!last_words.are_over(begun, || unreachable!("the result is cached")));
         let retired = begun + LOOK_EVERY;
         assert!(!last_words.are_over(retired, || true));
         assert!(!last_words.are_over(retired + LAST_WORDS_MAX - LOOK_EVERY, || true));

@@ -1,4 +1,4 @@
-//! Relationships as they were at one revision, page by page, however long it takes to read them.
+//! Paged reads of relationships at a single revision, however long the read takes.
 
 use futures::stream::{self, StreamExt};
 use portcullis_model::{TenantId, Token, Tuple, TupleFilter};
@@ -10,40 +10,40 @@ use crate::call::Call;
 use crate::error;
 use crate::lookup::Stream;
 
-/// Where a reading begins.
+/// The position at which a read starts.
 pub(crate) enum Place {
-    /// At the first.
+    /// At the first relationship.
     First(Freshness),
-    /// Behind one, at a revision.
+    /// After a given relationship, at a given revision.
     Behind(Token, Vec<u8>),
 }
 
 impl Place {
-    /// Reads what [`cursor_behind`] wrote, or says what is wrong with it.
+    /// Parses a cursor produced by [`cursor_behind`], or returns an error message.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let parsed = text.split_once('.').and_then(|(token, after)| {
             let (_, after) = page(0, after).ok()?;
             Some(Self::Behind(token.parse().ok()?, after?))
         });
-        parsed.ok_or_else(|| format!("`{text}` is not a cursor: give that of an earlier answer, unchanged"))
+        parsed.ok_or_else(|| format!("`{text}` is not a valid cursor: pass the cursor from an earlier response unchanged"))
     }
 }
 
-/// A place behind a relationship, at a revision.
+/// Returns the cursor for the position after `tuple` at the revision of `token`.
 pub(crate) fn cursor_behind(token: Token, tuple: &Tuple) -> String {
     format!("{token}.{}", page_token(Some(&Node::behind(&tuple.relationship))))
 }
 
-/// A reading that is under way.
+/// A read in progress.
 pub(crate) struct Reading {
     call: Call<()>,
     tenant: TenantId,
     filter: TupleFilter,
     pub(crate) token: Token,
     after: Option<Vec<u8>>,
-    /// How many more are wanted.
+    /// Number of relationships that may still be returned.
     left: usize,
-    /// How many at a time.
+    /// Page size.
     piece: usize,
     is_done: bool,
 }
@@ -61,13 +61,13 @@ impl Reading {
             Place::First(freshness) => (call.standing(freshness).await?, None),
             Place::Behind(token, after) => (token, Some(after)),
         };
-        // The tenant is read as of now, and the node has reached the token.
+        // The tenant is looked up in the current state, once the node has reached the token's revision.
         let source = call.node.source(Freshness::AtLeast(token), call.deadline).await;
         call.require_tenant(&source.map_err(|problem| call.hinted(error::view(&problem)))?, &tenant).await?;
         Ok(Self { call, tenant, filter, token, after, left: most, piece, is_done: false })
     }
 
-    /// The pages, of which none is empty.
+    /// Streams the pages, none of which is empty.
     pub(crate) fn pages(self) -> Stream<Vec<Tuple>> {
         let next = async |mut reading: Self| Ok(reading.page().await?.map(|page| (page, reading)));
         stream::try_unfold(self, next).boxed()

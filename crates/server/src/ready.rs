@@ -1,4 +1,4 @@
-//! Whether a node is ready: it could answer a linearizable check now, and its clock is kept right where that is required.
+//! Readiness. A node is ready if it can serve a linearizable check and, where required, its clock is synchronized.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -8,12 +8,12 @@ use tokio::time::Instant;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
-/// How long a node has to prove that it is ready.
+/// Timeout of a readiness check.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// How often it is looked for whoever asks by gRPC, who is told what was so last.
+/// How often the gRPC health status is refreshed. Health checks return the latest result.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// Says why a node is not ready.
+/// Checks readiness. The error says why the node is not ready.
 pub(crate) async fn look(node: &Node) -> Result<(), String> {
     if let Some(why) = node.unready_clock() {
         return Err(why.clone());
@@ -21,7 +21,7 @@ pub(crate) async fn look(node: &Node) -> Result<(), String> {
     node.prove_fresh(Instant::now() + TIMEOUT).await.map(|_| ()).map_err(|error| error.to_string())
 }
 
-/// Keeps the health that is reported by gRPC up to date. Ends when the node is dropped.
+/// Keeps the gRPC health status up to date until the node is dropped.
 pub(crate) async fn report(node: Weak<Node>, reporter: HealthReporter) {
     let mut looks = tokio::time::interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -30,7 +30,7 @@ pub(crate) async fn report(node: Weak<Node>, reporter: HealthReporter) {
         let Some(node) = node.upgrade() else { return };
         let status = if look(&node).await.is_ok() { ServingStatus::Serving } else { ServingStatus::NotServing };
         drop::<Arc<Node>>(node);
-        // The service without a name stands for all of them.
+        // The empty service name stands for the whole server.
         reporter.set_service_status("", status).await;
     }
 }

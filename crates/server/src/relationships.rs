@@ -65,7 +65,7 @@ impl Relationships for Service {
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
         let given = &call.message.updates;
         if given.is_empty() {
-            return Err(error::invalid("updates", "there is none: give at least one"));
+            return Err(error::invalid("updates", "at least one update is required"));
         }
         if given.len() > limit::UPDATES_MAX {
             return Err(error::too_many("updates", given.len(), limit::UPDATES_MAX));
@@ -88,7 +88,7 @@ impl Relationships for Service {
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
         let filter = wire::relationship_filter(call.message.filter.as_ref()).map_err(error::field)?;
         if filter == TupleFilter::default() {
-            return Err(error::invalid("filter", "it selects every relationship: give at least one part"));
+            return Err(error::invalid("filter", "the filter matches every relationship: set at least one field"));
         }
         call.check_deletion_filter(&tenant, &filter, error::write).await?;
         let options = call.message.options.clone();
@@ -133,13 +133,13 @@ fn update(update: &v1::RelationshipUpdate) -> Result<Update, FieldError> {
         Ok(Operation::Touch) => Ok(Update::touch(tuple)),
         Ok(Operation::Delete) => Ok(Update::Delete(tuple.relationship)),
         Ok(Operation::Unspecified) | Err(_) => {
-            let problem = format!("`{}` is not an operation: see `RelationshipUpdate`", update.operation);
+            let problem = format!("`{}` is not a valid operation: see `RelationshipUpdate`", update.operation);
             Err(FieldError::new("operation", problem))
         }
     }
 }
 
-/// How many relationships were made and deleted, and whether more match.
+/// Returns the numbers of relationships created and deleted, and whether more match the filter.
 pub(crate) fn counts(outcome: &Outcome) -> Result<(u64, u64, bool), Status> {
     match outcome {
         Outcome::Relationships { created, deleted } => Ok((*created, *deleted, false)),

@@ -1,4 +1,4 @@
-//! Keeping the certificates of a node as new as the cluster wants them.
+//! Automatic renewal of a node's certificates.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,19 +11,20 @@ use tokio::time::MissedTickBehavior;
 
 use crate::join_tokens;
 
-/// How often the node looks whom the cluster trusts, and how long its certificate is good.
+/// How often the node checks the trusted certificate authorities and its certificate's expiry.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// The hosts that the certificate of a node names which is reached at these addresses, `host:port` each.
+/// Returns the hosts to list in the certificate of a node with these `host:port` addresses.
 pub fn hosts<'a>(addresses: impl IntoIterator<Item = &'a str>) -> Vec<String> {
     join_tokens::hosts(addresses)
 }
 
-/// Renews the papers of a node until it is gone. They are on disk in its data folder before any connection uses them.
+/// Keeps renewing a node's credentials until the node is dropped. New credentials are written to the data folder before
+/// any connection uses them.
 ///
 /// # Panics
 ///
-/// When it is called outside of a runtime.
+/// If called outside a Tokio runtime.
 pub fn keep(node: &Arc<Node>, credentials: Credentials, data_dir: PathBuf, hosts: Vec<String>) {
     let node = Arc::downgrade(node);
     tokio::spawn(async move {
@@ -36,7 +37,7 @@ pub fn keep(node: &Arc<Node>, credentials: Credentials, data_dir: PathBuf, hosts
                 node.set_certificate_ends(ends);
             }
             if let Err(why) = renew(&node, &credentials, &data_dir, &hosts) {
-                tracing::error!(%why, "the certificate of this node is not renewed");
+                tracing::error!(%why, "failed to renew this node's certificate");
             }
         }
     });
@@ -44,18 +45,19 @@ pub fn keep(node: &Arc<Node>, credentials: Credentials, data_dir: PathBuf, hosts
 
 fn renew(node: &Node, credentials: &Credentials, data_dir: &Path, hosts: &[String]) -> Result<(), String> {
     let trust = node.trust_here().map_err(|error| error.to_string())?;
-    // A certificate that is invalid by every clock in question keeps this node from the peers that would confirm the time.
+    // A certificate that is invalid across the clock's whole uncertainty interval cuts this node off from the peers
+    // that would confirm the time.
     let (clock, begins) = (node.wall(), credentials.papers().begins().and_then(timestamp));
     let is_invalid = ends(credentials).is_some_and(|ends| ends <= clock.earliest()) || begins > Some(clock.latest());
     let Some(now) = node.confirmed_time().or_else(|| is_invalid.then(SystemTime::now)) else { return Ok(()) };
     let renewed = credentials.papers().renewed(&trust.authorities, hosts, now);
     let Some(renewed) = renewed.map_err(|error| error.to_string())? else { return Ok(()) };
     renewed.write(data_dir).map_err(|error| error.to_string())?;
-    tracing::info!(authorities = renewed.authorities.len(), "the certificates of this node are new");
+    tracing::info!(authorities = renewed.authorities.len(), "renewed this node's certificates");
     credentials.replace(renewed).map_err(|error| error.to_string())
 }
 
-/// When the certificate that is used now ends.
+/// Returns the expiry of the current certificate.
 fn ends(credentials: &Credentials) -> Option<Timestamp> {
     timestamp(credentials.papers().ends()?)
 }

@@ -39,7 +39,7 @@ impl RiskScores for Service {
         let source = call.source(call.message.consistency.as_ref()).await?;
         let read = call.node.risk(&source, &tenant, &subject).map_err(|error| error::view(&error))?;
         let risk = read.found.ok_or_else(|| {
-            error::not_found("RISK_SCORE_NOT_FOUND", format!("there is no risk score of `{subject}`: see `risk list`"))
+            error::not_found("RISK_SCORE_NOT_FOUND", format!("`{subject}` has no risk score: see `risk list`"))
         })?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
         Ok(Response::new(v1::GetRiskScoreResponse { risk_score: Some(wire::wire_risk(&risk)), position }))
@@ -74,7 +74,7 @@ impl RiskScores for Service {
     }
 }
 
-/// Has a score said, or forgotten.
+/// Sets a risk score, or deletes it if `score` is `None`.
 async fn set<T>(
     call: &Call<T>,
     (tenant, options): (&str, Option<&v1::WriteOptions>),

@@ -113,13 +113,13 @@ fn write(role: RoleContents, elevated_only: bool) -> Action {
     Action::Elevate { step: Box::new(step), is_named: true }
 }
 
-/// A role that was read from `source`, as it is shown.
+/// Converts a role read from `source` to its wire form.
 fn shown<T>(call: &Call<T>, source: &Source, tenant: &TenantId, role: &Role) -> Result<v1::Role, Status> {
     let elevated_only = call.node.is_elevated_only(source, tenant, &role.id).map_err(|error| error::view(&error))?;
     Ok(wire::wire_role(role, elevated_only.found))
 }
 
-/// The role that was written, and how many grants give nothing from now on because of it.
+/// Returns the written role and the number of grants that the write made dormant.
 fn role(outcome: Outcome) -> Result<(v1::Role, u64), Status> {
     match outcome {
         Outcome::Role(role) => Ok((wire::wire_role(&role, false), 0)),

@@ -1,5 +1,5 @@
-//! What heads of the change log are signed with: a key that follows from the cluster key, until it is rotated. Those that come
-//! after it are part of the state, sealed by the cluster key.
+//! The keys that sign the audit log's tree heads. The first is derived from the cluster key. Keys from later rotations
+//! are stored in the replicated state, encrypted with the cluster key.
 
 use portcullis_audit::{PublicKey, Signer};
 use portcullis_machine::command::RotateSigningKey;
@@ -9,10 +9,10 @@ use portcullis_pki::tls::Credentials;
 use portcullis_wire::{self as wire, v1};
 use tonic::Status;
 
-/// What the first key is derived for. Another purpose would be another key.
+/// Key derivation context of the first key. Changing it changes the key.
 const PURPOSE: &str = "portcullis: heads of the change log";
 
-/// What a node of a cluster signs with.
+/// A node's access to the cluster's signing keys.
 pub(crate) struct Signing {
     cluster: ClusterId,
     key: ClusterKey,
@@ -24,18 +24,18 @@ impl Signing {
         Self { cluster, key: ClusterKey::of(credentials, cluster), name: format!("portcullis/{cluster}") }
     }
 
-    /// The key that signs.
+    /// Returns the signer for the current key.
     pub(crate) fn signer(&self, keys: &SigningKeys) -> Result<Signer, Status> {
         if keys.keys.is_empty() {
             return Ok(self.first());
         }
         let opened = self.key.open(self.cluster, &keys.sealed);
-        let opened = opened.map_err(|problem| Status::internal(format!("the key that signs heads: {problem}")))?;
-        let seed = opened.first_chunk().ok_or_else(|| Status::internal("the key that signs heads is cut off"))?;
+        let opened = opened.map_err(|problem| Status::internal(format!("cannot decrypt the audit signing key: {problem}")))?;
+        let seed = opened.first_chunk().ok_or_else(|| Status::internal("the audit signing key is truncated"))?;
         Ok(Signer::new(&self.name, seed))
     }
 
-    /// Has another key sign.
+    /// Builds the command that rotates to the key with this seed.
     pub(crate) fn rotation(&self, seed: &[u8; 32]) -> RotateSigningKey {
         RotateSigningKey {
             first: *self.first().public_key().bytes(),
@@ -44,12 +44,12 @@ impl Signing {
         }
     }
 
-    /// The public half of a key.
+    /// Returns the public key for a seed.
     pub(crate) fn public_key(&self, seed: &[u8; 32]) -> PublicKey {
         Signer::new(&self.name, seed).public_key().clone()
     }
 
-    /// All that have signed.
+    /// Returns the current and all former signing keys.
     pub(crate) fn listed(&self, keys: &SigningKeys) -> Vec<v1::SigningKey> {
         if keys.keys.is_empty() {
             let public = *self.first().public_key().bytes();

@@ -1,5 +1,4 @@
-//! Metrics of tenants: those of the busiest by name, and those of all others as sums, so that there are never more of them
-//! than somebody wants to pay for.
+//! Per-tenant metrics. The busiest tenants are labeled by name and the rest are summed, which bounds the cardinality.
 
 use std::cmp::Reverse;
 use std::fmt::Write;
@@ -7,12 +6,12 @@ use std::fmt::Write;
 use portcullis_model::TenantId;
 use portcullis_node::Measured;
 
-/// How many tenants have metrics of their own.
+/// Maximum number of tenants with their own label.
 const NAMED_MAX: usize = 20;
-/// What stands for all others. No tenant can have this name.
+/// The label of all other tenants. It is not a valid tenant name.
 const OTHERS: &str = "(other)";
 
-/// The name of a metric, how it is typed, and what it says.
+/// A metric's name, its Prometheus type, and the function that returns its value.
 type Metric = (&'static str, &'static str, fn(&Measured) -> u64);
 
 const METRICS: [Metric; 6] = [
@@ -24,7 +23,7 @@ const METRICS: [Metric; 6] = [
     ("portcullis_tenant_storage_bytes", "gauge", |measured| measured.stored.bytes),
 ];
 
-/// Writes the metrics as Prometheus reads them.
+/// Renders the metrics in the Prometheus text format.
 pub(crate) fn render(group: &str, mut tenants: Vec<(TenantId, Measured)>) -> String {
     tenants.sort_by_key(|(tenant, measured)| (Reverse(measured.checks + measured.writes), tenant.clone()));
     let (named, others) = tenants.split_at(tenants.len().min(NAMED_MAX));
@@ -50,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_busiest_have_names() {
+    fn only_the_busiest_tenants_get_their_own_label() {
         let tenant = |nth: u64| {
             let measured = Measured { checks: nth, writes: 1, watchers: 2, ..Measured::default() };
             (format!("t{nth}").parse().unwrap(), measured)
@@ -62,7 +61,7 @@ mod tests {
         assert_eq!(checks[0], "portcullis_tenant_checks_total{group=\"1\",tenant=\"t99\"} 99");
         assert_eq!(checks[NAMED_MAX], "portcullis_tenant_checks_total{group=\"1\",tenant=\"(other)\"} 3160");
         assert!(text.contains("portcullis_tenant_watchers{group=\"1\",tenant=\"(other)\"} 160\n"), "{text}");
-        assert!(OTHERS.parse::<TenantId>().is_err(), "a tenant may have this name");
+        assert!(OTHERS.parse::<TenantId>().is_err(), "the label must not be a valid tenant name");
         assert!(!render("1", (0..20).map(tenant).collect()).contains(OTHERS));
     }
 }

@@ -89,7 +89,7 @@ impl Tenants for Service {
     }
 }
 
-/// A tenant, with what it may take and what it does.
+/// Converts a tenant to its wire form, with its quotas and usage.
 fn measured(node: &Node, tenant: &Tenant) -> v1::Tenant {
     let measured = node.measured(&tenant.id).unwrap_or_default();
     v1::Tenant {

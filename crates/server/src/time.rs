@@ -11,7 +11,7 @@ use tonic::Status;
 use crate::call::{Call, position};
 use crate::error;
 
-/// Returns the time, or an error while no majority of voters confirms it.
+/// Returns the confirmed time, or an error if no majority of voters confirms it.
 pub(crate) fn confirmed(node: &Node) -> Result<SystemTime, Status> {
     let doubt_ms = || i64::try_from(node.wall().error_ms).unwrap_or(i64::MAX);
     node.confirmed_time().ok_or_else(|| error::write(&WriteError::ClockDeviates(doubt_ms())))
@@ -31,7 +31,7 @@ pub(crate) async fn reset(call: Call<v1::ResetTimeRequest>) -> Result<v1::ResetT
     if report.last_correct.is_none() || call.message.dry_run {
         return Ok(response);
     }
-    // A leader of an older build could not read the request, and the caller would hear that the outcome is unknown.
+    // A leader on an older version could not decode the request, and the caller would get an unknown outcome.
     if let Some(active) = node.active_version().filter(|active| *active < since::TIME_RESET) {
         let needed = since::TIME_RESET;
         let why =

@@ -1,4 +1,4 @@
-//! Connections that begin with a handshake.
+//! Accepting and dialing TLS connections.
 
 use std::collections::VecDeque;
 use std::io;
@@ -32,37 +32,37 @@ use crate::serving::{Arrival, Counted, Sources};
 use crate::told::Told;
 use crate::transport::CONNECT_TIMEOUT;
 
-/// How long a handshake may take.
+/// Timeout of a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many handshakes may be under way at a listener. The oldest is given up for one more, so that those who never finish
-/// keep nobody out for long.
+/// Maximum number of concurrent handshakes per listener. A new one evicts the oldest, so stalled handshakes cannot lock
+/// other clients out for long.
 const HANDSHAKES_MAX: usize = 1_024;
-/// How many connections may wait to be served.
+/// Maximum number of established connections waiting to be served.
 const ACCEPTED_MAX: usize = 64;
-/// Whom a node asks for when it connects to another. Who answers is looked at in the certificate.
+/// The server name used when dialing a peer. The peer's identity is verified from its certificate.
 const PEER_NAME: &str = "node.portcullis";
 
-/// A connection whose handshake is done.
+/// A connection that has completed its TLS handshake.
 pub(crate) struct Secured {
     stream: TlsStream<Counted>,
 }
 
-/// What is known of a connection, for the calls that come over it.
+/// Connection information that is available to each call.
 #[derive(Clone, Debug)]
 pub(crate) struct Arrived {
-    /// From where.
+    /// The remote address.
     pub(crate) from: Option<IpAddr>,
-    /// Whether that is this machine.
+    /// Whether the remote end is on this machine.
     pub(crate) is_local: bool,
-    /// The certificate that was shown, if one was: its chain has been looked at.
+    /// The client certificate, if any. Its chain has been verified.
     pub(crate) certificate: Option<CertificateDer<'static>>,
-    /// The node that has shown it, if it is that of a node.
+    /// The node id in the certificate, if it is a node certificate.
     pub(crate) node: Option<NodeId>,
-    /// Whom it was let in as last.
+    /// The connection's auth cache.
     pub(crate) familiar: Familiar,
 }
 
-/// Accepts connections, and passes on those whose handshake is done. Ends with the stream.
+/// Accepts connections and yields those that complete a TLS handshake. Stops when the stream is dropped.
 pub(crate) fn accept(
     name: &'static str,
     listener: TcpListener,
@@ -89,7 +89,7 @@ pub(crate) fn accept(
             let (acceptor, accepted, told) = (acceptor.clone(), accepted.clone(), Arc::clone(&told));
             let handshake = tokio::spawn(async move {
                 match shake_hands(&acceptor, stream).await {
-                    // Nobody takes connections any more.
+                    // Sending fails only if the listener has stopped.
                     Ok(stream) => drop(accepted.send(Ok(Secured { stream })).await),
                     Err(error) => {
                         meter::handshake(name, "failed");
@@ -109,11 +109,11 @@ pub(crate) fn accept(
 async fn shake_hands(acceptor: &TlsAcceptor, stream: Counted) -> io::Result<TlsStream<Counted>> {
     match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
         Ok(done) => done,
-        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("it took longer than {HANDSHAKE_TIMEOUT:?}"))),
+        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("the handshake timed out after {HANDSHAKE_TIMEOUT:?}"))),
     }
 }
 
-/// What went wrong, in words.
+/// Returns a readable description of a TLS or I/O error.
 fn explained(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         Some(error) => tls::explain(error),
@@ -121,7 +121,7 @@ fn explained(error: &io::Error) -> String {
     }
 }
 
-/// Connects to a node, and makes sure that it is the one which answers.
+/// Returns a dialer that connects with TLS and verifies that the peer is `node`.
 pub(crate) fn dial(credentials: &Credentials, node: NodeId) -> Result<Dial, String> {
     let config = credentials.connect_peer(node).map_err(|error| error.to_string())?;
     let connector = TlsConnector::from(config);
@@ -148,7 +148,7 @@ impl Connected for Secured {
         let stream = connection.socket();
         let certificate = session.peer_certificates().and_then(|chain| chain.first()).cloned();
         let node = certificate.as_ref().and_then(|shown| NodeName::of_certificate(shown).ok()).map(|name| name.node);
-        // Who comes from the address that it comes to is on the same machine.
+        // A connection whose source and destination addresses are equal is local.
         let from = stream.peer_addr().map(|from| from.ip()).ok();
         let to = stream.local_addr().map(|to| to.ip()).ok();
         let is_local = from.is_some_and(|from| from.is_loopback() || to == Some(from));

@@ -1,21 +1,22 @@
-//! What strangers cause is told of in the log so many times a second, lest somebody fill the disk by it. All of it is counted.
+//! Rate-limits log messages caused by unauthenticated clients so that they cannot fill the disk. Metrics still count
+//! every event.
 
 use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How much of one kind a listener tells of in a second.
+/// Maximum number of messages of one kind per listener per second.
 const TOLD_MAX: u32 = 10;
 
-/// How much was told in the second that runs.
+/// A log rate limiter: the start of the current one-second window and its message count.
 #[derive(Default)]
 pub(crate) struct Told(Mutex<Option<(Instant, u32)>>);
 
 impl Told {
-    /// Whether one more may be told of.
+    /// Returns whether another message may be logged.
     pub(crate) fn may_tell(&self, now: Instant) -> bool {
-        let mut told = self.0.lock().expect("INVARIANT: nothing panics while holding what was told");
+        let mut told = self.0.lock().expect("INVARIANT: nothing panics while holding the rate limiter");
         let (since, count) = told.filter(|(since, _)| now < *since + Duration::from_secs(1)).unwrap_or((now, 0));
         *told = Some((since, count + 1));
         count < TOLD_MAX
@@ -27,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failures_are_told_of_so_many_times_a_second() {
+    fn log_messages_are_limited_per_second() {
         let (told, begun) = (Told::default(), Instant::now());
         let count = |at| (0..100).filter(|_| told.may_tell(at)).count();
         assert_eq!(count(begun), TOLD_MAX as usize);

@@ -30,33 +30,34 @@ use crate::connection::{Dial, Dialler};
 use crate::{meter, peer, tls};
 use queue::{Channels, Queue};
 
-/// How long a TCP connection may take to be made.
+/// Timeout for establishing a TCP connection.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often an idle connection is probed, so that one that died in a partition does not stay.
+/// Keepalive interval, which detects idle connections that died in a partition.
 const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(2);
-/// How long a probe may go unanswered.
+/// Timeout of a keepalive probe.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same for a connection whose probes wait behind unpaced data: 4 MiB, the window of older nodes, at 2 Mbit/s.
+/// Keepalive timeout for a connection whose probes queue behind unpaced data: enough for 4 MiB, the window of older
+/// nodes, at 2 Mbit/s.
 const PATIENT_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a connection that is made by a [`Dial`] remembers calls that were given up.
+/// How long a connection made by a [`Dial`] keeps the state of reset streams.
 const REMEMBERED_FOR: Duration = Duration::from_hours(1);
-/// Notes to one node that may wait to be sent.
+/// Maximum number of one-way messages queued per peer.
 const NOTES_MAX: usize = 1_024;
-/// How soon after a stream of notes was begun another may be.
+/// Minimum interval between attempts to open a one-way stream.
 const POST_AGAIN_AFTER: Duration = Duration::from_millis(50);
 /// Messages between nodes may be larger than those of clients: a batch of entries is one message.
 pub(crate) const PEER_MESSAGE_BYTES_MAX: usize = 64 * limit::MESSAGE_BYTES_MAX;
 
-/// The connections of a node to its peers, made when first needed.
+/// A node's connections to its peers, opened on first use.
 pub struct GrpcTransport {
     me: NodeId,
-    /// The runtime that connections belong to, whoever calls: the one that the transport was made in.
+    /// The runtime that the transport was created in. It owns all connections, whichever runtime makes a call.
     runtime: Handle,
     /// How to connect.
     way: Way,
     node: OnceLock<Weak<Node>>,
     is_muted: AtomicBool,
-    /// By node and address: who answers may have to prove to be that node.
+    /// Keyed by node as well as address, because TLS verifies the peer's node id.
     channels: Mutex<HashMap<(NodeId, String), Channel>>,
     posts: Mutex<HashMap<(NodeId, String), Post>>,
     queues: Mutex<HashMap<(NodeId, String, Traffic), Arc<Queue>>>,
@@ -64,40 +65,40 @@ pub struct GrpcTransport {
 
 /// How nodes connect to each other.
 enum Way {
-    /// By the network of the system, and nobody proves anything.
+    /// TCP without authentication.
     Plain,
-    /// By the network of the system, and both ends prove who they are.
+    /// TCP with mutual TLS.
     Proven(Credentials),
-    /// In some other way.
+    /// A custom dialer.
     Dialled(Dial),
 }
 
-/// A stream of notes to a node.
+/// A stream of one-way messages to a peer.
 struct Post {
     notes: mpsc::Sender<CallRequest>,
     begun: Instant,
 }
 
 impl GrpcTransport {
-    /// A transport without connections. They will belong to the runtime that this is called in.
+    /// Creates a transport without TLS. Its connections will belong to the current runtime.
     ///
     /// # Panics
     ///
-    /// When it is called outside of a runtime.
+    /// If called outside a Tokio runtime.
     pub fn new(me: NodeId) -> Arc<Self> {
         Self::make(me, Way::Plain)
     }
 
-    /// The same, whose connections prove who is at their ends.
+    /// Like `new`, with mutual TLS.
     ///
     /// # Panics
     ///
-    /// When it is called outside of a runtime.
+    /// If called outside a Tokio runtime.
     pub fn proving(me: NodeId, credentials: Credentials) -> Arc<Self> {
         Self::make(me, Way::Proven(credentials))
     }
 
-    /// A transport that connects by `dial`, without connections.
+    /// Creates a transport that connects through `dial`.
     pub fn dialling(me: NodeId, dial: Dial) -> Arc<Self> {
         Self::make(me, Way::Dialled(dial))
     }
@@ -115,13 +116,13 @@ impl GrpcTransport {
         })
     }
 
-    /// Lets calls carry the cluster that the node belongs to. Before this they carry none.
+    /// Attaches the node, so that calls carry its cluster id. Until then they carry none.
     pub fn identify(&self, node: &Arc<Node>) {
-        // A second node behind one transport would be a mistake of the caller; the first stays.
+        // Attaching a second node is a caller error; the first is kept.
         let _ = self.node.set(Arc::downgrade(node));
     }
 
-    /// While muted, nothing is sent to other nodes: calls fail, and notes are dropped.
+    /// While muted, nothing is sent to other nodes: calls fail, and one-way messages are dropped.
     pub fn set_muted(&self, is_muted: bool) {
         self.is_muted.store(is_muted, Ordering::Release);
     }
@@ -129,7 +130,7 @@ impl GrpcTransport {
     fn check_unmuted(&self, to: NodeId) -> Result<(), String> {
         if to != self.me && self.is_muted.load(Ordering::Acquire) {
             return Err(format!(
-                "node {} makes no calls until it runs at its registered address: see its log",
+                "node {} does not contact its peers until it runs at its registered address: see its log",
                 self.me
             ));
         }
@@ -141,7 +142,7 @@ impl GrpcTransport {
         node.and_then(|node| node.cluster()).map(|cluster| cluster.0.to_vec()).unwrap_or_default()
     }
 
-    /// The control connection to a node.
+    /// Returns the control connection to a node.
     fn channel(&self, node: NodeId, address: &str) -> Result<Channel, String> {
         self.check_unmuted(node)?;
         let key = (node, address.to_owned());
@@ -181,10 +182,10 @@ impl GrpcTransport {
         let _within = self.runtime.enter();
         Ok(match &self.way {
             Way::Plain => endpoint.connect_timeout(CONNECT_TIMEOUT).connect_lazy(),
-            // It times the TCP connection and the handshake separately.
+            // The dialer times the TCP connection and the handshake separately.
             Way::Proven(credentials) => endpoint.connect_with_connector_lazy(Dialler(tls::dial(credentials, node)?)),
             Way::Dialled(dial) => {
-                // A call that was given up is forgotten by the clock of the system, which a simulation does not have.
+                // Reset streams expire by the system clock, which the simulation does not control.
                 let endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT).http2_reset_stream_duration(REMEMBERED_FOR);
                 endpoint.connect_with_connector_lazy(Dialler(Arc::clone(dial)))
             }
@@ -197,7 +198,7 @@ impl GrpcTransport {
         CallRequest { cluster: self.cluster(), group: GroupId::FIRST.0, from: self.me.0, to: to.0, body }
     }
 
-    /// Where notes to an address wait to be sent.
+    /// Returns the queue of one-way messages to a peer, opening the stream if necessary.
     fn post(&self, node: NodeId, address: &str) -> Option<mpsc::Sender<CallRequest>> {
         self.check_unmuted(node).ok()?;
         let mut posts = self.posts.lock().expect("INVARIANT: nothing panics while holding the posts");
@@ -205,7 +206,7 @@ impl GrpcTransport {
             if !post.notes.is_closed() {
                 return Some(post.notes.clone());
             }
-            // One that broke off at once would again.
+            // A stream that failed immediately is likely to fail again, so back off.
             if post.begun.elapsed() < POST_AGAIN_AFTER {
                 return None;
             }
@@ -218,11 +219,11 @@ impl GrpcTransport {
     }
 }
 
-/// Sends notes in one stream until it breaks. Those that wait then are lost: newer ones say what still matters.
+/// Sends one-way messages on one stream until it fails. Messages still queued are lost; newer ones supersede them.
 async fn carry(channel: Channel, notes: mpsc::Receiver<CallRequest>) {
     let mut client = PeerClient::new(channel);
     if let Err(status) = client.post(ReceiverStream::new(notes)).await {
-        tracing::debug!(%status, "a stream of notes broke off");
+        tracing::debug!(%status, "a stream of one-way messages failed");
     }
 }
 
@@ -272,7 +273,7 @@ impl Transport for GrpcTransport {
     }
 
     fn connect(&self, to: NodeId, address: &str) {
-        // The stream of notes keeps the control connection open. An address that is unusable fails the calls to it.
+        // The one-way stream keeps the control connection open. An unusable address is reported by later calls to it.
         self.post(to, address);
         if let Ok(queue) = self.queue(to, address, Traffic::Log) {
             queue.connect();
@@ -282,7 +283,7 @@ impl Transport for GrpcTransport {
     fn send(&self, to: NodeId, address: &str, note: Vec<u8>) {
         meter::noted();
         let Some(post) = self.post(to, address) else { return };
-        // One that finds no room is lost, as it may be.
+        // One-way messages are best effort, so drop this one if the queue is full.
         let _ = post.try_send(self.request(to, note));
     }
 }

@@ -1,7 +1,8 @@
-//! Calls that anybody may make about what is its own, and what those who may not read the tenant are told there.
+//! Hides the existence of a tenant's data from callers without `read`, in the self-service calls that any caller may
+//! make.
 //!
-//! INVARIANT: a stranger is turned away before anything is proposed. What the machine refuses tells of the tenant, and even a refused
-//! write takes of the tenant's quota, and of the outcomes that it remembers for retries.
+//! INVARIANT: an unauthorized caller is rejected before anything is proposed. A refusal by the state machine reveals
+//! information about the tenant, and even a refused write uses the tenant's quota and idempotency records.
 
 use portcullis_model::{Right, TenantId};
 use portcullis_node::Concern;
@@ -11,7 +12,7 @@ use tonic_types::StatusExt;
 use crate::call::Call;
 use crate::{entitlements, error};
 
-/// Reasons from which one could tell what exists.
+/// Error reasons that reveal whether something exists.
 const TELLING: [&str; 9] = [
     "TENANT_NOT_FOUND",
     "ENTITLEMENT_NOT_FOUND",
@@ -24,11 +25,11 @@ const TELLING: [&str; 9] = [
     "NOT_HOLDER",
 ];
 
-/// What those who may not read a tenant are told of a lock there, in place of which it is.
-pub(crate) const LOCKED: (&str, &str) = ("LOCKED", "a lock denies it: this is possible again once the lock is gone");
+/// The reason and message that callers without `read` get instead of the details of a lock.
+pub(crate) const LOCKED: (&str, &str) = ("LOCKED", "a lock denies this operation: retry once the lock is lifted");
 
 impl<T> Call<T> {
-    /// Turns away a caller that may not read the tenant, and has no part in what the call is about.
+    /// Rejects a caller that cannot read the tenant and is not a party to the resource in question.
     pub(crate) async fn check_concerned(&self, tenant: &TenantId, concern: Concern<'_>) -> Result<(), Status> {
         if self.has(&[Right::Read], tenant).await? {
             return Ok(());
@@ -41,7 +42,7 @@ impl<T> Call<T> {
         }
     }
 
-    /// The same error, or one that does not tell whether something exists, if its caller may not read the tenant.
+    /// Returns `status`, or, if the caller cannot read the tenant, an error that does not reveal what exists.
     pub(crate) async fn veiled(&self, tenant: &TenantId, status: Status) -> Status {
         let reason = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
         let (locked, unnamed) = LOCKED;
@@ -59,6 +60,6 @@ impl<T> Call<T> {
 
     fn nothing_there(&self, tenant: &TenantId) -> Status {
         let who = self.admission.actor.person();
-        error::denied(format!("there is nothing of the kind in tenant `{tenant}` that is for `{who}`"))
+        error::denied(format!("the resource does not exist in tenant `{tenant}`, or `{who}` has no access to it"))
     }
 }

@@ -1,7 +1,7 @@
 //! `portcullis.v1.Watch`.
 //!
-//! A watcher is asked for its next event when there is room for one: a caller that reads slowly makes its own watch slow and
-//! nothing else. One that leaves an event for longer than the node's patience is disconnected.
+//! A watcher is polled only when there is room for its next event, so a slow reader delays only its own watch. A client
+//! that leaves an event unread for longer than the watcher timeout is disconnected.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -24,12 +24,12 @@ use crate::call::Call;
 use crate::callers::Gate;
 use crate::{error, meter};
 
-/// How many events wait for a caller to take them.
+/// Maximum number of events buffered per watch.
 const WAITING_EVENTS_MAX: usize = 1;
 
 pub(crate) struct Service {
     pub(crate) gate: Gate,
-    /// Whether the listener takes no more calls. A watch would keep it open.
+    /// Whether the listener has stopped. A watch would otherwise keep it open.
     pub(crate) stopped: watch::Receiver<bool>,
 }
 
@@ -53,10 +53,10 @@ impl Watch for Service {
     }
 }
 
-/// What a watcher is told, as a caller takes it.
+/// The response stream of a watch.
 pub(crate) type Events<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// Has a caller told what a watcher is told, in the words of `say`, until one of them ends or the node stops.
+/// Streams a watcher's events, converted by `say`, until the watch ends, the client disconnects or the node stops.
 pub(crate) fn events<T: Send + 'static>(
     node: &Arc<Node>,
     watcher: Watcher,
@@ -68,16 +68,16 @@ pub(crate) fn events<T: Send + 'static>(
     let (group, patience) = (node.group_id(), node.watcher_patience());
     tokio::spawn(async move {
         if let Some(status) = tell(group, watcher, patience, stopped, &events, say).await {
-            // An error means that the caller is gone.
+            // Sending fails only if the client has disconnected.
             let _ = end.send(status);
         }
     });
-    // What waits is taken before the end is said.
+    // Buffered events are delivered before the final status.
     let end = stream::once(ended).filter_map(async |status| status.ok().map(Err));
     Box::pin(ReceiverStream::new(waiting).map(Ok).chain(end))
 }
 
-/// Tells until there is an end to say; `None` when the caller is gone.
+/// Forwards events until the watch ends. Returns the final status, or `None` if the client has disconnected.
 async fn tell<T>(
     group: GroupId,
     mut watcher: Watcher,
@@ -149,14 +149,14 @@ fn kind(nth: usize, given: i32) -> Result<ChangeKind, FieldError> {
         Ok(v1::ChangeKind::Lock) => Ok(ChangeKind::Lock),
         Ok(v1::ChangeKind::RiskScore) => Ok(ChangeKind::RiskScore),
         Ok(v1::ChangeKind::Unspecified) | Err(_) => {
-            Err(FieldError::new(format!("kinds[{nth}]"), format!("`{given}` is not a kind: see `ChangeKind`")))
+            Err(FieldError::new(format!("kinds[{nth}]"), format!("`{given}` is not a valid change kind: see `ChangeKind`")))
         }
     }
 }
 
 fn check_count(field: &str, given: usize) -> Result<(), FieldError> {
     let most = limit::WATCH_FILTERS_MAX;
-    if given <= most { Ok(()) } else { Err(FieldError::new(field, format!("{given} given, the most is {most}"))) }
+    if given <= most { Ok(()) } else { Err(FieldError::new(field, format!("{given} values exceed the limit of {most}"))) }
 }
 
 fn checkpoint_every(given: Option<&wire::Duration>) -> Result<Duration, FieldError> {
@@ -165,7 +165,7 @@ fn checkpoint_every(given: Option<&wire::Duration>) -> Result<Duration, FieldErr
     match wire::duration_ms("checkpoint_every", given)?.get() {
         ms if (least..=most).contains(&ms) => Ok(Duration::from_millis(ms)),
         ms => {
-            let problem = format!("{ms} ms is out of range: give {least} ms to {most} ms");
+            let problem = format!("{ms} ms is out of range: use a value from {least} ms to {most} ms");
             Err(FieldError::new("checkpoint_every", problem))
         }
     }
@@ -194,7 +194,7 @@ fn response(node: &Weak<Node>, group: GroupId, told: Told) -> Result<v1::WatchRe
     })
 }
 
-/// An effect as a caller takes it, which is one of `all`.
+/// Converts an effect to a watch change. `all` holds every effect of the same commit.
 fn change(node: &Node, effect: &Effect, all: &[Effect]) -> Result<Option<Change>, ViewError> {
     Ok(Some(match effect {
         Effect::PutRelationship { relationship, .. } => Change::RelationshipTouched(relationship.to_string()),

@@ -1,8 +1,8 @@
-//! Webhooks: endpoints that are told over HTTP what changes, by whichever node leads.
+//! Webhooks: the leader delivers change events to HTTP endpoints.
 //!
-//! The log is the outbox. Each webhook has a position in it, which is part of the state; the leader reads what is visible behind
-//! that, tells it, and has the position noted at most once a second. A new leader goes on from there, so every event is told at
-//! least once, and under the same id each time.
+//! The log serves as the outbox. Each webhook's position in it is part of the replicated state. The leader reads the
+//! visible changes after that position, delivers them, and stores the new position at most once a second. A new leader
+//! resumes from there, so every event is delivered at least once, always with the same id.
 
 mod event;
 mod post;
@@ -17,7 +17,7 @@ pub(crate) use post::Post;
 pub(crate) use service::Service;
 pub(crate) use tell::keep_telling;
 
-/// How webhooks are told what changes.
+/// Webhook delivery settings.
 #[derive(Clone)]
 pub struct Webhooks {
     sender: Sender,
@@ -25,7 +25,8 @@ pub struct Webhooks {
 }
 
 impl Webhooks {
-    /// Tells endpoints at these addresses, too, and gives an event up after so many attempts, at least one.
+    /// Additionally permits the `allowed` destinations, and gives up on an event after `attempts_max` attempts (at
+    /// least one).
     pub fn new(allowed: Allowed, attempts_max: u32) -> Self {
         Self { sender: Sender::new(allowed), attempts_max }
     }

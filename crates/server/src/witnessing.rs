@@ -1,4 +1,4 @@
-//! Heads of the change logs of other clusters: what is verified of one before it is proposed.
+//! Verifies the tree heads of other clusters' audit logs before they are proposed.
 
 use portcullis_audit::{Hash, Head, PublicKey, tree};
 use portcullis_machine::command::WitnessHead;
@@ -9,23 +9,24 @@ use tonic::Status;
 
 use crate::error;
 
-/// Reads a head, if one of its keys has signed it and the log has only grown from the head before.
+/// Parses a tree head, and verifies its signature and its consistency with the previous head.
 pub(crate) fn verified(request: &v1::WitnessHeadRequest) -> Result<WitnessHead, Status> {
     read(request).map_err(error::field)
 }
 
-/// Whether there is anything to write. What only needs another proof is refused here, and leaves no leaf.
+/// Returns whether the head must be proposed. A head that only needs a different consistency proof is rejected here,
+/// without an audit leaf.
 pub(crate) fn is_news(command: &WitnessHead, kept: &[WitnessedHead]) -> Result<bool, Status> {
     let Some(kept) = kept.iter().find(|kept| kept.log == command.log) else { return Ok(true) };
     match command.follows(kept) {
         Ok(is_news) => Ok(is_news),
         Err(refusal @ witnessed::Refusal::Moved { .. }) => Err(error::refused(&Refusal::Witnessed(refusal))),
-        // Somebody should be able to find out later that this was tried.
+        // Propose it anyway, so that the attempt is recorded in the audit log.
         Err(_) => Ok(true),
     }
 }
 
-/// A head that was witnessed, for callers.
+/// Converts a witnessed head to its wire form.
 pub(crate) fn wire_head(head: &WitnessedHead) -> v1::WitnessedHead {
     let WitnessedHead { log, key, size, root, seen } = head;
     v1::WitnessedHead {
@@ -51,7 +52,7 @@ fn read(request: &v1::WitnessHeadRequest) -> Result<WitnessHead, FieldError> {
     if let Some(Head { size, root }) = before {
         let path: Option<Vec<Hash>> = path.iter().map(|hash| hash.as_slice().try_into().ok()).collect();
         if !path.is_some_and(|path| tree::is_consistent(&path, (head.size, head.root), (size, root))) {
-            let problem = format!("it does not prove that the log has only grown from {size} leaves to {}", head.size);
+            let problem = format!("the path does not prove that the log was only appended to between sizes {size} and {}", head.size);
             return Err(FieldError::new("path", problem));
         }
     }
@@ -65,21 +66,21 @@ fn read(request: &v1::WitnessHeadRequest) -> Result<WitnessHead, FieldError> {
     })
 }
 
-/// The keys of one log.
+/// Parses public keys, which must all belong to one log.
 fn keys(given: &[String]) -> Result<Vec<PublicKey>, FieldError> {
     let refused = |problem: String| FieldError::new("public_keys", problem);
     if given.is_empty() || given.len() > limit::SIGNING_KEYS_MAX {
-        return Err(refused(format!("{} given: give one, and at most {}", given.len(), limit::SIGNING_KEYS_MAX)));
+        return Err(refused(format!("got {} keys: specify between 1 and {}", given.len(), limit::SIGNING_KEYS_MAX)));
     }
     let parse = |key: &String| key.parse::<PublicKey>().map_err(|problem| refused(problem.to_string()));
     let keys: Vec<PublicKey> = given.iter().map(parse).collect::<Result<_, _>>()?;
     let name = keys[0].name();
     if name.len() > limit::LOG_NAME_BYTES_MAX || name.chars().any(char::is_control) {
         let most = limit::LOG_NAME_BYTES_MAX;
-        return Err(refused(format!("`{}` is no name of a log: it has {most} bytes at most", name.escape_debug())));
+        return Err(refused(format!("`{}` is not a valid log name: use at most {most} bytes and no control characters", name.escape_debug())));
     }
     match keys.iter().find(|key| key.name() != name) {
-        Some(other) => Err(refused(format!("`{name}` and `{}` are different logs: give keys of one", other.name()))),
+        Some(other) => Err(refused(format!("`{name}` and `{}` are different logs: specify the keys of one log only", other.name()))),
         None => Ok(keys),
     }
 }
@@ -104,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_signed_and_proved_is_proposed() {
+    fn only_signed_and_consistent_heads_are_proposed() {
         let (signer, other) = (Signer::new("log", &[1; 32]), Signer::new("log", &[2; 32]));
         let first = read(&request(&signer, 5, None)).unwrap();
         assert_eq!((first.log.as_str(), first.size, first.before), ("log", 5, None));
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_needs_another_proof_leaves_no_leaf_and_a_fork_does() {
+    fn a_fork_is_proposed_but_a_head_that_needs_another_proof_is_not() {
         let signer = Signer::new("log", &[1; 32]);
         let first = read(&request(&signer, 5, None)).unwrap();
         assert!(is_news(&first, &[]).unwrap());

@@ -1,4 +1,4 @@
-//! Relationships in bulk.
+//! Bulk import and export of relationships.
 
 use futures::stream::{StreamExt, TryStreamExt};
 use portcullis_consensus::Ack;
@@ -14,16 +14,17 @@ use crate::call::Call;
 use crate::lookup::Stream;
 use crate::reading::{Reading, cursor_behind};
 
-/// How many relationships a message of an export holds unless its caller says otherwise.
+/// Default number of relationships per export message.
 const EXPORTED: usize = 1_000;
 
-/// Creates all relationships of a stream, so many at a time; each of these writes is carried out as a whole.
+/// Creates the relationships of a stream in batches. Each batch is written atomically.
 pub(super) async fn import(
     call: Call<Streaming<v1::ImportBulkRelationshipsRequest>>,
     tenant: TenantId,
     deadline: Option<tokio::time::Instant>,
 ) -> Result<Response<v1::ImportBulkRelationshipsResponse>, Status> {
-    // The listener ends a call whose response has not begun by then, without saying how much was written.
+    // After this deadline the listener aborts a call whose response has not started, without reporting how much was
+    // written.
     let latest = tokio::time::Instant::now() + crate::call::DEADLINE_MAX;
     let deadline = deadline.map_or(latest, |deadline| deadline.min(latest));
     let (call, messages) = call.split();
@@ -50,10 +51,10 @@ pub(super) async fn import(
     }
 }
 
-/// An error that says how much was done before it.
+/// Adds the number of relationships already written to an error.
 fn so_far(status: &Status, num_loaded: u64) -> Status {
     let message = format!(
-        "{}; at least {num_loaded} relationships are written, {} at a time",
+        "{}; at least {num_loaded} relationships were written, in batches of {}",
         status.message(),
         limit::UPDATES_MAX
     );
@@ -66,7 +67,7 @@ fn creations(given: &[v1::Relationship]) -> Result<Vec<Update>, FieldError> {
     given.iter().enumerate().map(create).collect()
 }
 
-/// Reads all relationships as they were at one revision.
+/// Streams all matching relationships at a single revision.
 pub(super) async fn export(
     call: Call<v1::ExportBulkRelationshipsRequest>,
     tenant: TenantId,
@@ -76,7 +77,7 @@ pub(super) async fn export(
     let filter = filter.map_err(crate::error::field)?;
     read::check_filter(&call, &tenant, &filter).await?;
     let from = read::from(message.consistency.as_ref(), message.optional_cursor.as_ref())?;
-    // Here it is the size of a message that is limited, and not of the whole.
+    // In this method the limit applies to each message, not to the whole export.
     let most = usize::try_from(message.optional_limit).unwrap_or(usize::MAX);
     let piece = if most == 0 { EXPORTED } else { most.min(limit::PAGE_MAX) };
     let reading = Reading::begin(call.with(()), tenant, filter, from, usize::MAX, piece).await?;

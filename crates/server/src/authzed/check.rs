@@ -51,7 +51,7 @@ pub(super) async fn one(
     Ok(response)
 }
 
-/// An answer, and what it was put together from where that is asked for or says when the answer ends.
+/// A decision, with its trace if one was requested or is needed to compute the expiry.
 struct Answered {
     answer: Answer,
     served: Served,
@@ -83,8 +83,8 @@ async fn decide<T>(
 }
 
 fn too_large() -> Status {
-    let message = "the trace has more than 1,000 steps, or more than 45 within each other: ask without `with_tracing`, or about a \
-                   part of the permission";
+    let message = "the trace has more than 1,000 steps or is more than 45 levels deep: omit `with_tracing`, or check a part \
+     of the permission";
     crate::error::status(Code::ResourceExhausted, "TRACE_TOO_LARGE", message.to_owned())
 }
 
@@ -97,7 +97,7 @@ pub(super) async fn many(
         return Err(crate::error::too_many("checks", items.len(), limit::BATCH_CHECKS_MAX));
     }
     if call.message.with_tracing {
-        return Err(crate::error::invalid("with_tracing", "checks are traced one at a time: call `CheckPermission`"));
+        return Err(crate::error::invalid("with_tracing", "bulk checks cannot be traced: call `CheckPermission`"));
     }
     let parse = |(nth, item)| self::item(item).map_err(|error| error.within(&format!("items[{nth}]")));
     let questions: Vec<Question> = field(items.iter().enumerate().map(parse).collect())?;
@@ -143,7 +143,8 @@ fn item(item: &v1::CheckBulkPermissionsRequestItem) -> Result<Question, FieldErr
     })
 }
 
-/// Refuses what the schema does not have. The permission is known to whoever had an answer, unless a role names it only.
+/// Rejects types and permissions that are not in the schema. A successful check implies that the permission is in the
+/// schema, unless only a role names it.
 fn check_known(schema: Option<&Schema>, question: &Question) -> Result<(), Status> {
     error::check_member(schema, &question.resource.object_type, question.permission.as_str())?;
     error::check_subject(schema, &question.subject)
@@ -168,8 +169,8 @@ fn missing(answer: &Answer) -> Option<v1::PartialCaveatInfo> {
     }
 }
 
-/// The error of one question of many.
-#[expect(clippy::default_trait_access, reason = "its type has no name outside the crate of the messages")]
+/// Converts the error of one item of a bulk check.
+#[expect(clippy::default_trait_access, reason = "the type cannot be named outside the crate that defines the messages")]
 fn failed(status: &Status) -> Pair {
     let mut answered = Pair::Error(Default::default());
     if let Pair::Error(error) = &mut answered {

@@ -1,5 +1,5 @@
-//! Errors as clients of SpiceDB know them: its codes, and its reasons where they say what was wrong with a request. Whatever
-//! has no counterpart there, such as a node that cannot prove that it is fresh, is told as `portcullis.v1` tells it.
+//! Maps errors to SpiceDB's status codes and, for invalid requests, its reasons. Errors with no SpiceDB equivalent,
+//! such as a node that cannot prove freshness, are reported as in `portcullis.v1`.
 
 use std::collections::HashMap;
 
@@ -10,7 +10,7 @@ use portcullis_schema::Schema;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
-/// The domain of the reasons.
+/// The `ErrorInfo` domain.
 const DOMAIN: &str = "authzed.com";
 
 pub(super) fn status(code: Code, reason: &str, message: String) -> Status {
@@ -19,7 +19,7 @@ pub(super) fn status(code: Code, reason: &str, message: String) -> Status {
     Status::with_error_details(code, message, details)
 }
 
-/// A question has no answer.
+/// Converts the error of a failed check request.
 pub(super) fn decide(node: &Node, tenant: &TenantId, error: &DecideError) -> Status {
     match error {
         DecideError::View(error) => crate::error::view(error),
@@ -28,7 +28,7 @@ pub(super) fn decide(node: &Node, tenant: &TenantId, error: &DecideError) -> Sta
     }
 }
 
-/// The same for one question of many.
+/// Converts an evaluation error, such as that of one item of a bulk check.
 pub(super) fn check(node: &Node, tenant: &TenantId, error: &CheckError) -> Status {
     match error {
         CheckError::PermissionUnknown { object_type, permission } => {
@@ -52,7 +52,7 @@ pub(super) fn check(node: &Node, tenant: &TenantId, error: &CheckError) -> Statu
     }
 }
 
-/// A write was not carried out, or may not have been.
+/// Converts the error of a write that failed or has an unknown outcome.
 pub(super) fn write(error: &WriteError) -> Status {
     let WriteError::Refused { refusal, .. } = error else { return crate::error::write(error) };
     let (code, reason) = match refusal {
@@ -67,7 +67,7 @@ pub(super) fn write(error: &WriteError) -> Status {
         Refusal::TooMany { .. } => (Code::InvalidArgument, "TOO_MANY_UPDATES_IN_REQUEST"),
         Refusal::SchemaInvalid(_) => (Code::InvalidArgument, "SCHEMA_PARSE_ERROR"),
         Refusal::SchemaInUse { .. } => (Code::InvalidArgument, "SCHEMA_TYPE_ERROR"),
-        // Without a schema SpiceDB knows no type at all.
+        // Without a schema, SpiceDB treats every type as unknown.
         Refusal::RelationNeedsSchema(_)
         | Refusal::UsersetNeedsSchema(_)
         | Refusal::QualifierNeedsSchema(_)
@@ -77,12 +77,12 @@ pub(super) fn write(error: &WriteError) -> Status {
     status(code, reason, refusal.to_string())
 }
 
-/// A cursor is none, or that of another question.
+/// Converts the error of a cursor that is malformed or belongs to another query.
 pub(super) fn cursor(error: &CursorError) -> Status {
     status(Code::InvalidArgument, "INVALID_CURSOR", error.to_string())
 }
 
-/// Refuses a type that the schema does not have, as they do: a question about it has no answer, not even no.
+/// Rejects a type that is not in the schema. As in SpiceDB, this is an error rather than a denial.
 pub(super) fn check_type(schema: Option<&Schema>, object_type: &TypeName) -> Result<(), Status> {
     match schema.and_then(|schema| schema.definition(object_type)) {
         Some(_) => Ok(()),
@@ -90,7 +90,7 @@ pub(super) fn check_type(schema: Option<&Schema>, object_type: &TypeName) -> Res
     }
 }
 
-/// Refuses a relation or permission that the schema does not have.
+/// Rejects a relation or permission that is not in the schema.
 pub(super) fn check_member(schema: Option<&Schema>, object_type: &TypeName, name: &str) -> Result<(), Status> {
     check_type(schema, object_type)?;
     let definition = schema.and_then(|schema| schema.definition(object_type));
@@ -100,7 +100,7 @@ pub(super) fn check_member(schema: Option<&Schema>, object_type: &TypeName, name
     }
 }
 
-/// Refuses a kind of subjects that the schema does not have.
+/// Rejects a subject type or subject relation that is not in the schema.
 pub(super) fn check_kind(
     schema: Option<&Schema>,
     subject_type: &TypeName,
@@ -112,13 +112,13 @@ pub(super) fn check_kind(
     }
 }
 
-/// Refuses a subject that the schema does not have.
+/// Rejects a wildcard subject, or one whose type or relation is not in the schema.
 pub(super) fn check_subject(schema: Option<&Schema>, subject: &Subject) -> Result<(), Status> {
     match subject {
         Subject::Object(Object { object_type, .. }) => check_type(schema, object_type),
         Subject::Userset { object, relation } => check_member(schema, &object.object_type, relation.as_str()),
         Subject::Wildcard(_) => {
-            let message = "a wildcard is no subject that can be asked about: name one".to_owned();
+            let message = "the subject cannot be a wildcard: specify a concrete subject".to_owned();
             Err(Status::new(Code::InvalidArgument, message))
         }
     }

@@ -1,4 +1,4 @@
-//! What permissions are made of.
+//! `ExpandPermissionTree`.
 
 use portcullis_eval::{Expanded, Parts};
 use portcullis_model::{Object, PermissionName, Subject, TenantId};
@@ -40,7 +40,7 @@ fn node(expanded: &Expanded) -> v1::PermissionRelationshipTree {
     let parts = match &expanded.parts {
         Parts::Subjects(subjects) => {
             let subject = |name: &std::sync::Arc<str>| {
-                let subject: Subject = name.parse().expect("INVARIANT: a subject that is stored has the name of one");
+                let subject: Subject = name.parse().expect("INVARIANT: stored subjects have valid names");
                 wire::subject_reference(&subject)
             };
             TreeType::Leaf(v1::DirectSubjectSet { subjects: subjects.iter().map(subject).collect() })
@@ -49,7 +49,7 @@ fn node(expanded: &Expanded) -> v1::PermissionRelationshipTree {
         Parts::Intersection(children) => among(Operation::Intersection, children),
         Parts::Exclusion(children) => among(Operation::Exclusion, &**children),
     };
-    let object: Object = expanded.object.parse().expect("INVARIANT: an object that is stored has the name of one");
+    let object: Object = expanded.object.parse().expect("INVARIANT: stored objects have valid names");
     v1::PermissionRelationshipTree {
         expanded_object: Some(wire::object_reference(&object)),
         expanded_relation: expanded.relation.to_string(),

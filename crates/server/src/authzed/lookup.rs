@@ -69,7 +69,7 @@ pub(super) async fn subjects(
     }))
 }
 
-/// A subject in the form of today and in that of before, which older clients read.
+/// Builds a response with both the current fields and the deprecated ones that older clients read.
 #[expect(deprecated, reason = "older clients read them")]
 fn subject(
     under: &Under,
@@ -137,8 +137,7 @@ fn check_known(schema: Option<&Schema>, sought: &Sought) -> Result<(), Status> {
     }
 }
 
-/// The answers, one a message. They may have to wait until a slow caller takes them, so each is looked at again when it is
-/// asked for (R7).
+/// Streams the results, one per message. A slow reader may delay them, so each is revalidated when it is polled (R7).
 fn answers<T, F>(under: Under, answer: F) -> Response<Stream<T>>
 where
     T: Send + 'static,

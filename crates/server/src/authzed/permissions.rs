@@ -1,4 +1,4 @@
-//! The services that read and write relationships, and decide. Each call is in a file of its own.
+//! `PermissionsService` and `ExperimentalService`. The methods dispatch to sibling modules.
 
 use std::sync::Arc;
 
@@ -104,7 +104,7 @@ impl PermissionsService for Front {
     }
 }
 
-/// What older clients call by other names.
+/// Aliases that older clients call.
 #[tonic::async_trait]
 impl ExperimentalService for Front {
     type BulkExportRelationshipsStream = Stream<v1::ExportBulkRelationshipsResponse>;

@@ -22,7 +22,7 @@ pub(super) async fn relationships(
     if filter == TupleFilter::default() {
         return Err(crate::error::invalid(
             "relationship_filter",
-            "it selects every relationship: give at least one part",
+            "the filter matches every relationship: set at least one field",
         ));
     }
     check_filter(&call, &tenant, &filter).await?;
@@ -46,16 +46,16 @@ pub(super) async fn relationships(
     Ok(Response::new(pages.try_flatten().boxed()))
 }
 
-/// Where a reading begins.
+/// Returns the position at which a read starts.
 pub(super) fn from(consistency: Option<&v1::Consistency>, cursor: Option<&v1::Cursor>) -> Result<Place, Status> {
     let Some(cursor) = cursor else { return Ok(Place::First(freshness(consistency)?)) };
     Place::parse(&cursor.token).map_err(|problem| error::status(Code::InvalidArgument, "INVALID_CURSOR", problem))
 }
 
-/// Refuses a filter that names what the schema does not have.
+/// Rejects a filter that names a type or relation that is not in the schema.
 ///
-/// The schema that this node shows may be older than one that was acknowledged elsewhere, so nothing is refused before it was
-/// proved fresh.
+/// This node's schema may be older than one acknowledged elsewhere, so a filter is only rejected after a linearizable
+/// read.
 pub(super) async fn check_filter<T>(call: &Call<T>, tenant: &TenantId, filter: &TupleFilter) -> Result<(), Status> {
     if is_known(call.node.schema_shown(tenant).as_ref(), filter).is_ok() {
         return Ok(());

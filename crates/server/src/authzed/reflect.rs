@@ -1,4 +1,4 @@
-//! Schemas as messages: what they define, and what changes between two.
+//! Converts schemas and schema diffs to reflection messages.
 
 use portcullis_model::{CaveatName, RelationName, TypeName};
 use portcullis_schema::{
@@ -8,12 +8,12 @@ use portcullis_wire::authzed::v1;
 use v1::reflection_schema_diff::Diff;
 use v1::reflection_type_reference::Typeref;
 
-/// The definitions that one of the filters selects; all if there is none.
+/// Returns the definitions that match any filter, or all of them if there are no filters.
 pub(super) fn definitions(schema: &Schema, filters: &[v1::ReflectionSchemaFilter]) -> Vec<v1::ReflectionDefinition> {
     schema.definitions().filter_map(|one| selected(one, filters)).collect()
 }
 
-/// The caveats that one of the filters selects; all if there is none.
+/// Returns the caveats that match any filter, or all of them if there are no filters.
 pub(super) fn caveats(schema: &Schema, filters: &[v1::ReflectionSchemaFilter]) -> Vec<v1::ReflectionCaveat> {
     let is_wanted = |one: &&Caveat| {
         filters.is_empty()
@@ -22,7 +22,7 @@ pub(super) fn caveats(schema: &Schema, filters: &[v1::ReflectionSchemaFilter]) -
     schema.caveats().filter(is_wanted).map(caveat).collect()
 }
 
-/// Whether a filter is given and a name begins with it.
+/// Returns whether `filter` is a non-empty prefix of `name`.
 fn is_begun(name: &str, filter: &str) -> bool {
     !filter.is_empty() && name.starts_with(filter)
 }
@@ -103,7 +103,7 @@ fn parameter(parent: &CaveatName, one: &Parameter) -> v1::ReflectionCaveatParame
     }
 }
 
-/// A relation or permission that depends on another, or on which another depends.
+/// Converts a reference to a relation or permission in a list of dependencies or dependents.
 pub(super) fn reference(one: &Reference) -> v1::ReflectionRelationReference {
     v1::ReflectionRelationReference {
         definition_name: one.object_type.to_string(),
@@ -112,7 +112,7 @@ pub(super) fn reference(one: &Reference) -> v1::ReflectionRelationReference {
     }
 }
 
-/// A change, where their interface has a kind for it.
+/// Converts a schema change, or returns `None` if SpiceDB's API has no equivalent.
 pub(super) fn change(old: &Schema, new: &Schema, kind: &ChangeKind) -> Option<v1::ReflectionSchemaDiff> {
     let one = |schema: &Schema, name: &TypeName| schema.definition(name).map(definition);
     let of_relation = |schema: &Schema, name: &TypeName, relation: &RelationName| {

@@ -1,4 +1,4 @@
-//! The service of schemas.
+//! `SchemaService`.
 
 use portcullis_model::TenantId;
 use portcullis_node::Action;
@@ -74,7 +74,7 @@ impl SchemaService for Front {
         {
             return Err(crate::error::invalid(
                 "permission_name",
-                "it is a relation, which depends on nothing: name a permission",
+                "a relation has no dependencies: specify a permission",
             ));
         }
         let dependencies = schema.dependencies(&object_type, &message.permission_name).unwrap_or_default();
@@ -93,7 +93,7 @@ impl SchemaService for Front {
     }
 }
 
-/// The text of the schema, and the token at which it was read.
+/// Returns the schema text and the consistency token of the read.
 async fn read<T>(
     call: &Call<T>,
     consistency: Option<&v1::Consistency>,
@@ -111,7 +111,7 @@ async fn compiled<T>(
     tenant: &TenantId,
 ) -> Result<(Schema, Option<v1::ZedToken>), Status> {
     let (text, read_at) = read(call, consistency, tenant).await?;
-    let schema = compile(&text.ok_or_else(none)?).expect("INVARIANT: a schema is stored only if it is sound");
+    let schema = compile(&text.ok_or_else(none)?).expect("INVARIANT: only valid schemas are stored");
     Ok((schema, read_at))
 }
 

@@ -1,7 +1,7 @@
-//! What the answer of a check was put together from, as clients of SpiceDB know it.
+//! Converts check traces to SpiceDB's debug format.
 //!
-//! A step is a check of its own there, and so it is here. What they have no word for is said so: a grant is a step on its scope,
-//! whose permission is the role and whose source names the grant, and a step that was told before is one from a cache.
+//! As in SpiceDB, each step is a check of its own. A grant, which has no equivalent there, becomes a step on its scope
+//! with the role as the permission and the grant id in `source`. A repeated step is reported as a cached result.
 
 use portcullis_eval::{CaveatStep, Step, StepAnswer, StepKind};
 use portcullis_model::Object;
@@ -11,7 +11,7 @@ use portcullis_wire::wire_timestamp;
 use v1::caveat_eval_info::Result as Evaluated;
 use v1::check_debug_trace::{PermissionType, Permissionship, Resolution, SubProblems};
 
-/// What an answer was put together from, and the schema by which it was.
+/// Builds the debug information of a check: its trace and the schema used.
 pub(super) fn debug(
     schema: Option<&Schema>,
     subject: Option<&v1::SubjectReference>,
@@ -24,7 +24,7 @@ pub(super) fn debug(
 }
 
 fn trace(subject: Option<&v1::SubjectReference>, step: &Step) -> v1::CheckDebugTrace {
-    let object: Object = step.object.parse().expect("INVARIANT: an object that is asked about has the name of one");
+    let object: Object = step.object.parse().expect("INVARIANT: checked objects have valid names");
     let (permission_type, source) = match &step.kind {
         StepKind::Relation => (PermissionType::Relation, String::new()),
         StepKind::Permission => (PermissionType::Permission, String::new()),
@@ -60,8 +60,8 @@ fn trace(subject: Option<&v1::SubjectReference>, step: &Step) -> v1::CheckDebugT
     }
 }
 
-/// What the caveat of a step says. Clients take it for granted where the answer depends on parameters, and print what it says
-/// in place of the answer; so there it says what the answer lacks, also where that comes from below.
+/// Returns the caveat information of a step. For a conditional result, clients assume that it is present and print it
+/// instead of the result, so it lists all missing parameters, including those of child steps.
 fn caveat(step: &Step) -> Option<v1::CaveatEvalInfo> {
     let one = match step.caveats.as_slice() {
         [one] => Some(one),

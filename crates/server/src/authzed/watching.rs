@@ -1,4 +1,4 @@
-//! The service that tells what changes.
+//! `WatchService`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -43,7 +43,7 @@ impl WatchService for Front {
 
 fn wanted(message: &v1::WatchRequest, kinds: &BTreeSet<WatchKind>) -> Result<Wanted, FieldError> {
     let mut changes = BTreeSet::new();
-    // Whoever names no kind is told of relationships.
+    // A request without update kinds receives relationship updates.
     if kinds.is_empty() || kinds.contains(&WatchKind::IncludeRelationshipUpdates) {
         changes.insert(ChangeKind::Relationship);
     }
@@ -78,7 +78,7 @@ fn response(group: GroupId, told: Told) -> v1::WatchResponse {
     }
 }
 
-/// A relationship that was made is told as one that was touched, as there.
+/// Converts an effect to an update. As in SpiceDB, a creation is reported as a touch.
 fn update(effect: &Effect) -> Option<v1::RelationshipUpdate> {
     let (operation, relationship) = match effect {
         Effect::PutRelationship { relationship, .. } => {

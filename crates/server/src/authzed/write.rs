@@ -26,7 +26,7 @@ pub(super) async fn relationships(
     let message = &call.message;
     if message.updates.len() > limit::UPDATES_MAX {
         let message =
-            format!("{} updates given, the most is {}: split the call", message.updates.len(), limit::UPDATES_MAX);
+            format!("{} updates exceed the limit of {}: split the request", message.updates.len(), limit::UPDATES_MAX);
         return Err(error::status(Code::InvalidArgument, "TOO_MANY_UPDATES_IN_REQUEST", message));
     }
     let parse = |(nth, given)| update(given).map_err(|error| error.within(&format!("updates[{nth}]")));
@@ -34,7 +34,7 @@ pub(super) async fn relationships(
     let updates = updates.map_err(crate::error::field)?;
     let mut named = BTreeSet::new();
     if let Some(twice) = updates.iter().map(Update::relationship).find(|relationship| !named.insert(*relationship)) {
-        let message = format!("`{twice}` is updated more than once: give one update of each relationship");
+        let message = format!("`{twice}` is updated more than once: send one update per relationship");
         return Err(error::status(Code::InvalidArgument, "UPDATES_ON_SAME_RELATIONSHIP", message));
     }
     call.check_deletions(&tenant, &updates, error::write).await?;
@@ -55,7 +55,7 @@ pub(super) async fn delete(
     if filter == TupleFilter::default() {
         return Err(crate::error::invalid(
             "relationship_filter",
-            "it selects every relationship: give at least one part",
+            "the filter matches every relationship: set at least one field",
         ));
     }
     check_filter(&call, &tenant, &filter).await?;
@@ -75,7 +75,7 @@ pub(super) async fn delete(
     }))
 }
 
-/// Carries out a write, under a name of its own, so that it may be tried again while a leader is elected.
+/// Executes a write with a generated idempotency key, so that it can be retried during a leader election.
 pub(super) async fn carry_out<T>(
     call: &Call<T>,
     tenant: TenantId,
@@ -102,14 +102,14 @@ fn update(given: &v1::RelationshipUpdate) -> Result<Update, FieldError> {
         Operation::Touch => Ok(Update::touch(tuple)),
         Operation::Delete => Ok(Update::Delete(tuple.relationship)),
         Operation::Unspecified => {
-            Err(FieldError::new("operation", "it is not an operation: give create, touch or delete"))
+            Err(FieldError::new("operation", "missing or unknown operation: specify create, touch or delete"))
         }
     }
 }
 
 fn preconditions(given: &[v1::Precondition]) -> Result<Vec<Precondition>, Status> {
     if given.len() > limit::UPDATES_MAX {
-        let message = format!("{} preconditions given, the most is {}", given.len(), limit::UPDATES_MAX);
+        let message = format!("{} preconditions exceed the limit of {}", given.len(), limit::UPDATES_MAX);
         return Err(error::status(Code::InvalidArgument, "TOO_MANY_PRECONDITIONS_IN_REQUEST", message));
     }
     let parse =
@@ -121,14 +121,14 @@ fn preconditions(given: &[v1::Precondition]) -> Result<Vec<Precondition>, Status
 fn precondition(given: &v1::Precondition) -> Result<Precondition, FieldError> {
     let filter = wire::filter("filter", given.filter.as_ref())?;
     if filter == TupleFilter::default() {
-        return Err(FieldError::new("filter", "it matches any relationship: give at least one part"));
+        return Err(FieldError::new("filter", "the filter matches every relationship: set at least one field"));
     }
     let target = Target::tuples(filter);
     match given.operation() {
         Expected::MustMatch => Ok(Precondition::Exists(target)),
         Expected::MustNotMatch => Ok(Precondition::Missing(target)),
         Expected::Unspecified => {
-            Err(FieldError::new("operation", "it is not an operation: say that it must match, or must not"))
+            Err(FieldError::new("operation", "missing or unknown operation: specify must match or must not match"))
         }
     }
 }

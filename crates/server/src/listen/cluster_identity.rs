@@ -34,8 +34,8 @@ async fn check(own: Option<ClusterId>, request: Request, next: Next) -> Response
     } else {
         let expected = String::from_utf8_lossy(expected.as_bytes());
         let message = format!(
-            "the cluster identities differ: this node belongs to cluster {own}, and the call is for cluster `{expected:.64}`: \
-             give the endpoints of one cluster only"
+            "the cluster identities differ: this node belongs to cluster {own}, but the call is for cluster \
+             `{expected:.64}`: use the endpoints of one cluster only"
         );
         error::status(Code::FailedPrecondition, "CLUSTER_MISMATCH", message).into_http()
     };

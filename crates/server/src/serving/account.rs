@@ -1,4 +1,4 @@
-//! What one connection takes of the node at the moment.
+//! Per-connection resource accounting.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -10,23 +10,23 @@ use tokio::time::Instant;
 use super::limits::Limits;
 use crate::emission::Emission;
 
-/// The account of a connection.
+/// The resources that one connection currently uses.
 pub(crate) struct Account {
     limits: Arc<Limits>,
     opened: Instant,
-    /// Calls that are under way.
+    /// Number of calls in flight.
     calls: AtomicUsize,
     /// When the last call ended, in milliseconds since the connection was opened; 0 if none has yet.
     rested_ms: AtomicU64,
-    /// Messages of calls that are under way, in bytes.
+    /// Total size of the request messages of in-flight calls, in bytes.
     asked: AtomicUsize,
-    /// Answers that the other end has not taken, in bytes.
+    /// Response bytes that the remote end has not read.
     untaken: AtomicUsize,
-    /// All that it has ever taken, in bytes.
+    /// Total response bytes that the remote end has read.
     taken: AtomicU64,
-    /// What was written, and perhaps not yet handed to the system.
+    /// Guards of responses that were written but may not have been flushed to the operating system.
     written: Mutex<Vec<Emission>>,
-    /// Something was written that must not leave any more.
+    /// Whether a written response has failed revalidation.
     spoilt: AtomicBool,
     told_to_leave: Notify,
 }
@@ -34,13 +34,13 @@ pub(crate) struct Account {
 /// Why a connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Overdue {
-    /// It has no call.
+    /// It has had no call for too long.
     Idle,
-    /// The other end takes nothing of what waits for it.
+    /// The remote end is not reading its pending responses.
     Untaken,
 }
 
-/// How much the other end had taken when it was last seen to take something.
+/// The number of bytes that the remote end had read when it last made progress, and the time of that.
 pub(crate) struct Progress {
     taken: u64,
     since: Instant,
@@ -72,13 +72,14 @@ impl Account {
         &self.limits
     }
 
-    /// A call begins, and ends when what is returned is dropped.
+    /// Registers a call, which ends when the returned value is dropped.
     pub(crate) fn begin_call(self: &Arc<Self>) -> UnderWay {
         self.calls.fetch_add(1, Ordering::Relaxed);
         UnderWay { account: Arc::clone(self), asked: AtomicUsize::new(0) }
     }
 
-    /// Whether the connection ever had a call, and for how long it has had none; `None` while one is under way.
+    /// Returns whether the connection has ever had a call and how long it has been idle, or `None` while a call is in
+    /// flight.
     pub(crate) fn rests(&self, now: Instant) -> Option<(bool, Duration)> {
         if self.calls.load(Ordering::Relaxed) > 0 {
             return None;
@@ -88,7 +89,7 @@ impl Account {
         Some((rested > 0, now.saturating_duration_since(since)))
     }
 
-    /// Looks whether the connection is to be closed, and returns when to look again.
+    /// Returns the reason to close the connection as an error, or else the time of the next check.
     pub(crate) fn look(&self, now: Instant, progress: &mut Progress) -> Result<Instant, Overdue> {
         let taken = self.taken.load(Ordering::Relaxed);
         let patience = self.limits.untaken_for;
@@ -105,7 +106,7 @@ impl Account {
         }
     }
 
-    /// Tells the connection to close, whatever is under way.
+    /// Signals the connection to close, even with calls in flight.
     pub(crate) fn leave(&self) {
         self.told_to_leave.notify_one();
     }
@@ -114,62 +115,62 @@ impl Account {
         self.told_to_leave.notified().await;
     }
 
-    /// Something is written that may leave as long as this says so.
+    /// Registers the guard of a response that is being written.
     pub(crate) fn write(&self, emission: &Emission) {
         self.written().push(emission.clone());
     }
 
-    /// Looks again at what was written, and lets nothing out if any of it must not leave.
+    /// Revalidates the unflushed responses, and blocks all further writes if any fails.
     pub(crate) fn look_again(&self) {
         if !self.written().iter().all(Emission::may_leave) {
             self.spoilt.store(true, Ordering::Relaxed);
         }
     }
 
-    /// All that was written has left.
+    /// Clears the guards after a complete flush.
     pub(crate) fn wrote(&self) {
         self.written().clear();
     }
 
     fn written(&self) -> MutexGuard<'_, Vec<Emission>> {
-        self.written.lock().expect("INVARIANT: nothing panics while holding what was written")
+        self.written.lock().expect("INVARIANT: nothing panics while holding the guards")
     }
 
     pub(crate) fn is_spoilt(&self) -> bool {
         self.spoilt.load(Ordering::Relaxed)
     }
 
-    /// Whether the other end leaves more than it may.
+    /// Returns whether the unread response bytes exceed the limit.
     pub(crate) fn leaves_too_much(&self) -> bool {
         self.untaken.load(Ordering::Relaxed) > self.limits.untaken_bytes
     }
 
-    /// Part of an answer waits to be taken.
+    /// Adds response bytes to the unread total.
     pub(crate) fn wait(&self, bytes: usize) {
         self.untaken.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// It was taken.
+    /// Records that response bytes were read.
     pub(crate) fn take(&self, bytes: usize) {
         self.untaken.fetch_sub(bytes, Ordering::Relaxed);
         self.taken.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// It was given up.
+    /// Records that unread response bytes were discarded.
     pub(crate) fn forget(&self, bytes: usize) {
         self.untaken.fetch_sub(bytes, Ordering::Relaxed);
     }
 }
 
-/// A call that is under way.
+/// A call in flight.
 pub(crate) struct UnderWay {
     pub(crate) account: Arc<Account>,
-    /// The message that it is about, in bytes. Of a stream, the last one.
+    /// Size of the request message in bytes; for a stream, of the latest message.
     asked: AtomicUsize,
 }
 
 impl UnderWay {
-    /// A message of the call begins. `false` if there is no room for it.
+    /// Accounts for a new request message. Returns `false` if it exceeds the connection's limit.
     pub(crate) fn ask(&self, bytes: usize) -> bool {
         let before = self.asked.swap(bytes, Ordering::Relaxed);
         let all = self.account.asked.fetch_add(bytes, Ordering::Relaxed) + bytes;
@@ -201,11 +202,11 @@ mod tests {
         let first = account.limits.first_call_within;
         assert_eq!(account.look(Instant::now(), &mut progress), Ok(account.opened + first));
         tokio::time::advance(first).await;
-        assert_eq!(account.look(Instant::now(), &mut progress), Err(Overdue::Idle), "it never had one");
+        assert_eq!(account.look(Instant::now(), &mut progress), Err(Overdue::Idle), "no call was ever made");
 
         let call = account.begin_call();
         tokio::time::advance(account.limits.idle * 2).await;
-        assert!(account.look(Instant::now(), &mut progress).is_ok(), "one is under way");
+        assert!(account.look(Instant::now(), &mut progress).is_ok(), "a call is in flight");
         drop(call);
         tokio::time::advance(account.limits.idle / 2).await;
         assert!(account.look(Instant::now(), &mut progress).is_ok());
@@ -214,14 +215,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_that_takes_nothing_is_closed() {
+    async fn a_connection_that_reads_nothing_is_closed() {
         let (account, mut progress) = account();
         let _call = account.begin_call();
         account.wait(10);
         assert!(account.look(Instant::now(), &mut progress).is_ok());
         tokio::time::advance(account.limits.untaken_for).await;
         account.take(1);
-        assert!(account.look(Instant::now(), &mut progress).is_ok(), "it takes something");
+        assert!(account.look(Instant::now(), &mut progress).is_ok(), "the client is reading");
         tokio::time::advance(account.limits.untaken_for).await;
         assert_eq!(account.look(Instant::now(), &mut progress), Err(Overdue::Untaken));
         account.take(9);
@@ -229,14 +230,14 @@ mod tests {
     }
 
     #[test]
-    fn messages_of_calls_that_are_under_way_have_so_much_room() {
+    fn request_bytes_in_flight_are_limited() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let _within = runtime.enter();
         let (account, _) = account();
         let most = account.limits.asked_bytes;
         let (one, other) = (account.begin_call(), account.begin_call());
         assert!(one.ask(most / 2) && other.ask(most / 2));
-        assert!(one.ask(most / 2), "of a stream, the last message counts");
+        assert!(one.ask(most / 2), "only a stream's latest message is included");
         assert!(!one.ask(most));
         drop(one);
         assert!(other.ask(most));

@@ -1,4 +1,4 @@
-//! An answer on its way out: it is looked at before it is written, and counted until it was taken.
+//! An outgoing response body, revalidated before it is written and accounted for until it is read.
 
 use std::cell::Cell;
 use std::pin::Pin;
@@ -17,14 +17,14 @@ use super::account::{Account, UnderWay};
 use crate::emission::{self, Emission, Emissions};
 use crate::error;
 
-/// How long an answer may be on its way to the connection before it is looked at again: longer than it takes where nothing holds it
-/// up. One that was taken away by then takes its connection along, with the other calls on it.
+/// How long a response may wait to be written before it is revalidated again; longer than an unobstructed write takes.
+/// If that revalidation fails, the connection is closed, along with its other calls.
 pub(super) const ON_ITS_WAY: Duration = Duration::from_millis(1);
 
-/// The body of an answer.
+/// A response body.
 pub(crate) struct Answer {
     body: Body,
-    /// Looks at all of it, or each piece by itself.
+    /// Guard for the whole response; `emissions` guards individual messages instead.
     emission: Option<Emission>,
     emissions: Option<Emissions>,
     stage: Stage,
@@ -33,28 +33,28 @@ pub(crate) struct Answer {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// Nothing was asked for yet.
+    /// No frame has been polled yet.
     Waits,
-    /// Its first piece was.
+    /// The first frame has been polled.
     Leaves,
-    /// It ended with an error of ours.
+    /// The body was ended with an error by this layer.
     Refused,
 }
 
 impl Answer {
-    /// Has an answer go out as what a call came to.
+    /// Wraps the response of a call.
     pub(crate) fn to(call: Arc<UnderWay>, mut response: Response<Body>) -> Response<Self> {
         let emission = response.extensions_mut().remove::<Emission>();
         let emissions = response.extensions_mut().remove::<Emissions>();
         response.map(|body| Self { body, emission, emissions, stage: Stage::Waits, call })
     }
 
-    /// Why nothing more may be added to what waits for the caller.
+    /// Returns the error that ends the response, if too much is unread or revalidation fails.
     fn refusal(&self) -> Option<Status> {
         if self.call.account.leaves_too_much() {
             return Some(untaken(self.call.account.limits().untaken_bytes));
         }
-        // What comes behind the first piece is part of the same answer.
+        // Frames after the first belong to the same response, which has already been revalidated.
         let emission = self.emission.as_ref().filter(|_| self.stage == Stage::Waits)?;
         (!emission.may_leave()).then(emission::changed)
     }
@@ -95,13 +95,13 @@ impl http_body::Body for Answer {
     }
 }
 
-/// A piece of an answer. It may have to wait until its reader makes room, so it is looked at once more when it is written.
+/// A chunk of a response. Flow control may delay it, so it is revalidated when it is written.
 pub(crate) struct Piece {
     bytes: Bytes,
     emission: Option<Emission>,
-    /// Whether a part of it was written.
+    /// Whether any of it has been written.
     is_written: Cell<bool>,
-    /// When it was last looked at.
+    /// When it was last revalidated.
     looked: Cell<Instant>,
     account: Arc<Account>,
 }
@@ -155,7 +155,7 @@ impl Drop for Piece {
 }
 
 fn untaken(most: usize) -> Status {
-    let message = format!("more than {most} bytes of answers wait for this connection to take them: read them first");
+    let message = format!("this connection has more than {most} bytes of unread responses: read them before sending more requests");
     error::status(Code::ResourceExhausted, "CONNECTION_CROWDED", message)
 }
 
@@ -184,44 +184,44 @@ mod tests {
         response.extensions_mut().insert(emission);
         let mut body = Answer::to(Arc::new(account.begin_call()), response).into_body();
         let frame = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await.unwrap().unwrap();
-        assert!(poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await.is_none(), "one frame is all");
+        assert!(poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await.is_none(), "expected exactly one frame");
         frame
     }
 
     #[tokio::test]
-    async fn an_allow_that_was_taken_away_leaves_as_an_error() {
+    async fn a_revoked_allow_is_sent_as_an_error() {
         let account = account();
         let allowed = first_frame(&account, Emission::new(|| true)).await.into_data().ok();
         assert_eq!(allowed.map(|piece| piece.chunk().to_vec()).as_deref(), Some(b"allow".as_slice()));
         let trailers = first_frame(&account, Emission::new(|| false)).await.into_trailers();
-        assert_eq!(trailers.ok().expect("no data may leave")["grpc-status"], "14");
+        assert_eq!(trailers.ok().expect("no data may be sent")["grpc-status"], "14");
         assert!(!account.is_spoilt());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_allow_that_is_taken_away_while_it_waits_for_its_reader_does_not_leave() {
+    async fn an_allow_revoked_while_waiting_for_the_reader_is_not_sent() {
         let account = account();
         let holds = Arc::new(AtomicBool::new(true));
         let emission = Emission::new({
             let holds = Arc::clone(&holds);
             move || holds.load(Ordering::Relaxed)
         });
-        let piece = first_frame(&account, emission).await.into_data().ok().expect("it may leave");
+        let piece = first_frame(&account, emission).await.into_data().ok().expect("the allow is still valid");
         holds.store(false, Ordering::Relaxed);
         let _ = piece.chunk();
-        assert!(!account.is_spoilt(), "it was looked at just now");
+        assert!(!account.is_spoilt(), "it was just revalidated");
         tokio::time::advance(ON_ITS_WAY * 2).await;
         let _ = piece.chunk();
         assert!(account.is_spoilt(), "the connection must not write it");
     }
 
     #[tokio::test]
-    async fn answers_that_nobody_takes_become_errors() {
+    async fn responses_over_the_unread_limit_become_errors() {
         let account = account();
         let piece = first_frame(&account, Emission::new(|| true)).await;
         account.wait(account.limits().untaken_bytes);
         let trailers = first_frame(&account, Emission::new(|| true)).await.into_trailers();
-        assert_eq!(trailers.ok().expect("there is no room")["grpc-status"], "8");
+        assert_eq!(trailers.ok().expect("the unread limit is exceeded")["grpc-status"], "8");
         drop(piece);
         assert!(!account.leaves_too_much());
     }

@@ -1,4 +1,4 @@
-//! The connections of a listener: never more than there is room for.
+//! A listener's connection table, which enforces the connection limit.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::account::Account;
 use crate::meter;
 
-/// How large a share of the connections makes room at a time, since finding out who rests longest takes a look at all of them.
+/// One in this many connections is evicted at a time, because finding the longest idle ones scans the whole table.
 const MAKES_ROOM: usize = 64;
 
 /// All connections of a listener.
@@ -25,7 +25,7 @@ struct Inside {
     accounts: HashMap<u64, Arc<Account>>,
 }
 
-/// A connection's place among the others, until it is dropped.
+/// A connection's slot in the table, released on drop.
 pub(crate) struct Place {
     crowd: Arc<Crowd>,
     id: u64,
@@ -37,8 +37,8 @@ impl Crowd {
         Arc::new(Self { listener, most, inside: Mutex::default() })
     }
 
-    /// Lets a connection in. Where there is no room, those that never had a call and those that rest longest have to leave;
-    /// `None` if all have calls under way.
+    /// Admits a connection. If the table is full, evicts connections that never made a call, then those idle longest.
+    /// Returns `None` if every connection has a call in flight.
     pub(crate) fn admit(self: &Arc<Self>, account: Arc<Account>) -> Option<Place> {
         let mut inside = self.inside();
         if inside.accounts.len() >= self.most && inside.make_room(self.most / MAKES_ROOM + 1) == 0 {
@@ -58,7 +58,7 @@ impl Crowd {
 }
 
 impl Inside {
-    /// Has so many leave, or as many as rest. Returns how many.
+    /// Evicts up to `wanted` idle connections and returns how many it evicted.
     fn make_room(&mut self, wanted: usize) -> usize {
         let now = Instant::now();
         let resting = |(id, account): (&u64, &Arc<Account>)| {
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_rests_makes_room() {
+    async fn idle_connections_are_evicted_when_the_table_is_full() {
         let limits = Arc::new(Limits::of_clients());
         let crowd = Crowd::new("test", 3);
         let admit = || crowd.admit(Account::open(Arc::clone(&limits)));

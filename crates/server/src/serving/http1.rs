@@ -21,7 +21,7 @@ use tower::ServiceExt;
 use super::crowd::Place;
 use super::limits::Limits;
 
-/// How long a connection is used. One whose answer nobody reads is closed soon after that.
+/// Maximum lifetime of a connection. One with an unread response is closed soon afterwards.
 const CONNECTION_MAX: Duration = Duration::from_mins(5);
 
 /// Serves connections as [`serve`](super::serve) does.
@@ -71,6 +71,6 @@ where
 
 fn ended(place: &Place, served: hyper::Result<()>) {
     if let Err(error) = served {
-        tracing::debug!(?error, listener = place.listener(), "a connection broke off");
+        tracing::debug!(?error, listener = place.listener(), "connection failed");
     }
 }

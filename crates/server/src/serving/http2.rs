@@ -69,14 +69,14 @@ where
             };
         }
     }
-    // It is told, if it listens, and nothing is waited for.
+    // Send a best-effort GOAWAY without waiting.
     served.as_mut().graceful_shutdown();
     let _ = served.now_or_never();
 }
 
 fn ended(place: &Place, served: hyper::Result<()>) {
     if let Err(error) = served {
-        tracing::debug!(?error, listener = place.listener(), "a connection broke off");
+        tracing::debug!(?error, listener = place.listener(), "connection failed");
     }
 }
 
@@ -98,12 +98,12 @@ async fn answer(
     Ok(Answer::to(call, response))
 }
 
-/// How long a call may take until its answer begins.
+/// Returns how long a call may take before its response starts.
 fn timeout(headers: &HeaderMap, most: Option<Duration>) -> Option<Duration> {
     let asked = headers.get("grpc-timeout").and_then(|value| call::asked_timeout(value.to_str().ok()?));
     [asked, most].into_iter().flatten().min()
 }
 
 fn late(timeout: Duration) -> Status {
-    error::status(Code::DeadlineExceeded, "DEADLINE_EXCEEDED", format!("there was no answer within {timeout:?}"))
+    error::status(Code::DeadlineExceeded, "DEADLINE_EXCEEDED", format!("the request timed out after {timeout:?}"))
 }

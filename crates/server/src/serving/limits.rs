@@ -1,4 +1,4 @@
-//! What those who connect may take of a node. Every limit stands here once, with its reason; `docs/limits.md` repeats them.
+//! Resource limits for connections. Each is defined here once, with its rationale; `docs/limits.md` repeats them.
 
 use std::time::Duration;
 
@@ -13,78 +13,80 @@ use crate::transport::PEER_MESSAGE_BYTES_MAX;
 const KIB: u32 = 1_024;
 const MIB: usize = 1_024 * 1_024;
 
-/// Connections of clients at a time, if the system allows for so many files.
+/// Maximum number of client connections, if the open-file limit allows it.
 const CLIENTS_MAX: usize = 10_000;
-/// Which share of the files that the node may open clients may have. The others are for its peers, its databases and handshakes.
+/// Clients may use one in this many file descriptors. The rest are for peers, databases and handshakes.
 const CLIENTS_SHARE: usize = 2;
-/// Connections of other nodes: each has up to four, and opens another when one breaks.
+/// Maximum number of peer connections. Each peer has up to four, and reconnects when one fails.
 const PEERS_MAX: usize = 1_024;
-/// Connections over HTTP: probes, and whoever collects metrics.
+/// Maximum number of HTTP connections, which serve probes and metrics scrapers.
 const HTTP_MAX: usize = 256;
 
-/// Headers of one call, in bytes: room for a signed token. What does not fit is refused before it is kept.
+/// Maximum header size of one call, in bytes: enough for a signed token. Larger headers are rejected before they are
+/// buffered.
 const HEADERS_BYTES_MAX: u32 = 16 * KIB;
-/// What the headers of earlier calls are remembered by, in bytes. The default of HTTP/2.
+/// Size of the HPACK header table, in bytes. This is the HTTP/2 default.
 const HEADER_TABLE_BYTES: u32 = 4 * KIB;
-/// The largest frame, in bytes. The least that HTTP/2 allows for: larger ones would let one call hold up the others.
+/// Maximum frame size, in bytes. This is the HTTP/2 minimum; larger frames would let one call block the others.
 const FRAME_BYTES_MAX: u32 = 16 * KIB;
-/// How many calls a caller may break off by breaking the rules of HTTP/2. No sound one does.
+/// Maximum number of streams that may be reset because the client violated HTTP/2. Correct clients cause none.
 const ERRORS_MAX: usize = 100;
 
-/// Headers of one request over HTTP/1, and all of them in bytes.
+/// Maximum number of headers in an HTTP/1 request, and their total size in bytes.
 const HTTP_HEADERS_MAX: usize = 64;
 const HTTP_HEAD_BYTES_MAX: usize = 16 * 1_024;
-/// How long the next request over HTTP/1 may take to arrive, its headers included.
+/// Timeout for receiving the next HTTP/1 request, including its headers.
 const HTTP_HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What the connections of one listener may take.
+/// The resource limits of one listener's connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Limits {
-    /// Connections at a time.
+    /// Maximum number of open connections.
     pub(crate) connections: usize,
-    /// Connections at a time from one address, or one network of IPv6.
+    /// Maximum number of open connections per IPv4 address or IPv6 network.
     pub(crate) of_source: usize,
-    /// Calls of one connection that are under way.
+    /// Maximum number of in-flight calls per connection.
     pub(crate) calls: u32,
-    /// What a caller may send before the node takes it, in bytes: of one call, and of all calls of a connection.
+    /// Flow-control windows in bytes: per call and per connection.
     pub(crate) windows: (u32, u32),
-    /// How much of an answer may wait behind what the caller has made room for, in bytes.
+    /// Bytes of a response that may be buffered beyond the caller's flow-control window.
     pub(crate) send_buffer_bytes: usize,
-    /// The largest message, in bytes.
+    /// Maximum message size, in bytes.
     pub(crate) message_bytes: usize,
-    /// Messages of calls that are under way on one connection, in bytes.
+    /// Maximum total size of in-flight request messages per connection, in bytes.
     pub(crate) asked_bytes: usize,
-    /// Answers that the other end of a connection has not taken, in bytes.
+    /// Maximum unread response bytes per connection.
     pub(crate) untaken_bytes: usize,
-    /// How long a message may take to arrive, from its beginning to its end.
+    /// Timeout for receiving one message, from its first byte to its last.
     pub(crate) message_within: Duration,
-    /// How long a call may take until its answer begins, whatever its caller says.
+    /// Maximum time until a response starts, regardless of the caller's deadline.
     pub(crate) answer_within: Option<Duration>,
     /// How long a connection may be open before its first call.
     pub(crate) first_call_within: Duration,
-    /// How long a connection may be without a call afterwards.
+    /// Idle timeout after the first call.
     pub(crate) idle: Duration,
-    /// How long the other end may take nothing of what waits for it. No call lasts longer, but for watches, which have less patience.
+    /// How long the remote end may leave pending responses unread. Only watches outlast this, and they have a shorter
+    /// timeout of their own.
     pub(crate) untaken_for: Duration,
-    /// How long a connection may be silent before it is asked whether it lives, and how long it may take to say so.
+    /// Keepalive ping interval and ping timeout.
     pub(crate) silent: (Duration, Duration),
 }
 
 impl Limits {
-    /// Those of clients: strangers, perhaps.
+    /// Returns the limits for clients, which may be untrusted.
     pub(crate) fn of_clients() -> Self {
         Self {
             connections: clients_max(files()),
             of_source: limit::SOURCE_CONNECTIONS.get(),
             calls: 1_000,
-            // One call cannot use up what its connection has.
+            // One call cannot exhaust the connection's window.
             windows: (256 * KIB, 1_024 * KIB),
             send_buffer_bytes: 256 * 1_024,
             message_bytes: limit::MESSAGE_BYTES_MAX,
             asked_bytes: 64 * MIB,
             untaken_bytes: 64 * MIB,
             message_within: Duration::from_secs(30),
-            // The longest deadline that is honoured, and a little for the node to say so itself.
+            // The maximum deadline, plus time for the node to report the timeout itself.
             answer_within: Some(DEADLINE_MAX + Duration::from_secs(1)),
             first_call_within: Duration::from_mins(1),
             idle: Duration::from_hours(1),
@@ -93,11 +95,11 @@ impl Limits {
         }
     }
 
-    /// Those of other nodes, which send more at a time and over long ways, and watch their calls themselves.
+    /// Returns the limits for peers, which send more data over longer distances and enforce their own timeouts.
     pub(crate) fn of_peers() -> Self {
         Self {
             connections: PEERS_MAX,
-            // All of a cluster may run on one machine.
+            // A whole cluster may run on one machine.
             of_source: usize::MAX,
             // Senders pace themselves, up to 16 MiB in flight. Credit is returned when half of a window is used.
             windows: (32 * 1_024 * KIB, 32 * 1_024 * KIB),
@@ -106,20 +108,20 @@ impl Limits {
             asked_bytes: 4 * PEER_MESSAGE_BYTES_MAX,
             untaken_bytes: 4 * PEER_MESSAGE_BYTES_MAX,
             message_within: DEADLINE_MAX,
-            // Notes come in one call that lasts as long as its connection.
+            // One-way messages use a single call that lasts as long as its connection.
             answer_within: None,
             silent: (Duration::from_secs(10), Duration::from_secs(10)),
             ..Self::of_clients()
         }
     }
 
-    /// Those of whoever watches the node over HTTP/1.
+    /// Returns the limits for the HTTP/1 monitoring listener.
     pub(crate) fn of_http() -> Self {
         Self {
             connections: HTTP_MAX,
-            // There are few, and where all are taken new ones replace those that do nothing.
+            // The total is small, and when it is reached new connections evict idle ones.
             of_source: usize::MAX,
-            // Requests have no bodies, and all that is asked for is here already.
+            // Requests have no body, and responses are built from local data.
             answer_within: Some(Duration::from_secs(10)),
             idle: HTTP_HEAD_TIMEOUT,
             untaken_for: Duration::from_secs(30),
@@ -127,14 +129,14 @@ impl Limits {
         }
     }
 
-    /// How HTTP/2 is spoken.
+    /// Returns the HTTP/2 connection settings.
     pub(crate) fn http2(&self) -> http2::Builder<TokioExecutor> {
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder
             .timer(TokioTimer::new())
             .max_concurrent_streams(self.calls)
-            // Calls that were given up before the node took them. A client whose calls all run out at once gives up all that it
-            // may have; one that goes on and on (rapid reset) is disconnected.
+            // Streams reset before the node accepted them. A client whose calls all time out at once resets every
+            // stream that it may have open; one that keeps resetting (rapid reset) is disconnected.
             .max_pending_accept_reset_streams(self.calls as usize)
             .max_local_error_reset_streams(ERRORS_MAX)
             .max_header_list_size(HEADERS_BYTES_MAX)
@@ -149,7 +151,7 @@ impl Limits {
         builder
     }
 
-    /// How HTTP/1 is spoken.
+    /// Returns the HTTP/1 connection settings.
     pub(crate) fn http1() -> http1::Builder {
         let mut builder = http1::Builder::new();
         builder
@@ -161,13 +163,13 @@ impl Limits {
     }
 }
 
-/// How many files the node may open.
+/// Returns the process's open-file limit.
 fn files() -> usize {
-    // One that the system does not tell of is none.
+    // Treat an unknown limit as unlimited.
     getrlimit(Resource::RLIMIT_NOFILE).map_or(usize::MAX, |(soft, _)| usize::try_from(soft).unwrap_or(usize::MAX))
 }
 
-/// How many clients may be connected where the node may open so many files.
+/// Returns the client connection limit for a given open-file limit.
 fn clients_max(files: usize) -> usize {
     CLIENTS_MAX.min(files / CLIENTS_SHARE)
 }

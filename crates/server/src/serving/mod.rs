@@ -1,9 +1,9 @@
-//! How connections are served, whatever is spoken over them: so many at a time, each within its [limits](limits), until the
-//! listener stops.
+//! Serves connections of any protocol, bounded in number and each within its [limits](limits), until the listener
+//! stops.
 //!
-//! It is done here and not by tonic and axum, because they leave out what strangers have to be kept from: taking all places of a
-//! listener, leaving answers unread, and sending a message that never ends. And an allow has to be looked at once more when it is
-//! written (`emission.rs`), however long its reader lets it wait.
+//! tonic and axum are not used for this because they do not stop untrusted clients from taking every connection slot,
+//! leaving responses unread, or sending a message that never ends. In addition, an allow must be revalidated when it is
+//! written (`emission.rs`), however long its reader delays it.
 
 mod account;
 mod answer;
@@ -37,7 +37,7 @@ pub(crate) use http2::serve as serve_grpc;
 pub(crate) use limits::Limits;
 pub(crate) use sources::{Arrival, Counted, Sources};
 
-/// The connections that a listener accepts. Ends never.
+/// Returns the endless stream of a listener's accepted connections.
 pub(crate) fn accept(
     listener: TcpListener,
     sources: Sources,
@@ -48,7 +48,7 @@ pub(crate) fn accept(
     })
 }
 
-/// Serves connections, each by `one`, until `stopped`, or until no more come in; and then until all of them have ended.
+/// Serves each connection with `one` until `stopped` or the end of the stream, then waits for open connections to end.
 fn serve<C, I, F>(
     name: &'static str,
     connections: C,
@@ -71,7 +71,7 @@ where
                 () = until_stopped(&mut stopped) => break,
             };
             let Some(connection) = connection else { break };
-            // One that broke before it was served is none.
+            // Skip connections that failed before they were served.
             let Ok(connection) = connection else { continue };
             let Some(place) = crowd.admit(Account::open(Arc::clone(&limits))) else { continue };
             let (served, alive) = (one(connection, place, stopped.clone()), alive.clone());
@@ -85,13 +85,13 @@ where
     })
 }
 
-/// Returns when the listener takes no more calls.
+/// Waits until the listener is stopped.
 async fn until_stopped(stopped: &mut watch::Receiver<bool>) {
     // An error means that the sender is gone, which stops the listener as well.
     let _ = stopped.wait_for(|stopped| *stopped).await;
 }
 
-/// Returns when a connection has to be closed though calls may be under way.
+/// Waits until a connection must be closed, even if calls are in flight.
 async fn overdue(place: &Place) {
     let mut progress = Progress::begin();
     let looks = async {

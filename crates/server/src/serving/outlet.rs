@@ -1,4 +1,4 @@
-//! The way out of a connection, which nothing takes that must not leave any more.
+//! The write side of a connection, which blocks responses that have failed revalidation.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -9,11 +9,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::account::Account;
 
-/// A connection that writes nothing once its account is spoilt.
+/// A connection that fails all writes once one of its responses has failed revalidation.
 pub(crate) struct Outlet<I> {
     inner: I,
     account: Arc<Account>,
-    /// What was written had to wait.
+    /// Whether a write has blocked since the last flush.
     held_up: bool,
 }
 
@@ -22,13 +22,13 @@ impl<I> Outlet<I> {
         Self { inner, account, held_up: false }
     }
 
-    /// Looks again at what waits, and then lets it out.
+    /// Revalidates delayed responses, then performs the write.
     fn let_out<T>(&mut self, write: impl FnOnce(&mut I) -> Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if self.held_up {
             self.account.look_again();
         }
         if self.account.is_spoilt() {
-            return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, "an answer was taken away")));
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, "a buffered response failed revalidation")));
         }
         let written = write(&mut self.inner);
         self.held_up |= written.is_pending();
@@ -63,7 +63,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for Outlet<I> {
         self.inner.is_write_vectored()
     }
 
-    /// The end of a flush is when everything was handed to the system.
+    /// A completed flush means that everything has been handed to the operating system.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = self.let_out(|inner| Pin::new(inner).poll_flush(context));
         if let Poll::Ready(Ok(())) = flushed {
@@ -89,7 +89,7 @@ mod tests {
     use crate::emission::Emission;
 
     #[tokio::test]
-    async fn an_allow_that_is_taken_away_while_the_system_has_no_room_does_not_leave() {
+    async fn an_allow_revoked_while_the_socket_buffer_is_full_is_not_sent() {
         let account = Account::open(Arc::new(Limits::of_clients()));
         let (near, mut far) = tokio::io::duplex(4);
         let mut outlet = Outlet::new(near, Arc::clone(&account));
@@ -106,7 +106,7 @@ mod tests {
         far.read_exact(&mut read[..3]).await.unwrap();
         outlet.flush().await.unwrap();
         holds.store(false, Ordering::Relaxed);
-        outlet.write_all(b"more").await.expect("what has left is not looked at again");
+        outlet.write_all(b"more").await.expect("flushed responses are not revalidated");
 
         holds.store(true, Ordering::Relaxed);
         account.write(&emission);

@@ -1,4 +1,4 @@
-//! A request on its way in: its messages are looked at before there is memory for them, and have to arrive in time.
+//! An incoming request body. Message sizes are checked before memory is allocated, and messages must arrive in time.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::error;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// What comes before each message: whether it is compressed, and how long it is.
+/// Size of the gRPC message prefix: the compression flag and the length.
 const PREFIX_BYTES: usize = 5;
 
 /// The body of a request.
@@ -23,7 +23,7 @@ pub(crate) struct Request {
     body: Incoming,
     messages: Messages,
     call: Arc<UnderWay>,
-    /// Runs while something has to arrive.
+    /// Timer that runs while a message is outstanding.
     patience: Option<Pin<Box<Sleep>>>,
 }
 
@@ -49,7 +49,7 @@ impl Request {
         refused.map_or(Ok(()), Err)
     }
 
-    /// Whether something is to arrive that has already taken too long.
+    /// Returns whether an outstanding message has timed out.
     fn is_late(&mut self, context: &mut Context<'_>) -> bool {
         if self.messages.are_whole() {
             return false;
@@ -92,20 +92,20 @@ impl Body for Request {
     }
 }
 
-/// How far the messages of a request have arrived.
+/// Tracks message boundaries in a request body.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Messages {
     prefix: [u8; PREFIX_BYTES],
-    /// How much of the prefix is there.
+    /// Prefix bytes received so far.
     begun: usize,
-    /// How much of the message behind it is not.
+    /// Bytes of the current message that are still outstanding.
     left: usize,
-    /// How many were there.
+    /// Number of complete messages.
     whole: u64,
 }
 
 impl Messages {
-    /// Reads on, and says how long each message is that begins.
+    /// Consumes `bytes` and calls `begins` with the length of each message that starts in them.
     fn read(&mut self, mut bytes: &[u8], mut begins: impl FnMut(usize)) {
         while !bytes.is_empty() {
             if self.left == 0 {
@@ -131,27 +131,27 @@ impl Messages {
         }
     }
 
-    /// Whether there was a message, and no other has begun.
+    /// Returns whether at least one message is complete and none is partial.
     fn are_whole(&self) -> bool {
         self.whole > 0 && self.begun == 0
     }
 }
 
 fn too_large(length: usize, most: usize) -> Status {
-    let message = format!("the message is {length} bytes long, the most is {most}: split the call");
+    let message = format!("the message is {length} bytes long, which exceeds the limit of {most}: split the request");
     error::status(Code::ResourceExhausted, "MESSAGE_TOO_LARGE", message)
 }
 
 fn no_room(most: usize) -> Status {
     let message = format!(
-        "the messages of the calls that are under way on this connection come to more than {most} bytes: wait for answers, or use \
-         more connections"
+        "the requests in flight on this connection exceed {most} bytes: wait for responses, or use more \
+         connections"
     );
     error::status(Code::ResourceExhausted, "CONNECTION_CROWDED", message)
 }
 
 fn late(within: std::time::Duration) -> Status {
-    let message = format!("the message did not arrive within {within:?}: send it faster, or less at a time");
+    let message = format!("the message did not arrive within {within:?}: send it faster, or send smaller messages");
     error::status(Code::DeadlineExceeded, "MESSAGE_LATE", message)
 }
 
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_found_however_they_are_cut() {
+    fn message_boundaries_are_found_for_any_chunk_size() {
         let messages: Vec<u8> = [
             [0, 0, 0, 0, 3].as_slice(),
             b"abc",

@@ -1,7 +1,7 @@
-//! Connections as they come in, so many of each source, so that none takes the places of all others.
+//! Limits connections per source address, so that one source cannot take every slot.
 //!
-//! One that is over the limit is closed before anything is read of it, a handshake included. A source counts as many as it has
-//! open, whatever they do: a connection gives its place back when it is dropped.
+//! A connection over the limit is closed before anything is read from it, including a TLS handshake. The limit applies
+//! to all open connections, active or idle; a connection releases its slot when it is dropped.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -21,10 +21,10 @@ use tonic::transport::server::{Connected, TcpConnectInfo};
 use crate::meter;
 use crate::told::Told;
 
-/// How long to wait when the system accepts no connection, because files have run out for example.
+/// Delay after a failed `accept`, for example when file descriptors are exhausted.
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
-/// The sources of a listener's connections.
+/// A listener's connection counts per source.
 pub(crate) struct Sources {
     listener: &'static str,
     most: usize,
@@ -32,46 +32,46 @@ pub(crate) struct Sources {
     told: Told,
 }
 
-/// A connection that has come in.
+/// An accepted connection.
 pub(crate) struct Arrival {
     pub(crate) stream: Counted,
     pub(crate) from: SocketAddr,
 }
 
-/// A connection that counts for its source as long as it is open.
+/// A connection that holds one of its source's slots while it is open.
 pub(crate) struct Counted {
     stream: TcpStream,
     _counts: Counts,
 }
 
-/// One of the connections of a source, until it is dropped.
+/// One of a source's slots, released on drop.
 struct Counts {
     open: Arc<Mutex<Open>>,
     source: Source,
 }
 
-/// How many connections sources have open. Those that have none are not in it.
+/// Number of open connections per source. Sources with none have no entry.
 #[derive(Default)]
 struct Open(HashMap<Source, usize>);
 
 impl Sources {
-    /// None yet, and `most` connections of each at a time.
+    /// Creates an empty table that allows `most` connections per source.
     pub(crate) fn new(listener: &'static str, most: usize) -> Self {
         Self { listener, most, open: Arc::default(), told: Told::default() }
     }
 
-    /// Accepts the next connection of a source that may have one more.
+    /// Accepts the next connection whose source is within its limit.
     pub(crate) async fn next(&self, listener: &TcpListener) -> Arrival {
         loop {
             let (stream, from) = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::warn!(%error, listener = self.listener, "a connection was not accepted");
+                    tracing::warn!(%error, listener = self.listener, "failed to accept a connection");
                     tokio::time::sleep(ACCEPT_AGAIN_AFTER).await;
                     continue;
                 }
             };
-            // One that has broken already is none.
+            // Skip a connection that has already failed.
             if let (Some(counts), Ok(())) = (self.admit(from.ip()), stream.set_nodelay(true)) {
                 return Arrival { stream: Counted { stream, _counts: counts }, from };
             }
@@ -88,7 +88,7 @@ impl Sources {
             let (listener, most) = (self.listener, self.most);
             tracing::warn!(
                 %from, listener, most,
-                "a connection was closed: its address has as many open as `--source-connections` allows for"
+                "closed a connection because its address has reached the `--source-connections` limit"
             );
         }
         None
@@ -96,7 +96,7 @@ impl Sources {
 }
 
 impl Counted {
-    /// The connection itself.
+    /// Returns the underlying socket.
     pub(crate) fn socket(&self) -> &TcpStream {
         &self.stream
     }
@@ -113,7 +113,7 @@ fn lock(open: &Mutex<Open>) -> MutexGuard<'_, Open> {
 }
 
 impl Open {
-    /// Counts one more connection of a source, unless it has `most`.
+    /// Increments a source's count unless it has reached `most`. Returns whether it did.
     fn enter(&mut self, source: Source, most: usize) -> bool {
         let open = self.0.get(&source).copied().unwrap_or_default();
         if open >= most {
@@ -123,7 +123,7 @@ impl Open {
         true
     }
 
-    /// Counts one less.
+    /// Decrements a source's count.
     fn leave(&mut self, source: Source) {
         if let Entry::Occupied(mut open) = self.0.entry(source) {
             *open.get_mut() -= 1;
@@ -152,7 +152,7 @@ impl AsyncRead for Counted {
     }
 }
 
-/// Several parts are written at once where that is possible: a frame and its head, for example.
+/// Supports vectored writes, for example of a frame header and its payload.
 impl AsyncWrite for Counted {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(context, bytes)
@@ -188,9 +188,9 @@ mod tests {
     }
 
     #[test]
-    fn each_source_has_so_many_connections_at_a_time() {
+    fn connections_are_limited_per_source() {
         let mut open = Open::default();
-        // What comes in, in order, and whether it is let in: three of each source are.
+        // Connections in arrival order, and whether each is admitted with a limit of three per source.
         for (address, is_let_in) in [
             ("192.0.2.1", true),
             ("192.0.2.1", true),
@@ -221,7 +221,7 @@ mod tests {
             open.leave(other);
             assert_eq!(open.0.len(), 0);
         }
-        // One that was never let in takes nothing away.
+        // Releasing a source that was never admitted has no effect.
         open.leave(source("192.0.2.1"));
         assert!(open.enter(source("192.0.2.1"), 1) && !open.enter(source("192.0.2.1"), 1));
     }
@@ -238,7 +238,7 @@ mod tests {
         let mut read = [0];
         let closed = tokio::select! {
             closed = second.read(&mut read) => closed,
-            _ = sources.next(&listener) => panic!("it was let in"),
+            _ = sources.next(&listener) => panic!("the connection was admitted"),
         };
         assert!(!matches!(closed, Ok(1)), "{closed:?}");
         drop(served);

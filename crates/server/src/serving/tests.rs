@@ -1,4 +1,4 @@
-//! Real connections, by which strangers try what no sound client does, while others are served.
+//! Tests over real connections in which misbehaving clients must not keep others from being served.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +21,7 @@ use super::*;
 use crate::emission::Emission;
 use crate::empty::Empty;
 
-/// How long anything may take that should happen.
+/// Timeout for anything that is expected to happen.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 const DATA: u8 = 0;
@@ -34,16 +34,16 @@ const WINDOW: u8 = 8;
 const CONTINUATION: u8 = 9;
 
 const END_STREAM: u8 = 1;
-/// Of a ping: that it answers one.
+/// The flag that marks a ping as a reply.
 const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
 
 const MEGABYTE: usize = 1_024 * 1_024;
 
-/// The setting that says how much of an answer its reader takes at first.
+/// The setting for the initial flow-control window of responses.
 const INITIAL_WINDOW: u16 = 4;
 
-/// A listener with these limits and services, until the test ends.
+/// A listener that runs until it is dropped.
 struct Listener {
     address: SocketAddr,
     _stop: watch::Sender<bool>,
@@ -62,7 +62,7 @@ impl Listener {
         Self::start(limits, Routes::new(AuthorizationServer::new(Empty))).await
     }
 
-    /// Asks as a sound client does.
+    /// Asserts that a well-behaved client's check is served.
     async fn is_asked(&self) {
         let asked = async {
             let channel = Endpoint::from_shared(format!("http://{}", self.address)).unwrap().connect().await.unwrap();
@@ -72,12 +72,12 @@ impl Listener {
     }
 }
 
-/// Frames as a stranger writes them.
+/// Builder for raw HTTP/2 frames.
 #[derive(Default)]
 struct Frames(Vec<u8>);
 
 impl Frames {
-    /// The beginning of a connection, with one setting.
+    /// Starts with the connection preface and the initial window setting.
     fn hello(window: u32) -> Self {
         let setting = [&INITIAL_WINDOW.to_be_bytes()[..], &window.to_be_bytes()].concat();
         Self(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec()).and(SETTINGS, 0, 0, &setting)
@@ -91,24 +91,24 @@ impl Frames {
         self
     }
 
-    /// A call whose message is to follow.
+    /// Adds the headers of a call, without its message.
     fn call(self, stream: u32) -> Self {
         self.and(HEADERS, END_HEADERS, stream, &headers("/portcullis.v1.Authorization/Check"))
     }
 
-    /// A call for a megabyte.
+    /// Adds a call whose response is one megabyte.
     fn megabyte(self, stream: u32) -> Self {
         self.and(HEADERS, END_HEADERS | END_STREAM, stream, &headers("/"))
     }
 
-    /// Room for everything.
+    /// Opens the connection and stream windows to their maximum.
     fn room(self, stream: u32) -> Self {
         let most = i32::MAX as u32 - 65_535;
         self.and(WINDOW, 0, 0, &most.to_be_bytes()).and(WINDOW, 0, stream, &most.to_be_bytes())
     }
 }
 
-/// The headers of a call, each as a literal that nobody has to remember.
+/// Encodes a call's headers without using the HPACK dynamic table.
 fn headers(path: &str) -> Vec<u8> {
     let text = |text: &str| [&[u8::try_from(text.len()).unwrap()], text.as_bytes()].concat();
     [
@@ -125,7 +125,7 @@ fn headers(path: &str) -> Vec<u8> {
     .concat()
 }
 
-/// One frame that came back.
+/// A frame received from the server.
 #[derive(Debug)]
 struct Frame {
     kind: u8,
@@ -133,7 +133,7 @@ struct Frame {
     stream: u32,
 }
 
-/// A connection of a stranger.
+/// A raw client connection.
 struct Stranger {
     stream: TcpStream,
 }
@@ -149,7 +149,7 @@ impl Stranger {
         self.stream.write_all(&frames.0).await.unwrap();
     }
 
-    /// Reads until there is a frame like this; `None` if the connection ends before.
+    /// Reads until a frame matches, or returns `None` if the connection ends first.
     async fn until(&mut self, is_it: impl Fn(&Frame) -> bool) -> Option<Frame> {
         let found = async {
             loop {
@@ -162,15 +162,15 @@ impl Stranger {
         tokio::time::timeout(PATIENCE, found).await.expect("the frame, or the end of the connection")
     }
 
-    /// Whether a ping is answered.
+    /// Returns whether the server replies to a ping.
     async fn is_there(&mut self) -> bool {
         let ping = Frames::default().and(PING, 0, 0, &[7; 8]);
-        // A node that closes the connection has a ping of its own before.
+        // Require the ACK flag, because the server sends a ping of its own before it closes the connection.
         let is_answer = |frame: &Frame| frame.kind == PING && frame.flags & ACK != 0;
         self.stream.write_all(&ping.0).await.is_ok() && self.until(is_answer).await.is_some()
     }
 
-    /// Says the same again and again, and reads nothing, until the connection is closed or takes no more.
+    /// Sends frames up to `most` times without reading, until the connection closes or blocks.
     async fn flood(self, frames: impl Fn(u32) -> Frames, most: u32) -> OwnedReadHalf {
         let (read, mut write) = self.stream.into_split();
         for nth in 0..most {
@@ -192,7 +192,7 @@ async fn read(stream: &mut (impl AsyncReadExt + Unpin)) -> Option<Frame> {
     Some(Frame { kind, flags, stream: u32::from_be_bytes(stream_id) })
 }
 
-/// The stream of the nth call.
+/// Returns the stream id of the `nth` call.
 fn nth_stream(nth: u32) -> u32 {
     2 * nth + 1
 }
@@ -208,20 +208,20 @@ async fn a_message_is_refused_by_its_length_alone() {
     let frames = Frames::hello(65_535).call(1).and(DATA, 0, 1, &prefix);
     let mut stranger = Stranger::connect(&listener, frames).await;
     assert_eq!(stranger.until(is_answer).await.map(|frame| frame.stream), Some(1));
-    // Messages that are allowed, but not so many at a time.
+    // Each message is within the size limit, but together they exceed the connection's limit.
     let limits = Limits { asked_bytes: 100, ..Limits::of_clients() };
     let listener = Listener::of_nothing(limits).await;
     let part = [0, 0, 0, 0, 80];
     let frames = Frames::hello(65_535).call(1).and(DATA, 0, 1, &part).call(3).and(DATA, 0, 3, &part);
     let mut stranger = Stranger::connect(&listener, frames).await;
-    assert!(stranger.until(is_answer).await.is_some(), "one of the two finds no room");
+    assert!(stranger.until(is_answer).await.is_some(), "one of the two exceeds the limit");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_that_does_not_arrive_is_given_up() {
+async fn an_incomplete_message_times_out() {
     let listener =
         Listener::of_nothing(Limits { message_within: Duration::from_millis(50), ..Limits::of_clients() }).await;
-    // One that ends too early, and one that does not begin.
+    // One message is truncated, and the other never starts.
     let frames = Frames::hello(65_535).call(1).and(DATA, 0, 1, &[0, 0, 0, 0, 9, 1, 2, 3]).call(3);
     let mut stranger = Stranger::connect(&listener, frames).await;
     let mut given_up =
@@ -231,7 +231,7 @@ async fn a_message_that_does_not_arrive_is_given_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_without_a_word_is_closed() {
+async fn a_silent_connection_is_closed() {
     let limits = Limits { first_call_within: Duration::from_millis(50), ..Limits::of_clients() };
     let listener = Listener::of_nothing(limits).await;
     let mut silent = TcpStream::connect(listener.address).await.unwrap();
@@ -241,7 +241,7 @@ async fn a_connection_without_a_word_is_closed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_places_of_a_listener_are_not_taken_by_those_who_rest() {
+async fn idle_connections_do_not_exhaust_the_listener() {
     let listener = Listener::of_nothing(Limits { connections: 8, ..Limits::of_clients() }).await;
     let mut resting = Vec::new();
     for _ in 0..100 {
@@ -255,9 +255,9 @@ async fn the_places_of_a_listener_are_not_taken_by_those_who_rest() {
     assert!(open <= 8, "{open} are open");
 }
 
-/// Calls that are given up as soon as they are made cost their caller little and the node much.
+/// Calls that are reset immediately are cheap for the client and expensive for the node.
 #[tokio::test(flavor = "multi_thread")]
-async fn calls_that_are_given_up_at_once_keep_nobody_else_waiting() {
+async fn rapid_resets_do_not_block_other_clients() {
     let listener = Listener::of_nothing(Limits::of_clients()).await;
     let given_up = |nth: u32| {
         (nth * 100..(nth + 1) * 100)
@@ -276,7 +276,7 @@ async fn headers_that_do_not_end_close_their_connection() {
     let listener = Listener::of_nothing(Limits::of_clients()).await;
     let frames = Frames::hello(65_535).and(HEADERS, 0, 1, &headers("/"));
     let stranger = Stranger::connect(&listener, frames).await;
-    // A header of a thousand bytes in each.
+    // Each frame carries a header of 1,000 bytes.
     let header = [&[0x00, 0x01, b'a', 0x7f, 0xe9, 0x06][..], &[b'a'; 1_000]].concat();
     let flood = stranger.flood(|_| Frames::default().and(CONTINUATION, 0, 1, &header), 100_000);
     let mut answer = tokio::time::timeout(PATIENCE, flood).await.expect("the connection is closed");
@@ -289,7 +289,7 @@ async fn headers_that_do_not_end_close_their_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn floods_that_want_answers_keep_nobody_else_waiting() {
+async fn ping_and_settings_floods_do_not_block_other_clients() {
     let listener = Listener::of_nothing(Limits::of_clients()).await;
     for (kind, payload) in [(PING, &[0; 8][..]), (SETTINGS, &[])] {
         let many = move |_| (0..100).fold(Frames::default(), |frames, _| frames.and(kind, 0, 0, payload));
@@ -301,7 +301,7 @@ async fn floods_that_want_answers_keep_nobody_else_waiting() {
     }
 }
 
-/// A service whose answers have a megabyte each, and leave as long as `holds`.
+/// Returns a service with one-megabyte responses that pass revalidation while `holds` is true.
 fn megabytes(holds: &Arc<AtomicBool>) -> Routes {
     let holds = Arc::clone(holds);
     let answer = move || {
@@ -316,14 +316,14 @@ fn megabytes(holds: &Arc<AtomicBool>) -> Routes {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_allow_that_is_taken_away_while_its_reader_has_no_room_never_leaves() {
+async fn an_allow_revoked_while_blocked_by_flow_control_is_never_sent() {
     for taken_away in [false, true] {
         let holds = Arc::new(AtomicBool::new(true));
         let listener = Listener::start(Limits::of_clients(), megabytes(&holds)).await;
         let mut stranger = Stranger::connect(&listener, Frames::hello(0).megabyte(1)).await;
         assert!(stranger.until(|frame| frame.kind == HEADERS).await.is_some(), "the answer begins");
         holds.store(!taken_away, Ordering::Relaxed);
-        // Meanwhile it talks of other things.
+        // Keep the connection active with pings in the meantime.
         let begun = Instant::now();
         while begun.elapsed() <= answer::ON_ITS_WAY * 2 {
             assert!(stranger.is_there().await);
@@ -335,13 +335,13 @@ async fn an_allow_that_is_taken_away_while_its_reader_has_no_room_never_leaves()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn answers_that_nobody_reads_have_so_much_room() {
+async fn unread_responses_are_limited() {
     let limits = Limits { untaken_bytes: 4 * MEGABYTE, ..Limits::of_clients() };
     let listener = Listener::start(limits, megabytes(&Arc::new(AtomicBool::new(true)))).await;
     let calls = (0..64).map(nth_stream).fold(Frames::hello(0), Frames::megabyte);
     let mut stranger = Stranger::connect(&listener, calls).await;
     let mut refused = 0;
-    // Five have begun when there is more than four.
+    // Five responses start before the limit of four megabytes is exceeded.
     while refused < 64 - 5 {
         assert!(stranger.until(is_answer).await.is_some(), "{refused} were refused");
         refused += 1;
@@ -349,7 +349,7 @@ async fn answers_that_nobody_reads_have_so_much_room() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_does_not_answer_or_takes_nothing_is_disconnected() {
+async fn a_client_that_ignores_pings_or_reads_nothing_is_disconnected() {
     let silent = Limits { silent: (Duration::from_millis(50), Duration::from_millis(50)), ..Limits::of_clients() };
     let untaken = Limits { untaken_for: Duration::from_millis(50), ..Limits::of_clients() };
     for limits in [silent, untaken] {

@@ -1,11 +1,11 @@
-//! What a change is for the rules: the one place where effects become deeds.
+//! Converts the effects of a change to activity events for the detection rules. No other module does this.
 
 use portcullis_machine::elevation::Put;
 use portcullis_machine::{Change, Effect};
 use portcullis_model::{GrantState, Object, Subject, Verified};
 use portcullis_signals::{Deed, What};
 
-/// What somebody has done by a change. What the cluster does by itself is nobody's deed.
+/// Returns the activity events of a change. Changes that the cluster makes itself have none.
 pub(super) fn deeds(change: &Change, expansion: Option<Object>) -> Vec<Deed> {
     if change.actor.verified == Verified::Internal {
         return Vec::new();
@@ -25,7 +25,7 @@ fn is_revocation(effect: &Effect) -> bool {
     matches!(effect, Effect::PutGrant { grant, .. } if matches!(grant.state, GrantState::Revoked { .. }))
 }
 
-/// A request whose grant was made by this change.
+/// Returns the event for an access request whose grant this change created.
 fn elevated(change: &Change, effect: &Effect) -> Option<What> {
     let Effect::Elevation { put: Put::Request(request), .. } = effect else { return None };
     let made = change.effects.iter().find_map(|effect| match effect {
@@ -51,7 +51,7 @@ mod tests {
 
     use super::*;
 
-    /// Notes what each command was for the rules.
+    /// Records the activity events of each command.
     struct Noting<'a>(Memory, &'a RefCell<Vec<String>>);
 
     impl Machine for Noting<'_> {
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn what_somebody_does_counts_and_what_ends_by_itself_does_not() {
+    fn caller_actions_produce_events_and_expiries_do_not() {
         let script = "clock 2026-11-01T12:00:00Z 250
 in system
 initialise 00112233445566778899aabbccddeeff 1

@@ -1,7 +1,7 @@
-//! Denials on their way from checks to the rules.
+//! The queue of denials between checks and the detection rules.
 //!
-//! A check never waits for them. Of somebody who is denied all the time only as many are handed on as a rule can count, so that a
-//! flood costs a hash and two reads of memory for each denial, and does not hide others.
+//! A check never blocks on it. For each subject, only as many denials are queued as a rule can use, so a flood costs
+//! one hash and two memory reads per denial and does not hide other subjects.
 
 use std::hash::BuildHasher;
 use std::sync::Mutex;
@@ -11,19 +11,19 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use foldhash::fast::RandomState;
 use portcullis_model::{Object, Subject, TenantId};
 
-/// How many denials wait between two looks, at most.
+/// Maximum number of denials queued between two scans.
 const QUEUE_MAX: usize = 4_096;
-/// How many places count what was handed on: 128 KiB. Two subjects may share one.
+/// Number of counter slots (128 KiB in total). Subjects may share a slot.
 const PLACES: usize = 16_384;
 
-/// Who was denied what.
+/// A denial: its tenant, subject and resource.
 pub(super) type Denied = (TenantId, Subject, Object);
 
 pub(super) struct Denials {
-    /// How many denials of one subject are handed on between two looks.
+    /// Maximum number of denials queued per subject between two scans.
     most: u64,
     hasher: RandomState,
-    /// The look behind which a place was last used, and how many were handed on since.
+    /// Per slot: the scan after which it was last used, and the number of denials queued since.
     places: Box<[AtomicU64]>,
     look: AtomicU32,
     queue: SyncSender<Denied>,
@@ -40,16 +40,16 @@ impl Denials {
 
     pub(super) fn note(&self, tenant: &TenantId, subject: &Subject, resource: &Object) {
         if self.is_wanted(tenant, subject) {
-            // What finds no room is one of very many.
+            // A full queue means a flood, so dropping one denial is acceptable.
             let _ = self.queue.try_send((tenant.clone(), subject.clone(), resource.clone()));
         }
     }
 
-    /// Whether a rule may have use for one more denial of somebody. Two threads may count one; that is no harm.
+    /// Returns whether the subject is still below its limit. A race may lose an increment, which is harmless.
     fn is_wanted(&self, tenant: &TenantId, subject: &Subject) -> bool {
         let places = self.places.len() as u64;
         let place = self.hasher.hash_one((tenant, subject)) % places;
-        let place = &self.places[usize::try_from(place).expect("INVARIANT: there are as many places")];
+        let place = &self.places[usize::try_from(place).expect("INVARIANT: the index is less than the number of slots")];
         let (now, before) = (u64::from(self.look.load(Ordering::Relaxed)) << 32, place.load(Ordering::Relaxed));
         let count = before.saturating_sub(now);
         if count >= self.most {
@@ -59,7 +59,7 @@ impl Denials {
         true
     }
 
-    /// What was denied since the last look.
+    /// Takes the denials queued since the last scan.
     pub(super) fn take(&self) -> Vec<Denied> {
         self.look.fetch_add(1, Ordering::Relaxed);
         let waiting = self.waiting.lock().expect("INVARIANT: nothing panics while holding the denials");
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_a_flood_no_more_is_handed_on_than_rules_count() {
+    fn denials_per_subject_are_capped_between_scans() {
         let denials = Denials::new(3);
         let (tenant, plan) = (TenantId::default_tenant(), "document:plan".parse().unwrap());
         let deny = |subject: &str, times| {
@@ -84,7 +84,7 @@ mod tests {
         };
         deny("user:eve", 10_000);
         assert_eq!(taken("user:eve"), 3);
-        // Behind a look it begins anew, also for whoever was not seen for long.
+        // The count resets after each scan, even for a subject that skipped a scan.
         deny("user:eve", 2);
         assert_eq!(taken("user:eve"), 2);
         assert_eq!(taken("user:eve"), 0);
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn what_finds_no_room_is_let_go() {
+    fn denials_are_dropped_when_the_queue_is_full() {
         let denials = Denials::new(u64::MAX);
         let (tenant, subject) = (TenantId::default_tenant(), "user:eve".parse().unwrap());
         for _ in 0..2 * QUEUE_MAX {

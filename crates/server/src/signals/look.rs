@@ -1,4 +1,4 @@
-//! Looking at what was denied and changed, and saying what rules have seen.
+//! Periodically runs the detection rules over denials and changes, and raises the resulting alerts.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -13,26 +13,27 @@ use super::Shared;
 use super::deeds::deeds;
 use crate::meter;
 
-/// How often it is looked.
+/// Interval between scans.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// How many changes a new leader looks back, to know what it would if it had led all along.
+/// Number of past changes that a new leader replays to rebuild the detector's state.
 const BACK_MAX: u64 = 50_000;
-/// What is older than this was said by whoever led then, or is too late, in milliseconds.
+/// Maximum age of a change that can raise an alert, in milliseconds. Older alerts were raised by an earlier leader, or
+/// are too late.
 const AGE_MS_MAX: u64 = 60 * 60 * 1_000;
-/// How many alerts wait to be said while there is no leader. The oldest give way.
+/// Maximum number of alerts queued while there is no leader. The oldest are dropped first.
 const WAITING_MAX: usize = 1_000;
-/// How long it may take to say one.
+/// Timeout for raising one alert.
 const SAY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a node remembers between two looks.
+/// State kept between scans.
 struct Looking {
     detector: Detector,
-    /// Up to where it has looked at changes.
+    /// The last revision that was scanned.
     reached: Revision,
     waiting: VecDeque<Raised>,
 }
 
-/// Looks until the node is gone.
+/// Scans periodically until the node is dropped.
 pub(super) async fn keep_looking(node: Weak<Node>, shared: Arc<Shared>) {
     let mut looks = tokio::time::interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -49,14 +50,14 @@ pub(super) async fn keep_looking(node: Weak<Node>, shared: Arc<Shared>) {
         if node.looks_at_changes()
             && let Err(error) = looking.follow(&node, at).await
         {
-            tracing::warn!(%error, "changes are not looked at for now");
+            tracing::warn!(%error, "failed to scan changes for alerts, will retry");
         }
         looking.say(&node).await;
     }
 }
 
 impl Looking {
-    /// Looks at all changes that are visible now. What comes meanwhile is for the next look.
+    /// Scans all currently visible changes. Later ones are left to the next scan.
     async fn follow(&mut self, node: &Arc<Node>, now: Timestamp) -> Result<(), ViewError> {
         let upto = node.visible();
         self.reached = self.reached.max(Revision(upto.0.saturating_sub(BACK_MAX)));
@@ -74,7 +75,7 @@ impl Looking {
         Ok(())
     }
 
-    /// Has the cluster say what waits. What cannot be said now waits on.
+    /// Raises the queued alerts. Those that cannot be raised yet stay queued.
     async fn say(&mut self, node: &Node) {
         while self.waiting.len() > WAITING_MAX {
             self.waiting.pop_front();
@@ -87,11 +88,11 @@ impl Looking {
                     tracing::info!(%tenant, %rule, "an alert was raised");
                 }
                 Ok(false) => {}
-                // The tenant is gone.
+                // The tenant was deleted.
                 Err(WriteError::Refused { refusal, .. }) => {
-                    tracing::info!(%tenant, %rule, %refusal, "nobody is told of an alert");
+                    tracing::info!(%tenant, %rule, %refusal, "dropping an alert that was refused");
                 }
-                Err(error) => return tracing::info!(%tenant, %rule, %error, "an alert waits to be raised"),
+                Err(error) => return tracing::info!(%tenant, %rule, %error, "failed to raise an alert, will retry"),
             }
             self.waiting.pop_front();
         }

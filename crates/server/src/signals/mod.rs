@@ -1,7 +1,8 @@
-//! Signals: rules over what is changed and what is denied, and the alerts that they raise.
+//! Detection rules over changes and denials, and the alerts that they raise.
 //!
-//! Every node looks at its own denials, and whoever leads at all changes. What a rule sees is a command like any other: a leaf of the
-//! change log and an event for webhooks. Two nodes, or two leaders one after the other, may see the same; it is said once.
+//! Every node scans its own denials, and the leader scans all changes. An alert is an ordinary command, so it produces
+//! an audit leaf and a webhook event. If two nodes or successive leaders detect the same thing, the alert is raised
+//! only once.
 
 mod deeds;
 mod denials;
@@ -15,7 +16,7 @@ use portcullis_signals::Rules;
 
 use denials::Denials;
 
-/// The rules of a node, and what it has denied. The default has none, and costs nothing.
+/// A node's detection rules and queued denials. The default has no rules and no overhead.
 #[derive(Clone, Default)]
 pub struct Signals(Option<Arc<Shared>>);
 
@@ -25,13 +26,13 @@ struct Shared {
 }
 
 impl Signals {
-    /// Looks by these rules, once the node is served.
+    /// Creates a detector that applies `rules` once the node is serving.
     pub fn new(rules: Rules) -> Self {
         let denials = Denials::new(rules.denials_max());
         Self(Some(Arc::new(Shared { rules, denials })))
     }
 
-    /// Notes a denial. Never waits, and an allow costs a comparison.
+    /// Records a denial. Never blocks, and costs one comparison for an allow.
     #[inline]
     pub(crate) fn note(&self, tenant: &TenantId, question: &Question, answer: &Answer, served: &Served) {
         if answer.decision == Decision::Deny
@@ -42,7 +43,7 @@ impl Signals {
         }
     }
 
-    /// Looks for as long as the node is there.
+    /// Starts the scanning task, which runs until the node is dropped.
     pub(crate) fn keep_looking(&self, node: &Arc<Node>) {
         if let Some(shared) = &self.0 {
             node.spawn_essential("signals", Box::pin(look::keep_looking(Arc::downgrade(node), Arc::clone(shared))));

@@ -66,7 +66,7 @@ impl Queue {
     pub(super) fn push(&self, request: CallRequest) -> oneshot::Receiver<Reply> {
         let (reply, replied) = oneshot::channel();
         if let Err(refused) = self.calls.try_send(Some(Call { request, reply })) {
-            fail(refused.into_inner(), &Status::failed_precondition("too many calls are waiting to be sent to it"));
+            fail(refused.into_inner(), &Status::failed_precondition("the send queue for this peer is full"));
         }
         replied
     }
@@ -178,7 +178,8 @@ impl Stream {
                 response = responses.message() => match response {
                     Ok(Some(response)) => self.receive(response),
                     Ok(None) => break Status::unavailable("the node is stopping"),
-                    // A refusal would tell callers that the node did nothing, which holds for none of the calls sent earlier.
+                    // Always `UNAVAILABLE`: a refusal would imply that the peer did nothing, which is not known for
+                    // calls already sent.
                     Err(status) => break Status::unavailable(status.message()),
                 },
                 call = queued.recv(), if self.current.is_none() => match call {
@@ -213,7 +214,7 @@ impl Stream {
         if wants_receipt {
             self.in_flight.push_back(self.window.send(Instant::now(), std::mem::take(&mut self.unreceipted_bytes)));
         }
-        // If the stream is broken, the responses say so.
+        // A broken stream is detected when reading its responses.
         let _ = self.chunks.send(ExchangeRequest { chunk: Some(chunk), last, wants_receipt });
         if last {
             self.unanswered.insert(self.next_number, call.reply);
@@ -238,7 +239,7 @@ impl Stream {
                 // The caller may have stopped waiting.
                 let _ = self.unanswered.remove(&number).map(|waiting| waiting.send(reply));
             }
-            // From a later version.
+            // A response kind from a newer version.
             None => {}
         }
     }

@@ -1,4 +1,4 @@
-//! What is an event: the one place where effects become what webhooks are told.
+//! Defines which effects are webhook events. No other module does this.
 
 use portcullis_machine::elevation::{Put, is_elevated_only};
 use portcullis_machine::{Change, Command, Effect, StoredSchema};
@@ -8,17 +8,17 @@ use portcullis_model::{
 use portcullis_wire as wire;
 use portcullis_wire::v1::event_data;
 
-/// What a webhook may be told.
+/// A webhook event.
 pub(super) struct Event<'a> {
     pub(super) tenant: &'a TenantId,
     pub(super) kind: EventKind,
     pub(super) about: About<'a>,
 }
 
-/// What it is about.
+/// The object of an event.
 pub(super) enum About<'a> {
     Grant(&'a Grant),
-    /// A role, and whether it counts only where it was asked for.
+    /// A role, and whether it is elevated-only.
     Role(&'a Role, bool),
     RoleDeleted(&'a RoleId),
     Schema(&'a StoredSchema),
@@ -28,7 +28,7 @@ pub(super) enum About<'a> {
     Alert(&'a Alert),
 }
 
-/// The event that an effect of a change is, if there is such an effect and it is one.
+/// Returns the event for the effect at index `effect`, or `None` if there is no such effect or it is not an event.
 pub(super) fn event(change: &Change, effect: u32) -> Option<Event<'_>> {
     let (tenant, kind, about) = match change.effects.get(usize::try_from(effect).ok()?)? {
         Effect::PutGrant { tenant, grant } => (tenant, grant_kind(grant, &change.command), About::Grant(grant)),
@@ -74,7 +74,7 @@ pub(super) fn event(change: &Change, effect: u32) -> Option<Event<'_>> {
     Some(Event { tenant, kind, about })
 }
 
-/// A grant is written when it is made, and whenever it stands elsewhere.
+/// Classifies a write of a grant, which happens on creation and on every state change.
 fn grant_kind(grant: &Grant, by: &Command) -> EventKind {
     match &grant.state {
         GrantState::Scheduled | GrantState::Active if grant.created == grant.modified => EventKind::GrantCreated,
@@ -88,8 +88,8 @@ fn grant_kind(grant: &Grant, by: &Command) -> EventKind {
     }
 }
 
-/// A request is written when it is made, and whenever somebody has spoken or it stands elsewhere. One that nobody has to agree to
-/// is approved as it is made.
+/// Classifies a write of an access request, which happens on creation, on each review and on every state change. A
+/// request that needs no approval is approved on creation.
 fn request_kind(state: &RequestState, is_new: bool) -> EventKind {
     match state {
         RequestState::Pending if is_new => EventKind::RequestCreated,
@@ -105,7 +105,7 @@ fn request_kind(state: &RequestState, is_new: bool) -> EventKind {
 }
 
 impl About<'_> {
-    /// Returns it as a message. `terms` are those of a grant.
+    /// Converts the object to its wire form. `terms` are the constraints of a grant.
     pub(super) fn object(&self, terms: Option<&Terms>) -> event_data::Object {
         match self {
             Self::Grant(grant) => event_data::Object::Grant(Box::new(wire::wire_grant_under(grant, terms))),
@@ -120,7 +120,8 @@ impl About<'_> {
     }
 }
 
-/// The events of a change that concern a tenant, whatever tenant the change was made in, each with the number of its effect.
+/// Returns a change's events for `tenant`, each with the index of its effect. The change may have been made in another
+/// tenant.
 pub(super) fn events<'a>(change: &'a Change, tenant: &'a TenantId) -> impl Iterator<Item = (u32, Event<'a>)> {
     let events = (0..).zip(&change.effects).filter_map(|(nth, _)| Some((nth, event(change, nth)?)));
     events.filter(move |(_, event)| event.tenant == tenant)
@@ -184,7 +185,7 @@ mod tests {
             (RequestState::Pending, false, EventKind::RequestReviewed),
             (approved(None), true, EventKind::RequestApproved),
             (approved(None), false, EventKind::RequestApproved),
-            // Emergency access is had at once. One of those who judge its use has spoken, then all.
+            // Emergency access is approved immediately. Then one reviewer of its use responds, and finally all have.
             (approved(Some(None)), true, EventKind::RequestApproved),
             (approved(Some(None)), false, EventKind::RequestReviewed),
             (approved(Some(Some(Verdict::Deny))), false, EventKind::RequestJudged),

@@ -1,4 +1,4 @@
-//! Events as they are sent: the envelope, its id, and what it is signed with.
+//! Builds and sends webhook events: the envelope, the event id and the signing secret.
 
 use std::sync::{Arc, Weak};
 
@@ -19,12 +19,12 @@ use serde_json::json;
 use super::Webhooks;
 use super::event::event;
 
-/// How the type of every event begins.
+/// Prefix of every event type.
 const TYPE: &str = "portcullis";
-/// The kind of an event that tells nothing.
+/// The kind of a test event.
 const TEST: &str = "webhook.test";
 
-/// What is needed to tell an event.
+/// The context needed to deliver events.
 #[derive(Clone)]
 pub(crate) struct Post {
     node: Weak<Node>,
@@ -32,7 +32,7 @@ pub(crate) struct Post {
     credentials: Option<Credentials>,
 }
 
-/// An event before it is told.
+/// An event before it is serialized.
 struct Letter<'a> {
     tenant: &'a TenantId,
     id: String,
@@ -57,12 +57,12 @@ impl Post {
         self.webhooks.attempts_max.max(1)
     }
 
-    /// Seals a secret, so that the log and the disks of nodes never hold it as it is.
+    /// Encrypts a secret, so that it is never stored in plaintext in the log or the state.
     pub(super) fn seal(&self, cluster: ClusterId, secret: &Secret) -> Vec<u8> {
         self.key(cluster).seal(cluster, secret.as_bytes())
     }
 
-    /// The secret of a webhook; `None` if another key has sealed it.
+    /// Decrypts a webhook's secret. Returns `None` if it was encrypted with a different key.
     pub(super) fn open(&self, cluster: ClusterId, webhook: &Webhook) -> Option<Secret> {
         self.key(cluster).open(cluster, &webhook.sealed_secret).ok().and_then(Secret::from_bytes)
     }
@@ -71,7 +71,7 @@ impl Post {
         ClusterKey::of(self.credentials.as_ref(), cluster)
     }
 
-    /// Tells a webhook an event of a change.
+    /// Delivers one event of a change to a webhook.
     pub(super) async fn tell(
         &self,
         (tenant, webhook): (&TenantId, &Webhook),
@@ -80,7 +80,7 @@ impl Post {
         (change, effect): (&Change, u32),
         terms: Option<&Terms>,
     ) -> Result<(), SendError> {
-        let event = event(change, effect).expect("INVARIANT: only what is an event waits to be told");
+        let event = event(change, effect).expect("INVARIANT: only events are queued for delivery");
         let letter = Letter {
             tenant,
             id: id(cluster, EventPlace { revision: change.revision, effect }),
@@ -94,7 +94,7 @@ impl Post {
         self.send(webhook, secret, letter).await
     }
 
-    /// Tells a webhook an event that tells nothing; returns its id, too.
+    /// Sends a test event, and returns its id and the result.
     pub(super) async fn test(
         &self,
         (tenant, webhook): (&TenantId, &Webhook),
@@ -120,13 +120,13 @@ impl Post {
     }
 }
 
-/// The id of an event, the same for every attempt and whoever makes it.
+/// Returns an event's id, which is the same for every attempt and on every node.
 pub(super) fn id(cluster: ClusterId, place: EventPlace) -> String {
     format!("{cluster}-{}-{}", place.revision, place.effect)
 }
 
 impl Letter<'_> {
-    /// The event as JSON. One that would be too large is told without what it is about, which can be read.
+    /// Serializes the event as JSON. If it is too large, the object is omitted; the receiver can fetch it separately.
     fn body(mut self) -> Bytes {
         let whole = self.json();
         if whole.len() <= limit::WEBHOOK_BODY_BYTES_MAX {
@@ -152,7 +152,7 @@ impl Letter<'_> {
             "type": format!("{TYPE}.{}", self.kind),
             "time": self.at.to_string(),
             "datacontenttype": "application/json",
-            "data": wire::json::to_json(&data).expect("INVARIANT: times of the model have a form in JSON"),
+            "data": wire::json::to_json(&data).expect("INVARIANT: model timestamps are representable in JSON"),
         });
         event.to_string().into()
     }
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_is_a_cloud_event_with_who_and_why() {
+    fn an_event_is_a_cloud_event_with_actor_and_reason() {
         let event = body(v1::event_data::Object::RoleDeleted("viewer".to_owned()));
         for (field, expected) in [
             ("specversion", "1.0"),
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_large_is_left_out() {
+    fn an_oversized_object_is_omitted() {
         let event = body(v1::event_data::Object::Schema("x".repeat(limit::WEBHOOK_BODY_BYTES_MAX)));
         assert_eq!((&event["data"]["objectOmitted"], &event["data"]["schema"]), (&true.into(), &Value::Null));
     }

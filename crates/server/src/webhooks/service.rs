@@ -38,7 +38,7 @@ impl Webhooks for Service {
         let events: BTreeSet<EventKind> = events.map_err(error::field)?;
         let confirms = message.confirms;
         if confirms && !events.is_empty() && !events.contains(&EventKind::GrantCreated) {
-            let problem = "a webhook that confirms grants has to be told of them: add `grant.created`";
+            let problem = "a webhook that confirms grants must subscribe to their creation: add `grant.created`";
             return Err(error::invalid("events", problem));
         }
         self.post.sender().check(&url).map_err(|problem| error::webhook_url(&problem))?;
@@ -53,7 +53,8 @@ impl Webhooks for Service {
         let sealed_secret = self.post.seal(cluster(&call)?, &secret);
         let webhook = CreateWebhook { id: id.clone(), url, events, confirms, sealed_secret };
         let action = Action::CreateWebhook(Box::new(webhook));
-        // The same request would make another secret, or at least seal it otherwise.
+        // Replace the caller's idempotency key: a repeated request would generate a different secret, or at least a
+        // different ciphertext.
         let idempotency_key = call.node.new_key().to_string();
         let options = v1::WriteOptions { idempotency_key, ..message.options.clone().unwrap_or_default() };
         let written = call.write(tenant, Some(&options), action).await?;
@@ -116,7 +117,7 @@ impl Webhooks for Service {
         let Listed { found: Standing { webhook, .. }, revision } =
             standing(&call, &call.message.tenant, &call.message.id).await?;
         let secret = self.post.open(cluster(&call)?, &webhook);
-        let secret = secret.ok_or_else(|| Status::internal("the secret of the webhook was sealed by another key"))?;
+        let secret = secret.ok_or_else(|| Status::internal("the webhook's secret was encrypted with a different cluster key"))?;
         let nth = call.node.new_key().to_string();
         let tested = self.post.test((&tenant, &webhook), &secret, &call.admission.actor, (&nth, revision));
         let (event_id, result) = match tokio::time::timeout_at(call.deadline, tested).await {
@@ -163,7 +164,7 @@ impl Webhooks for Service {
     }
 }
 
-/// A webhook that exists.
+/// Returns a webhook and its delivery state, or a not-found error.
 async fn standing<T>(call: &Call<T>, tenant: &str, id: &str) -> Result<Listed<Standing>, Status> {
     let tenant: TenantId = wire::tenant(tenant).map_err(error::field)?;
     let id: WebhookId = wire::field("id", id).map_err(error::field)?;
@@ -178,7 +179,7 @@ fn shown(standing: &Standing) -> v1::Webhook {
     wire::wire_webhook(&standing.webhook, standing.progress, standing.letters.len())
 }
 
-/// The cluster, which there is as soon as there are tenants.
+/// Returns the cluster id, which exists whenever tenants do.
 fn cluster<T>(call: &Call<T>) -> Result<ClusterId, Status> {
     call.node.cluster().ok_or_else(|| error::administer(&AdministerError::NotInitialised))
 }

@@ -1,7 +1,7 @@
-//! Telling webhooks what changes, for as long as this node leads.
+//! Delivers webhook events while this node is the leader.
 //!
-//! Each webhook has a task of its own, so a slow endpoint holds up nobody else. What comes next is decided by its outbox; the task
-//! reads, sends and waits. One more task has the cluster note how far all of them have come.
+//! Each webhook has its own task, so a slow endpoint does not delay the others. The webhook's outbox decides what to do
+//! next; the task reads, sends and waits. A separate task stores the progress of all webhooks in the replicated state.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -23,29 +23,29 @@ use super::event::{About, event, events};
 use super::post::Post;
 use crate::meter;
 
-/// How often it is looked whether this node leads, and whom it has to tell.
+/// How often to check whether this node is the leader and which webhooks exist.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// How often the cluster notes how far webhooks have come. What was told since is told again by the next leader.
+/// How often delivery progress is stored. A new leader redelivers the events sent since then.
 const NOTE_EVERY: Duration = Duration::from_secs(1);
-/// How long a webhook whose records cannot be read waits.
+/// Retry delay for a webhook whose change records cannot be read.
 const TRY_AGAIN: Duration = Duration::from_secs(1);
-/// How many events are told at a time, of all webhooks. Each takes a connection.
+/// Maximum number of concurrent deliveries across all webhooks. Each uses a connection.
 const UNDER_WAY_MAX: usize = 4_096;
 
-/// A webhook of a tenant.
+/// Identifies a webhook by tenant and id.
 type Key = (TenantId, WebhookId);
 
-/// What is yet to be noted.
+/// Delivery progress that has not been stored yet.
 type Noted = Arc<Mutex<BTreeMap<Key, Deliveries>>>;
 
-/// An event that waits, as its change and which effect of that it is.
+/// A pending event: its change and the index of its effect.
 type Event = (Arc<Change>, u32);
 
-/// A webhook that is told. It is no longer once this is dropped.
+/// The handle of a webhook's delivery task. Dropping it stops delivery.
 struct Told {
     created: Revision,
     redelivered: watch::Sender<Revision>,
-    /// When the event took place that waits longest, in milliseconds since 1970; 0 while none does.
+    /// Time of the oldest undelivered event in Unix milliseconds, or 0 if there is none.
     waits_since: Arc<AtomicI64>,
     task: JoinHandle<()>,
 }
@@ -56,7 +56,7 @@ impl Drop for Told {
     }
 }
 
-/// Tells webhooks what changes whenever the node leads, until it is gone.
+/// Starts the tasks that deliver events whenever the node is the leader, until it is dropped.
 pub(crate) fn keep_telling(node: &Arc<Node>, post: &Post) {
     let noted = Noted::default();
     node.spawn_essential("webhook delivery", Box::pin(look(Arc::downgrade(node), post.clone(), Arc::clone(&noted))));
@@ -69,7 +69,7 @@ fn every(period: Duration) -> tokio::time::Interval {
     ticks
 }
 
-/// Has each webhook told by a task of its own.
+/// Keeps one delivery task running per webhook.
 async fn look(node: Weak<Node>, post: Post, noted: Noted) {
     let mut looks = every(LOOK_EVERY);
     let mut told: BTreeMap<Key, Told> = BTreeMap::new();
@@ -79,7 +79,7 @@ async fn look(node: Weak<Node>, post: Post, noted: Noted) {
         let Some(node) = node.upgrade() else { return };
         let wanted = node.webhooks_to_tell();
         if wanted.is_empty() && !told.is_empty() {
-            // Whoever leads next says what was not said.
+            // The next leader redelivers events whose progress was not stored.
             lock(&noted).clear();
         }
         told.retain(|key, told| wanted.get(key).is_some_and(|webhook| webhook.created == told.created));
@@ -106,7 +106,7 @@ async fn look(node: Weak<Node>, post: Post, noted: Noted) {
     }
 }
 
-/// Has the cluster note how far webhooks have come.
+/// Periodically stores delivery progress in the replicated state.
 async fn note(node: Weak<Node>, noted: Noted) {
     let mut ticks = every(NOTE_EVERY);
     loop {
@@ -116,7 +116,7 @@ async fn note(node: Weak<Node>, noted: Noted) {
         if now.is_empty() || node.note_deliveries(now.clone()).await || node.webhooks_to_tell().is_empty() {
             continue;
         }
-        // It is said once more, with what was noted meanwhile.
+        // The write failed. Merge its progress with any newer progress and retry on the next tick.
         let mut noted = lock(&noted);
         for (key, before) in now {
             add(&mut noted, key, before, false);
@@ -125,17 +125,17 @@ async fn note(node: Weak<Node>, noted: Noted) {
 }
 
 fn lock(noted: &Noted) -> MutexGuard<'_, BTreeMap<Key, Deliveries>> {
-    noted.lock().expect("INVARIANT: nothing panics while holding the notes")
+    noted.lock().expect("INVARIANT: nothing panics while holding the delivery progress")
 }
 
-/// Adds what was noted of a webhook later, or before, what is there.
+/// Merges `deliveries` into a webhook's unstored progress. `is_later` says whether it is the newer of the two.
 fn add(noted: &mut BTreeMap<Key, Deliveries>, key: Key, deliveries: Deliveries, is_later: bool) {
     let (before, later) = match noted.remove(&key) {
         None => return drop(noted.insert(key, deliveries)),
         Some(there) if is_later => (there, deliveries),
         Some(there) => (deliveries, there),
     };
-    // One that was made again has nothing to do with the one before.
+    // A recreated webhook is unrelated to its predecessor.
     if before.created != later.created {
         return drop(noted.insert(key, later));
     }
@@ -144,7 +144,7 @@ fn add(noted: &mut BTreeMap<Key, Deliveries>, key: Key, deliveries: Deliveries, 
     noted.insert(key, Deliveries { created: later.created, upto: both.upto, letters: both.letters });
 }
 
-/// Tells one webhook.
+/// Delivers the events of one webhook.
 struct Teller {
     node: Arc<Node>,
     post: Post,
@@ -169,14 +169,15 @@ impl Teller {
             let (tenant, webhook) = (&self.tenant, &self.webhook.id);
             match AssertUnwindSafe(self.tell(&mut asked)).catch_unwind().await {
                 Ok(Ok(())) => return,
-                Ok(Err(error)) => tracing::warn!(%error, %tenant, %webhook, "a webhook is not told for now"),
+                Ok(Err(error)) => tracing::warn!(%error, %tenant, %webhook, "webhook delivery failed, will retry"),
                 Err(_) => tracing::error!(%tenant, %webhook, "webhook delivery panicked and restarts: report the log"),
             }
             tokio::time::sleep(TRY_AGAIN).await;
         }
     }
 
-    /// Tells what is behind the last note, and whatever comes. Returns once there is nobody to tell.
+    /// Delivers the events after the stored position, then follows new ones. Returns when the webhook no longer exists
+    /// or its secret cannot be decrypted.
     async fn tell(&self, asked: &mut watch::Receiver<Revision>) -> Result<(), ViewError> {
         let (Some(standing), Some(cluster)) =
             (self.node.webhook_now(&self.tenant, &self.webhook.id).await?, self.node.cluster())
@@ -184,14 +185,14 @@ impl Teller {
             return Ok(());
         };
         let Some(secret) = self.post.open(cluster, &self.webhook) else {
-            tracing::error!(tenant = %self.tenant, webhook = %self.webhook.id, "the secret of a webhook was sealed by another key");
+            tracing::error!(tenant = %self.tenant, webhook = %self.webhook.id, "cannot decrypt a webhook secret: wrong cluster key");
             return Ok(());
         };
         let source = self.source().await?;
         let begun = Instant::now();
         let upto = standing.progress.upto;
         let mut outbox: Outbox<Event> = Outbox::new(upto, self.post.attempts_max());
-        // Of the change that it stands in some events may be left.
+        // The change at the stored position may have undelivered events.
         let mut records =
             self.node.records(&source.tenant, Revision(upto.revision.0 - u64::from(upto.effect != u32::MAX)));
         asked.mark_changed();
@@ -248,7 +249,7 @@ impl Teller {
         }
     }
 
-    /// Returns whose events the webhook delivers. The webhook of a deleted tenant was moved to `system` by the deletion.
+    /// Returns the tenant whose events the webhook delivers. Deleting a tenant moves its webhooks to `system`.
     async fn source(&self) -> Result<Source, ViewError> {
         let created = self.node.change(self.webhook.created).await?;
         let deleted = created.into_iter().flat_map(|change| change.effects).find_map(|effect| match effect {
@@ -263,7 +264,7 @@ impl Teller {
         add(&mut lock(&self.noted), key, Deliveries { created: self.webhook.created, upto, letters }, true);
     }
 
-    /// The events of a change that the webhook wants.
+    /// Returns the events of a change that the webhook subscribes to.
     fn wanted<'a>(&'a self, source: &'a Source, change: &'a Arc<Change>) -> impl Iterator<Item = Waiting<Event>> + 'a {
         // Later events belong to another tenant of the same name.
         let is_own = source.deleted.is_none_or(|deleted| change.revision <= deleted);
@@ -277,7 +278,7 @@ impl Teller {
         })
     }
 
-    /// The events that were given up, and that somebody wants to be told again.
+    /// Returns the dead letters that are marked for redelivery.
     async fn due(&self) -> Result<Vec<Waiting<Event>>, ViewError> {
         let standing = self.node.webhook_now(&self.tenant, &self.webhook.id).await?;
         let mut due = Vec::new();
@@ -294,9 +295,9 @@ impl Teller {
         let (tenant, webhook, revision) = (&self.tenant, &self.webhook.id, place.revision.0);
         match (settled, error) {
             (Settled::GivenUp, Some(error)) => {
-                tracing::warn!(%tenant, %webhook, revision, error, "a webhook was not told of an event, which is given up");
+                tracing::warn!(%tenant, %webhook, revision, error, "giving up on a webhook event after its last delivery attempt");
             }
-            (_, Some(error)) => tracing::debug!(%tenant, %webhook, revision, error, "a webhook was not told yet"),
+            (_, Some(error)) => tracing::debug!(%tenant, %webhook, revision, error, "a webhook delivery attempt failed, will retry"),
             (_, None) => {}
         }
     }
@@ -311,15 +312,15 @@ mod tests {
         Deliveries { created: Revision(created), upto, letters: [(upto, letter)].into() }
     }
 
-    /// Notes that could not be said join those that came meanwhile, which count before them.
+    /// Progress that could not be stored is merged with newer progress, which takes precedence.
     #[test]
-    fn notes_are_added_in_the_order_in_which_they_were_taken() {
+    fn progress_is_merged_in_the_order_it_was_recorded() {
         let key = || ("acme".parse().unwrap(), "hook".parse().unwrap());
         let mut noted = BTreeMap::new();
         add(&mut noted, key(), deliveries(1, 7, None), true);
         add(&mut noted, key(), deliveries(1, 5, None), false);
         assert_eq!((noted[&key()].upto.revision, noted[&key()].letters.len()), (Revision(7), 2));
-        // One that was made again has nothing to do with the one before.
+        // A recreated webhook is unrelated to its predecessor.
         add(&mut noted, key(), deliveries(9, 9, None), true);
         add(&mut noted, key(), deliveries(1, 8, None), false);
         assert_eq!((noted[&key()].created, noted[&key()].letters.len()), (Revision(9), 1));
