@@ -1,4 +1,4 @@
-//! Where results that outlive a checkout are kept.
+//! The location of build results that outlive a checkout.
 //!
 //! ```text
 //! ${PORTCULLIS_CACHE:-${XDG_CACHE_HOME:-~/.cache}/portcullis}
@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cache_that_moves_with_the_working_directory_is_refused() {
+    fn a_relative_or_unset_cache_folder_is_refused() {
         assert_eq!(check(&[("PORTCULLIS_CACHE", "here")]), None);
         assert_eq!(check(&[]), None);
     }

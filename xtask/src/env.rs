@@ -1,4 +1,4 @@
-//! `env`: the environment for people who call cargo directly.
+//! `env`: prints the environment for calling cargo directly.
 
 use std::fmt::Write as _;
 use std::path::Path;

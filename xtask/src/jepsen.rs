@@ -22,7 +22,7 @@ pub(crate) const DEFAULT: Plan =
 pub(crate) const FIVE_NODES: Plan =
     Plan { name: "5-nodes", args: "--nodes 5 --nemesis partition,kill --seed 8 --time 20" };
 pub(crate) const BULK: Plan = Plan { name: "bulk", args: "--nodes 3 --workload bulk --nemesis wan --seed 1 --time 36" };
-/// The seed draws each mistake once.
+/// With this seed, each operator mistake is injected once.
 pub(crate) const OPERATOR: Plan = Plan { name: "operator", args: "--nodes 3 --nemesis operator --seed 103 --time 58" };
 /// The seed aims half of the faults at the leader.
 pub(crate) const CLOCKS: Plan =
@@ -49,10 +49,10 @@ pub(crate) fn run_plan(cargo: &Cargo, plan: &Plan, upgrade_from: Option<&Path>) 
     skipped_in(&folder)
 }
 
-/// What a run skipped, by the first record of its history, which is about the run itself.
+/// Returns the faults that a run skipped. They are listed in the first record of its history, which describes the run.
 fn skipped_in(run: &Path) -> Result<Vec<String>> {
     let path = run.join("history.jsonl");
-    let history = File::open(&path).with_context(|| format!("`{}` is not there", path.display()))?;
+    let history = File::open(&path).with_context(|| format!("cannot open `{}`", path.display()))?;
     let mut record = String::new();
     BufReader::new(history).read_line(&mut record)?;
     skipped(&record).with_context(|| format!("`{}` begins otherwise", path.display()))
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_run_skipped_is_in_its_first_record() {
+    fn skipped_faults_are_read_from_the_first_record() {
         let record = |skipped: &str| format!("{{\"record\":\"run\",\"seed\":7,\"skipped\":[{skipped}],\"nodes\":3}}");
         assert_eq!(skipped(&record("\"loss: no nft\"")).unwrap(), ["loss: no nft"]);
         assert!(skipped(&record("")).unwrap().is_empty());

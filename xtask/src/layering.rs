@@ -1,4 +1,5 @@
-//! `layering`: which crate may use which. The table is the one of `docs/ARCHITECTURE.md`; both change in one commit.
+//! `layering`: checks the dependencies between crates. `docs/ARCHITECTURE.md` repeats the table; change both in one
+//! commit.
 
 mod graph;
 mod sources;
@@ -11,7 +12,8 @@ use cargo_metadata::{DependencyKind, Metadata};
 use crate::tree::{Finding, Tree};
 use graph::{Graph, Package};
 
-/// The crates a crate may name. It may also name whatever those may name, and nothing else of the workspace.
+/// The workspace crates that each crate may depend on. A crate may also depend on their permitted dependencies,
+/// transitively.
 const USES: &[(&str, &[&str])] = &[
     ("portcullis-model", &[]),
     ("portcullis-caveat", &["portcullis-model"]),
@@ -48,17 +50,17 @@ const USES: &[(&str, &[&str])] = &[
     ("portcullis-client", &["portcullis-wire", "portcullis-model"]),
     ("portcullis", &["portcullis-server", "portcullis-client"]),
     ("xtask", &[]),
-    // From outside, like any user; the simulation runs the node itself.
+    // Black-box tests use only the client. The simulation runs the node in its own process.
     ("portcullis-tests", &["portcullis-client"]),
     ("portcullis-sim", &["portcullis-server"]),
     ("portcullis-differential", &["portcullis-eval", "portcullis-machine"]),
-    // It names what nodes can be told.
+    // The harness needs the names of the faults that it injects into nodes.
     ("portcullis-jepsen", &["portcullis-client", "portcullis-fault"]),
-    // What reads input from outside.
+    // The crates that parse external input.
     ("portcullis-fuzz", &["portcullis-schema", "portcullis-identity", "portcullis-pki", "portcullis-wire"]),
 ];
 
-/// Values in, values out: time, randomness and input are arguments of these crates.
+/// Pure crates, which take time, randomness and input as arguments.
 const PURE: &[&str] = &[
     "portcullis-model",
     "portcullis-caveat",
@@ -70,7 +72,8 @@ const PURE: &[&str] = &[
     "portcullis-signals",
 ];
 
-/// Crates that are pure but for these files. Their dependencies may reach what is impure: cryptography and TLS bring it along.
+/// Crates that are pure except for the listed files. Their dependencies are not checked, because cryptography and TLS
+/// libraries pull in impure crates.
 const RIMMED: &[(&str, &[&str])] = &[
     ("portcullis-identity", &["src/jwt/fetch.rs"]),
     ("portcullis-webhook", &["src/send.rs"]),
@@ -78,8 +81,8 @@ const RIMMED: &[(&str, &[&str])] = &[
     ("portcullis-decisions", &["src/folder.rs", "src/segment.rs", "src/log.rs", "src/writer.rs"]),
 ];
 
-/// What pure crates must not reach, by whatever way: runtimes, engines, randomness, clocks and the operating system.
-/// A name that ends in `*` stands for all that begin so.
+/// Crates that a pure crate must not depend on, even transitively: runtimes, storage engines, randomness, clocks and
+/// operating system interfaces. A trailing `*` matches any suffix.
 const IMPURE: &[&str] = &[
     "axum",
     "clocksource",
@@ -105,16 +108,17 @@ const IMPURE: &[&str] = &[
     "web-time",
 ];
 
-/// External crates that only some crates may name, so that each engine has one owner. The first match counts.
+/// External crates that only the listed crates may depend on, so that each engine has one owner. The first matching
+/// pattern applies.
 const OWNERS: &[(&str, &[&str])] = &[
     ("rocksdb", &["portcullis-storage"]),
     ("librocksdb-sys", &["portcullis-storage"]),
     ("openraft*", &["portcullis-consensus"]),
     ("tonic-prost*", &["portcullis-wire"]),
-    // Fuzzing takes messages apart that no listener has taken apart before; a test calls every method that there is.
+    // Fuzz targets decode raw messages without a listener, and one test calls every RPC method.
     ("prost*", &["portcullis-wire", "portcullis-fuzz", "portcullis-tests"]),
     ("protox*", &["portcullis-wire"]),
-    // The harness calls another system, which the client library knows nothing of.
+    // The harness calls another system, which the client library does not support.
     ("tonic*", &["portcullis-wire", "portcullis-server", "portcullis-client", "portcullis-tests", "portcullis-jepsen"]),
 ];
 
@@ -130,13 +134,13 @@ pub(crate) fn check(metadata: &Metadata, tree: &Tree) -> Result<Vec<Finding>> {
     Ok(findings)
 }
 
-/// Edges between crates of the workspace. Dev-dependencies may go anywhere: they shape tests only.
+/// Checks dependencies between workspace crates. Dev-dependencies are exempt, because they affect only tests.
 fn edges(graph: &Graph, uses: &[(&str, &[&str])]) -> Vec<Finding> {
     let table: BTreeMap<&str, &[&str]> = uses.iter().copied().collect();
     let mut findings = Vec::new();
     for package in graph.members() {
         if !table.contains_key(package.name.as_str()) {
-            findings.push(finding(package, "is not in the table of xtask/src/layering.rs; say there what it may use"));
+            findings.push(finding(package, "is not in the table of xtask/src/layering.rs; add it with its permitted dependencies"));
             continue;
         }
         let allowed = closure(&table, &package.name);
@@ -161,14 +165,14 @@ fn closure<'a>(table: &BTreeMap<&str, &'a [&'a str]>, name: &str) -> BTreeSet<&'
     reached
 }
 
-/// Direct dependencies of any kind on crates that have an owner.
+/// Checks direct dependencies, of any kind, on external crates that have an owner.
 fn owners(graph: &Graph, owners: &[(&str, &[&str])]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for package in graph.members() {
         for (_, other) in graph.dependencies(package) {
             let owner = owners.iter().find(|(pattern, _)| matches(pattern, &other.name));
             if let Some((_, owners)) = owner.filter(|(_, owners)| !owners.contains(&package.name.as_str())) {
-                let text = format!("must not name {}; only {} may", other.name, owners.join(", "));
+                let text = format!("must not depend on {}; only {} may", other.name, owners.join(", "));
                 findings.push(finding(package, &text));
             }
         }
@@ -176,13 +180,13 @@ fn owners(graph: &Graph, owners: &[(&str, &[&str])]) -> Vec<Finding> {
     findings
 }
 
-/// Whatever a pure crate reaches through normal dependencies.
+/// Checks the transitive normal dependencies of pure crates.
 fn purity(graph: &Graph, pure: &[&str], impure: &[&str]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for package in graph.members().filter(|package| pure.contains(&package.name.as_str())) {
         for way in graph.ways(package) {
-            // INVARIANT: a way holds at least the crate it starts from.
-            let end = way.last().expect("a way has an end");
+            // INVARIANT: a path contains at least its starting crate.
+            let end = way.last().expect("a dependency path is not empty");
             if impure.iter().any(|pattern| matches(pattern, end)) {
                 findings.push(finding(package, &format!("is pure and must not reach {end}: {}", way.join(" -> "))));
             }
@@ -210,7 +214,7 @@ mod tests {
     const DEV: DependencyKind = DependencyKind::Development;
     const BUILD: DependencyKind = DependencyKind::Build;
 
-    /// Crates named `portcullis*` are members; every edge names its ends.
+    /// Builds a graph from edges. Crates named `portcullis*` are workspace members.
     fn graph(edges: &[(&str, DependencyKind, &str)]) -> Graph {
         Graph::made_up(edges, |name| name.starts_with("portcullis"))
     }
@@ -232,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn edges_of_the_table_and_below_it_are_free() {
+    fn listed_transitive_and_dev_dependencies_are_allowed() {
         assert_eq!(check_edge("portcullis-server", NORMAL, "portcullis-node"), 0);
         assert_eq!(check_edge("portcullis-node", NORMAL, "portcullis-model"), 0);
         assert_eq!(check_edge("portcullis", NORMAL, "portcullis-eval"), 0);
@@ -246,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_has_no_cycle_and_names_only_itself() {
+    fn the_table_has_no_cycles_or_unknown_crates() {
         let table: BTreeMap<&str, &[&str]> = USES.iter().copied().collect();
         for (name, uses) in USES {
             assert!(!closure(&table, name).contains(name), "{name} reaches itself");
@@ -257,9 +261,9 @@ mod tests {
     }
 
     #[test]
-    fn an_engine_is_named_by_its_owner_only() {
+    fn only_its_owner_may_depend_on_an_engine() {
         let found = owners(&graph(&[("portcullis-node", DEV, "rocksdb")]), OWNERS);
-        assert_eq!(texts(&found), ["portcullis-node must not name rocksdb; only portcullis-storage may"]);
+        assert_eq!(texts(&found), ["portcullis-node must not depend on rocksdb; only portcullis-storage may"]);
         assert_eq!(owners(&graph(&[("portcullis-node", NORMAL, "openraft-macros")]), OWNERS).len(), 1);
         assert_eq!(owners(&graph(&[("portcullis-server", NORMAL, "tonic-prost")]), OWNERS).len(), 1);
         assert_eq!(owners(&graph(&[("portcullis-server", NORMAL, "tonic-health")]), OWNERS).len(), 0);
@@ -267,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pure_crate_reaches_nothing_impure_by_any_way() {
+    fn transitive_impure_dependencies_of_a_pure_crate_are_found() {
         let way = [("portcullis-eval", NORMAL, "imbl"), ("imbl", NORMAL, "rand")];
         let found = purity(&graph(&way), PURE, IMPURE);
         let text = "portcullis-eval is pure and must not reach rand: portcullis-eval -> imbl -> rand";

@@ -1,4 +1,4 @@
-//! `setup`: the tools that must be on the machine before RocksDB and its bindings can be built.
+//! `setup`: installs the tools needed to build RocksDB and its bindings.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::{cargo, toolchain};
 
-/// Where clang-sys, and so bindgen, looks for libclang on Linux; `*` stands for any name.
+/// The folders where clang-sys, and therefore bindgen, looks for libclang on Linux. `*` is a wildcard.
 const LIBCLANG_FOLDERS: &[&str] = &[
     "/opt/rh/llvm-toolset-*/root/usr/lib*",
     "/usr/local/llvm*/lib*",
@@ -20,14 +20,14 @@ const LIBCLANG_FOLDERS: &[&str] = &[
     "/usr/lib*",
 ];
 
-/// Where clang's own headers are, such as `stddef.h`; without them libclang cannot read RocksDB's header.
+/// The locations of clang's built-in headers, such as `stddef.h`, which libclang needs to parse RocksDB's header.
 const CLANG_HEADERS: &[&str] =
     &["/usr/lib*/llvm-*/lib*/clang/*/include", "/usr/lib*/clang/*/include", "/usr/local/lib*/clang/*/include"];
 
 /// The version known to work with our bindgen, preferred where the distribution has it.
 const PREFERRED_LIBCLANG: u32 = 14;
 
-/// Installs what is missing, or says which line installs it.
+/// Installs the missing tools, or fails with the command that installs them.
 pub(crate) fn ensure_tools() -> Result<()> {
     let missing = missing();
     if missing.is_empty() {
@@ -56,8 +56,8 @@ pub(crate) fn ensure_tools() -> Result<()> {
     Ok(())
 }
 
-/// Installs what the harness cuts nodes off from each other with, if that takes nobody's password. Where it stays missing the
-/// harness says which faults it skips.
+/// Installs nftables, which the harness uses to partition nodes, if that needs no password. Without it, the harness
+/// reports the faults that it skips.
 pub(crate) fn offer_nftables() -> Result<()> {
     if ["nft", "iptables"].iter().any(|tool| runs(Command::new(tool).arg("--version"))) {
         return Ok(());
@@ -67,14 +67,14 @@ pub(crate) fn offer_nftables() -> Result<()> {
     };
     let line = install_line(&["nftables".to_owned()]);
     let install = || cargo::finish(command(prefix, &line.split(' ').collect::<Vec<_>>()));
-    // A fresh system may know no packages yet.
+    // A fresh system may have no package lists yet.
     if install().is_err() && cargo::finish(command(prefix, &["apt-get", "update"])).and_then(|()| install()).is_err() {
         eprintln!("xtask: nftables cannot be installed; partitions are skipped");
     }
     Ok(())
 }
 
-/// What a command begins with that changes the system; `None` if that would ask for a password.
+/// Returns the prefix that runs a command as root, or `None` if that would prompt for a password.
 fn administrator() -> Result<Option<&'static [&'static str]>> {
     if toolchain::output(Command::new("id").arg("-u"))?.trim() == "0" {
         return Ok(Some(&[]));
@@ -114,7 +114,7 @@ fn missing() -> Vec<Tool> {
 }
 
 fn has_libclang() -> bool {
-    // Someone who sets the path keeps headers where that libclang finds them.
+    // If `LIBCLANG_PATH` is set, assume that this libclang can find its own headers.
     if let Some(path) = std::env::var_os("LIBCLANG_PATH").map(PathBuf::from) {
         return path.is_file() || holds_libclang(&path);
     }
@@ -129,7 +129,7 @@ fn holds_libclang(folder: &Path) -> bool {
     entries.flatten().any(|entry| is_libclang(&entry.file_name().to_string_lossy()) && entry.path().is_file())
 }
 
-/// The names that clang-sys loads at run time; `libclang-cpp` has another interface.
+/// Whether clang-sys would load a library with this file name. `libclang-cpp` has a different interface.
 fn is_libclang(name: &str) -> bool {
     let Some((stem, version)) = name.split_once(".so") else { return false };
     let known = stem == "libclang" || stem.strip_prefix("libclang-").is_some_and(is_version);
@@ -162,7 +162,8 @@ fn children(folder: &Path, start: &str, end: &str) -> Vec<PathBuf> {
     paths.map(|entry| entry.path()).collect()
 }
 
-/// The Debian packages that bring these tools; nothing when apt knows no libclang, which an update of its lists may cure.
+/// Returns the Debian packages that provide these tools, or `None` if apt knows no libclang, which `apt-get update` may
+/// fix.
 fn packages(missing: &[Tool]) -> Result<Option<Vec<String>>> {
     let mut packages = Vec::new();
     for tool in missing {
@@ -204,7 +205,7 @@ fn command(prefix: &[&str], words: &[&str]) -> Command {
     // INVARIANT: every caller passes a program.
     let mut command = Command::new(all.next().expect("a command has a program"));
     command.args(all).env("DEBIAN_FRONTEND", "noninteractive");
-    // What xtask prints on stdout is meant for other programs.
+    // The stdout of xtask is reserved for output that other programs read.
     command.stdout(std::io::stderr());
     command
 }
@@ -218,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn libclang_is_known_by_the_names_that_bindgen_loads() {
+    fn libclang_is_recognized_by_the_names_that_bindgen_loads() {
         for name in ["libclang.so", "libclang.so.1", "libclang-14.so", "libclang-14.so.14.0.6", "libclang.so.18.1"] {
             assert!(is_libclang(name), "{name}");
         }

@@ -1,13 +1,13 @@
-//! Rust source with everything that is not code blanked out, position by position.
+//! Blanks out the parts of Rust source that are not code.
 //!
-//! The rules look for words, and a word in a comment, in a string or in a test is often no offence. Blanking keeps every
-//! byte position and every line break, so that a finding in the blanked text has its place in the file.
+//! The rules search for words that are often allowed in comments, strings and tests. Blanking preserves byte offsets
+//! and line breaks, so a position in the blanked text is also valid in the file.
 //!
-//! This is a lexer's first step, not a parser: macros are taken as written.
+//! This is a minimal lexer, not a parser: macros are not expanded.
 
 use std::ops::Range;
 
-/// What the scanner is in the middle of.
+/// The kind of a span of source text.
 enum Kind {
     Code,
     Comment,
@@ -24,7 +24,7 @@ pub(crate) fn bare(source: &str) -> String {
     blanked(source, |kind| matches!(kind, Kind::Comment | Kind::Text))
 }
 
-/// The parts of bare code that are compiled for tests only.
+/// Returns the ranges of [`bare`] code that are compiled only for tests.
 pub(crate) fn test_parts(bare: &str) -> Vec<Range<usize>> {
     const MARK: &str = "#[cfg(test)]";
     let mut parts: Vec<Range<usize>> = Vec::new();
@@ -42,7 +42,7 @@ pub(crate) fn test_parts(bare: &str) -> Vec<Range<usize>> {
     parts
 }
 
-/// Bare code without the parts that are compiled for tests only.
+/// Blanks the parts of [`bare`] code that are compiled only for tests.
 pub(crate) fn without_tests(bare: &str) -> String {
     let mut text = bare.to_owned();
     for part in test_parts(bare) {
@@ -51,7 +51,7 @@ pub(crate) fn without_tests(bare: &str) -> String {
     text
 }
 
-/// Finds an identifier or path as a whole word, and gives the position of each.
+/// Returns the offset of each whole-word occurrence of an identifier or path.
 pub(crate) fn find_words<'a>(code: &'a str, word: &'a str) -> impl Iterator<Item = usize> + 'a {
     code.match_indices(word).map(|(at, _)| at).filter(move |at| {
         let before = code[..*at].chars().next_back();
@@ -100,7 +100,7 @@ fn blanked(source: &str, hide: impl Fn(&Kind) -> bool) -> String {
     result
 }
 
-/// The span that starts at a position, which is never inside another span.
+/// Returns the kind and end of the span that starts at `at`, which must not be inside another span.
 fn next_span(source: &str, at: usize) -> (Kind, usize) {
     let rest = &source[at..];
     if rest.starts_with("//") {
@@ -159,7 +159,7 @@ fn quoted(rest: &str, quote: char) -> usize {
     rest.len()
 }
 
-/// The length of a character literal; nothing for a lifetime.
+/// Returns the length of a character literal, or `None` for a lifetime.
 fn character(rest: &str) -> Option<usize> {
     let mut letters = rest.char_indices().skip(1);
     let (_, first) = letters.next()?;
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn comments_and_texts_are_not_code() {
+    fn comments_and_literals_are_blanked() {
         check("a // dbg!\nb", "a b");
         check("a /* x /* y */ z */ b", "a b");
         check(r#"f("no // \" comment", 1) // yes"#, "f( , 1)");
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_survive_when_only_comments_go() {
+    fn blanking_only_comments_keeps_strings() {
         assert_eq!(without_comments("f(\"//\") // x"), "f(\"//\")     ");
     }
 
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_whole() {
+    fn only_whole_words_match() {
         assert_eq!(find_words("sleep() asleep() sleeper() x.sleep()", "sleep").count(), 2);
         assert_eq!(find_words("a::now() b::now()", "::now()").count(), 2);
     }

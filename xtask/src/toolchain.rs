@@ -1,4 +1,4 @@
-//! Facts about the compilers: which, which version, with which flags.
+//! Detects the compilers, their versions and their flags.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 
-/// The cargo that runs this xtask, so that a chosen toolchain stays chosen.
+/// Returns the cargo that started xtask, so that the selected toolchain is preserved.
 pub(crate) fn cargo() -> OsString {
     std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())
 }
@@ -22,22 +22,22 @@ pub(crate) fn cxx() -> OsString {
 pub(crate) fn cxx_version() -> Result<String> {
     let cxx = cxx();
     first_line(Command::new(&cxx).arg("--version"))
-        .with_context(|| format!("the C++ compiler `{}` does not run; install g++ or set CXX", cxx.display()))
+        .with_context(|| format!("cannot run the C++ compiler `{}`; install g++ or set CXX", cxx.display()))
 }
 
 /// The target triple that cargo builds for by default.
 pub(crate) fn target() -> Result<String> {
     let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-    let text = output(Command::new(rustc).arg("-vV")).context("rustc does not run; install Rust by rustup")?;
+    let text = output(Command::new(rustc).arg("-vV")).context("cannot run rustc; install Rust with rustup")?;
     let host = text.lines().find_map(|line| line.strip_prefix("host: "));
-    Ok(host.context("`rustc -vV` names no host")?.to_owned())
+    Ok(host.context("`rustc -vV` did not print a host")?.to_owned())
 }
 
 /// The `rustflags` that `.cargo/config.toml` sets for a target triple.
 pub(crate) fn rustflags(root: &Path, target: &str) -> Result<Vec<String>> {
     let path = root.join(".cargo/config.toml");
     let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read `{}`", path.display()))?;
-    parse_rustflags(&text, target).with_context(|| format!("`{}` does not parse", path.display()))
+    parse_rustflags(&text, target).with_context(|| format!("cannot parse `{}`", path.display()))
 }
 
 #[derive(Deserialize, Default)]
@@ -68,9 +68,9 @@ fn first_line(command: &mut Command) -> Result<String> {
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let output = command.output().with_context(|| format!("cannot run `{}`", command.get_program().display()))?;
     if !output.status.success() {
-        bail!("{command:?} ends with {}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim());
+        bail!("{command:?} ended with {}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim());
     }
-    String::from_utf8(output.stdout).with_context(|| format!("{command:?} prints text that is not UTF-8"))
+    String::from_utf8(output.stdout).with_context(|| format!("{command:?} printed text that is not UTF-8"))
 }
 
 #[cfg(test)]

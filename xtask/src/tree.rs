@@ -17,12 +17,12 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
-    /// Reads what git tracks and what it would track: everything that is not ignored.
+    /// Reads every file that git does not ignore, whether tracked or not.
     pub(crate) fn read(root: &Path) -> Result<Self> {
         let mut tree = Self { files: BTreeMap::new(), others: Vec::new() };
         for path in &paths(root)? {
             let absolute = root.join(path);
-            // A file deleted since the last commit is still listed, and a symbolic link is not text of its own.
+            // Git still lists files deleted since the last commit, and a symbolic link has no text of its own.
             if !absolute.is_file() || absolute.is_symlink() {
                 tree.others.extend(absolute.exists().then(|| path.clone()));
                 continue;
@@ -89,7 +89,7 @@ fn has_extension(path: &str, extension: &str) -> bool {
     Path::new(path).extension().is_some_and(|found| found == extension)
 }
 
-/// One thing that must change, and where.
+/// A rule violation and its location.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Finding {
     pub(crate) path: String,
@@ -124,20 +124,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_are_held_as_well_as_files() {
+    fn the_tree_contains_folders_as_well_as_files() {
         let tree = Tree::of(&[("docs/a.md", ""), ("docs/deep/b.md", "")]);
         assert!(tree.holds("docs") && tree.holds("docs/a.md") && tree.holds("docs/deep") && tree.holds(""));
         assert!(!tree.holds("doc") && !tree.holds("docs/a"));
     }
 
     #[test]
-    fn a_workspace_manifest_is_no_package() {
+    fn a_workspace_manifest_is_not_a_package() {
         let tree = Tree::of(&[("Cargo.toml", "[workspace]\n"), ("a/Cargo.toml", "[package]\n"), ("b/Cargo.toml", "")]);
         assert_eq!(tree.packages(), [("a", "[package]\n")]);
     }
 
     #[test]
-    fn findings_show_place_and_text() {
+    fn findings_show_location_and_text() {
         assert_eq!(Finding::at("a.rs", "x\ny z", 4, "no z").to_string(), "a.rs:2: no z");
         assert_eq!(Finding::file("a.rs", "too long").to_string(), "a.rs: too long");
     }

@@ -1,4 +1,4 @@
-//! The checkout xtask works on, and what cargo knows about it.
+//! The root of the checkout and its cargo metadata.
 
 use std::path::{Path, PathBuf};
 
@@ -7,10 +7,10 @@ use cargo_metadata::{Metadata, MetadataCommand};
 
 use crate::toolchain;
 
-/// The root folder of the checkout.
+/// Returns the root folder of the checkout.
 ///
-/// `cargo run` says at run time where xtask's manifest is; the path baked in at compile time serves the binary that is
-/// started by hand.
+/// `cargo run` passes the location of xtask's manifest at run time. If the binary is started directly, the compile-time
+/// path is used.
 pub(crate) fn root() -> PathBuf {
     let manifest_dir = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
     let manifest_dir = manifest_dir.unwrap_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")));
@@ -24,5 +24,5 @@ pub(crate) fn metadata(root: &Path) -> Result<Metadata> {
         .manifest_path(root.join("Cargo.toml"))
         .other_options(["--filter-platform".to_owned(), toolchain::target()?])
         .exec()
-        .with_context(|| format!("cargo metadata fails in `{}`; repair the manifest it names", root.display()))
+        .with_context(|| format!("cargo metadata failed in `{}`; fix the manifest that it reports", root.display()))
 }

@@ -1,11 +1,11 @@
-//! The dependency graph, reduced to what the rules ask.
+//! The dependency graph, reduced to the data that the layering rules need.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use anyhow::{Context, Result};
 use cargo_metadata::{DependencyKind, Metadata};
 
-/// Packages by id, because one name may stand for several versions.
+/// Packages are keyed by id, because several versions may share a name.
 pub(super) struct Graph {
     packages: BTreeMap<String, Package>,
 }
@@ -69,7 +69,7 @@ impl Graph {
         package.edges.iter().map(|(kind, id)| (*kind, &self.packages[id]))
     }
 
-    /// The shortest way, as names, to each package reached through normal dependencies.
+    /// Returns the shortest path, as package names, to each package reachable through normal dependencies.
     pub(super) fn ways(&self, from: &Package) -> Vec<Vec<&str>> {
         let mut seen = BTreeSet::from([from.id.as_str()]);
         let start = &self.packages[&from.id];

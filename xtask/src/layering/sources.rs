@@ -1,10 +1,10 @@
-//! What the sources of pure crates must not name, outside their tests.
+//! Checks that the non-test code of pure crates uses no impure APIs.
 
 use crate::source;
 use crate::tidy;
 use crate::tree::{Finding, Tree};
 
-/// Reading a clock, the environment, a file or a socket, or starting a thread.
+/// APIs that access a clock, the environment, a file or a socket, or that start a thread or process.
 const IMPURE_WORDS: &[&str] = &[
     "::now()",
     "Instant::now",
@@ -18,7 +18,7 @@ const IMPURE_WORDS: &[&str] = &[
     "std::time::Instant",
 ];
 
-/// Scans crates that are pure, and those that are but for some files.
+/// Scans pure crates, and partly pure crates except for their exempt files.
 pub(super) fn check(tree: &Tree, pure: &[&str], rimmed: &[(&str, &[&str])]) -> Vec<Finding> {
     let tests = tidy::test_files(tree);
     let mut findings = Vec::new();
@@ -31,7 +31,7 @@ pub(super) fn check(tree: &Tree, pure: &[&str], rimmed: &[(&str, &[&str])]) -> V
         };
         let rim: Vec<String> = rim.iter().map(|file| format!("{folder}/{file}")).collect();
         let gone = rim.iter().filter(|path| tree.text(path).is_none());
-        findings.extend(gone.map(|path| Finding::file(path, "is gone; remove it from xtask/src/layering.rs")));
+        findings.extend(gone.map(|path| Finding::file(path, "does not exist; remove it from xtask/src/layering.rs")));
         let inside = format!("{folder}/src/");
         let is_pure =
             |path: &str| path.starts_with(&inside) && !tests.contains(path) && !rim.iter().any(|file| file == path);
@@ -47,8 +47,8 @@ fn scan(path: &str, text: &str) -> Vec<Finding> {
     let mut findings: Vec<Finding> = Vec::new();
     let mut report = |at: usize, word: &str| {
         let finding =
-            Finding::at(path, &code, at, format!("a pure crate must not name `{word}`; take it as an argument"));
-        // One word may be found by several rules.
+            Finding::at(path, &code, at, format!("a pure crate must not use `{word}`; take the value as an argument"));
+        // Several rules may match the same word.
         if findings.iter().all(|other| other.line != finding.line) {
             findings.push(finding);
         }
@@ -64,7 +64,7 @@ fn scan(path: &str, text: &str) -> Vec<Finding> {
     findings
 }
 
-/// The names within the braces of `use std::{…}` and `use std::time::{…}`.
+/// Returns the names inside the braces of `use std::{…}` and `use std::time::{…}`.
 fn imported_from_std(code: &str) -> Vec<(&str, usize)> {
     let mut names = Vec::new();
     for start in ["std::{", "std::time::{"] {
@@ -105,14 +105,14 @@ mod tests {
     }
 
     #[test]
-    fn values_tests_and_comments_are_free() {
+    fn value_types_tests_and_comments_are_allowed() {
         assert!(lines("use std::time::Duration;\nuse std::{fmt, str};\n").is_empty());
         assert!(lines("//! Never calls Instant::now.\nconst A: &str = \"std::fs\";").is_empty());
         assert!(lines("#[cfg(test)]\nmod tests { fn f() { std::fs::read(\"a\"); } }").is_empty());
     }
 
     #[test]
-    fn a_test_module_in_a_file_of_its_own_is_free() {
+    fn a_test_module_in_its_own_file_is_exempt() {
         let root = ("crates/eval/src/lib.rs", "#[cfg(test)]\nmod tests;\n");
         let tests = ("crates/eval/src/tests.rs", "use std::fs::File;\n");
         assert!(check(&Tree::of(&[MANIFEST, root, tests]), &["portcullis-eval"], &[]).is_empty());
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rim_is_free_as_long_as_it_is_there() {
+    fn an_exempt_file_is_skipped_but_must_exist() {
         let root = ("crates/eval/src/lib.rs", "mod rim;\nuse std::fs::File;\n");
         let rim = ("crates/eval/src/rim.rs", "use std::fs::File;\n");
         let found =
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn other_crates_are_free() {
+    fn other_crates_are_not_checked() {
         let manifest = ("crates/node/Cargo.toml", "[package]\nname = \"portcullis-node\"\n");
         let tree = Tree::of(&[manifest, ("crates/node/src/lib.rs", "use std::fs::File;\n")]);
         assert!(check(&tree, &["portcullis-eval"], &[]).is_empty());

@@ -1,7 +1,7 @@
-//! One compilation of RocksDB, by cargo, in a folder that is thrown away.
+//! Compiles RocksDB with cargo in a temporary folder.
 //!
-//! A made-up crate that depends on librocksdb-sys alone makes cargo run its build script with exactly the flags that
-//! our own build would pass; the archive is then found in the script's output folder.
+//! A stub crate that depends only on librocksdb-sys makes cargo run that crate's build script with exactly the flags
+//! that the workspace build would pass. The archive is then taken from the script's output folder.
 
 use std::fs;
 use std::io::{BufReader, IsTerminal as _, Write as _};
@@ -21,10 +21,10 @@ use crate::toolchain;
 const REPORT_EVERY_ON_TERMINAL: Duration = Duration::from_secs(1);
 const REPORT_EVERY_ELSEWHERE: Duration = Duration::from_secs(30);
 
-/// The folder beside the made-up crate that librocksdb-sys is copied to.
+/// The folder, beside the stub crate, that librocksdb-sys is copied to.
 const COPY: &str = "librocksdb-sys";
 
-/// Compiles the recipe and puts the result into `home` in one step.
+/// Compiles the recipe and atomically moves the result to `home`.
 pub(super) fn compile(root: &Path, recipe: &Recipe, home: &Path) -> Result<()> {
     let work = home.with_extension("unfinished");
     remove_dir(&work)?;
@@ -32,9 +32,10 @@ pub(super) fn compile(root: &Path, recipe: &Recipe, home: &Path) -> Result<()> {
     write_crate(root, recipe, &krate)?;
     let files = unity::copy(&recipe.folder, &work.join(COPY))?;
     eprintln!(
-        "xtask: compiling RocksDB, once for every checkout and profile; this takes about ten minutes on two cores"
+        "xtask: compiling RocksDB once for all checkouts and profiles; this takes about ten minutes on two \
+         cores"
     );
-    eprintln!("xtask: it goes to {}", home.display());
+    eprintln!("xtask: the result will be cached in {}", home.display());
     let out_dir = run(recipe, &krate, files)?;
 
     let lib = ready.join("lib");
@@ -51,9 +52,9 @@ pub(super) fn compile(root: &Path, recipe: &Recipe, home: &Path) -> Result<()> {
 fn write_crate(root: &Path, recipe: &Recipe, krate: &Path) -> Result<()> {
     let source = krate.join("src");
     fs::create_dir_all(&source).with_context(|| format!("cannot create `{}`", source.display()))?;
-    fs::write(source.join("lib.rs"), "").context("cannot write the made-up crate")?;
-    fs::write(krate.join("Cargo.toml"), manifest(recipe)).context("cannot write the made-up crate's manifest")?;
-    // Cargo keeps the pins it can use and drops the rest.
+    fs::write(source.join("lib.rs"), "").context("cannot write the stub crate")?;
+    fs::write(krate.join("Cargo.toml"), manifest(recipe)).context("cannot write the stub crate's manifest")?;
+    // Cargo keeps the locked versions that it needs and drops the rest.
     fs::copy(root.join("Cargo.lock"), krate.join("Cargo.lock")).context("cannot copy Cargo.lock")?;
     Ok(())
 }
@@ -65,7 +66,7 @@ fn manifest(recipe: &Recipe) -> String {
          [dependencies]\nlibrocksdb-sys = {{ version = \"={}\", default-features = false, features = [{features}] }}\n\n\
          [patch.crates-io]\nlibrocksdb-sys = {{ path = \"../{COPY}\" }}\n\n\
          [profile.release]\nopt-level = 3\ndebug = false\n",
-        // A version requirement takes no build metadata.
+        // A version requirement cannot contain build metadata.
         recipe.version.split('+').next().unwrap_or_default(),
     )
 }
@@ -98,7 +99,7 @@ fn run(recipe: &Recipe, krate: &Path, files: usize) -> Result<PathBuf> {
 
 /// Reads cargo's messages to the end, reporting progress meanwhile.
 fn follow(child: &mut Child, progress: &Progress) -> Result<Option<PathBuf>> {
-    // INVARIANT: `run` asked for the pipe.
+    // INVARIANT: `run` starts the child with a piped stdout.
     let stdout = child.stdout.take().expect("stdout is piped");
     let (sender, receiver) = mpsc::channel();
     let reader = std::thread::spawn(move || {
@@ -121,12 +122,12 @@ fn follow(child: &mut Child, progress: &Progress) -> Result<Option<PathBuf>> {
         }
     }
     progress.finish();
-    // INVARIANT: the reader ends with cargo's output and holds nothing that can panic.
+    // INVARIANT: the reader thread exits when cargo's output ends, and cannot panic.
     reader.join().expect("the reader does not panic");
     Ok(out_dir)
 }
 
-/// Progress seen from outside: object files made, of source files listed.
+/// Estimates progress by comparing the number of object files with the number of source files.
 struct Progress {
     target: PathBuf,
     total: usize,
@@ -149,7 +150,7 @@ impl Progress {
         let line = progress_line(done, self.total, self.started.elapsed());
         if self.terminal {
             eprint!("\r\x1b[K{line}");
-            // A progress line that cannot be shown harms nothing.
+            // A failure to show progress is harmless.
             let _ = std::io::stderr().flush();
         } else {
             eprintln!("{line}");
@@ -163,8 +164,8 @@ impl Progress {
 }
 
 fn progress_line(done: usize, total: usize, elapsed: Duration) -> String {
-    let gone = format!("xtask: RocksDB {done}/{total} files, {} gone", minutes(elapsed));
-    // The first files say little about the pace of the others.
+    let gone = format!("xtask: RocksDB {done}/{total} files, {} elapsed", minutes(elapsed));
+    // The first few files are too small a sample to estimate the remaining time.
     if done < total.div_ceil(20) {
         return gone;
     }
@@ -198,14 +199,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_estimate_waits_for_a_pace() {
+    fn the_remaining_time_is_estimated_only_after_enough_files() {
         let minute = Duration::from_mins(1);
-        assert_eq!(progress_line(3, 340, minute), "xtask: RocksDB 3/340 files, 1:00 min gone");
-        assert_eq!(progress_line(170, 340, minute), "xtask: RocksDB 170/340 files, 1:00 min gone, about 1:00 min left");
+        assert_eq!(progress_line(3, 340, minute), "xtask: RocksDB 3/340 files, 1:00 min elapsed");
+        assert_eq!(progress_line(170, 340, minute), "xtask: RocksDB 170/340 files, 1:00 min elapsed, about 1:00 min left");
     }
 
     #[test]
-    fn the_made_up_crate_pins_version_and_features() {
+    fn the_stub_crate_pins_version_and_features() {
         let recipe = Recipe {
             version: "0.19.0+11.8.1".into(),
             folder: PathBuf::new(),

@@ -1,4 +1,4 @@
-//! Everything that shapes `librocksdb.a`, and the key made of it.
+//! The build inputs of `librocksdb.a`, and the cache key derived from them.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -10,18 +10,18 @@ use sha2::{Digest, Sha256};
 
 use crate::toolchain;
 
-/// Raised when the way of compiling changes while its inputs stay the same.
+/// Increment this when the build procedure changes but its inputs do not.
 const METHOD: u32 = 2;
 
-/// 64 bits tell apart the handful of builds a machine ever keeps.
+/// 64 bits are enough to distinguish the few builds that a machine caches.
 const KEY_HEX_DIGITS: usize = 16;
 
-/// What RocksDB is compiled from and with.
+/// The sources, compiler and flags that RocksDB is built with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Recipe {
-    /// The version of librocksdb-sys, which carries RocksDB's source.
+    /// The version of librocksdb-sys, which bundles the RocksDB source.
     pub(crate) version: String,
-    /// Where cargo has unpacked it. No part of the key.
+    /// The folder where cargo unpacked librocksdb-sys. Not part of the key.
     pub(crate) folder: PathBuf,
     pub(crate) features: BTreeSet<String>,
     /// The `-sys` crates that librocksdb-sys may take headers from, as `name version`, used or not.
@@ -33,7 +33,7 @@ pub(crate) struct Recipe {
 }
 
 impl Recipe {
-    /// Reads the recipe that Cargo.lock, `.cargo/config.toml` and this machine's compiler amount to.
+    /// Derives the recipe from Cargo.lock, `.cargo/config.toml` and this machine's compiler.
     pub(crate) fn read(root: &Path, metadata: &Metadata) -> Result<Self> {
         let package = find(metadata, "librocksdb-sys").context(
             "no crate of the workspace depends on `rocksdb`, so there is no version of librocksdb-sys to compile",
@@ -70,7 +70,7 @@ impl Recipe {
         key
     }
 
-    /// The recipe as people read it; the key is the hash of this text.
+    /// Returns the recipe in human-readable form. The key is the hash of this text.
     pub(crate) fn words(&self) -> String {
         let join = |set: &BTreeSet<String>| set.iter().cloned().collect::<Vec<_>>().join(", ");
         format!(

@@ -1,7 +1,9 @@
-//! A copy of librocksdb-sys that compiles several source files as one, as RocksDB's own `make unity.a` does with all.
+//! A unity build: a copy of librocksdb-sys that compiles several source files as one, like RocksDB's own `make
+//! unity.a`.
 //!
-//! Compiled one by one, most of the time goes into reading the same headers and instantiating the same templates. Only the list of
-//! sources is replaced, so sources, flags and the build script stay those that Cargo.lock pins.
+//! When files are compiled separately, most of the time goes into parsing the same headers and instantiating the same
+//! templates. Only the list of sources is replaced, so the sources, flags and build script are still those that
+//! Cargo.lock pins.
 
 use std::fs;
 use std::path::Path;
@@ -11,11 +13,11 @@ use anyhow::{Context, Result};
 
 use crate::toolchain;
 
-/// What the build script compiles, a file a line, from the folder `rocksdb`.
+/// The list of files that the build script compiles, one per line, relative to the `rocksdb` folder.
 const LIST: &str = "rocksdb_lib_sources.txt";
-/// Listed, but the build script has one of its own in its place.
+/// A listed file that the build script replaces with its own version.
 const REPLACED: &str = "util/build_version.cc";
-/// Larger bundles need more memory, and leave processors without work.
+/// Larger bundles need more memory and leave cores idle.
 const BUNDLE_FILES: usize = 24;
 
 /// Copies the package to `copy`, which must not exist, and returns how many files its build script will compile.
@@ -33,7 +35,8 @@ pub(super) fn copy(package: &Path, copy: &Path) -> Result<usize> {
     Ok(names.len() + 1)
 }
 
-/// The text of each bundle. Neighbours in the list stay together, since they share the most.
+/// Returns the source text of each bundle. Adjacent files in the list stay together, because they share the most
+/// headers.
 fn bundles(sources: &str, files: usize) -> Vec<String> {
     let sources = sources.split_whitespace().filter(|source| *source != REPLACED);
     let includes: Vec<String> = sources.map(|source| format!("#include \"{source}\"\n")).collect();
@@ -45,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_source_is_in_one_bundle_but_the_one_that_is_replaced() {
+    fn every_source_except_the_replaced_one_is_in_one_bundle() {
         let bundles = bundles("db/a.cc\nutil/build_version.cc\ndb/b.cc\n\nenv/c.cc\n", 2);
         assert_eq!(bundles, ["#include \"db/a.cc\"\n#include \"db/b.cc\"\n", "#include \"env/c.cc\"\n"]);
     }

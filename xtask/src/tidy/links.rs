@@ -1,4 +1,4 @@
-//! Markdown links to files lead somewhere.
+//! Checks that Markdown links point to existing files.
 
 use crate::tree::{Finding, Tree};
 
@@ -9,7 +9,7 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
             if let Some(file) = file_of(path, target)
                 && !tree.holds(&file)
             {
-                let text = format!("the link `{target}` leads nowhere: there is no `{file}`");
+                let text = format!("the link `{target}` is broken: `{file}` does not exist");
                 findings.push(Finding { path: path.to_owned(), line, text });
             }
         }
@@ -17,7 +17,7 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     findings
 }
 
-/// The path within the checkout that a link means; nothing for other places and for the document itself.
+/// Resolves a link to a path within the checkout. Returns `None` for URLs and for links within the same document.
 fn file_of(document: &str, target: &str) -> Option<String> {
     let target = target.trim_start_matches('<').split(['>', ' ', '#', '?']).next().unwrap_or_default();
     let scheme = target.split_once(':').is_some_and(|(scheme, _)| scheme.chars().all(|c| c.is_ascii_alphanumeric()));
@@ -29,7 +29,7 @@ fn file_of(document: &str, target: &str) -> Option<String> {
     for part in target.split('/') {
         match part {
             "" | "." => {}
-            // A link out of the checkout keeps its dots and so is found to lead nowhere.
+            // A link that leaves the checkout keeps its `..` and is therefore reported as broken.
             ".." if !parts.is_empty() => drop(parts.pop()),
             _ => parts.push(part),
         }
@@ -37,7 +37,7 @@ fn file_of(document: &str, target: &str) -> Option<String> {
     Some(parts.join("/"))
 }
 
-/// The targets of inline links and of reference definitions, outside code, with their lines.
+/// Returns the line and target of each inline link and reference definition outside code.
 fn links(text: &str) -> Vec<(usize, &str)> {
     let mut found = Vec::new();
     let mut fence: Option<&str> = None;
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_to_nothing_is_found() {
+    fn broken_links_are_found() {
         assert_eq!(check_text("see [b](c.md)"), 1);
         assert_eq!(check_text("[x]: gone.md"), 1);
         assert_eq!(check_text("[out](../../other/README.md)"), 1);
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn links_that_lead_somewhere_are_free() {
+    fn valid_links_are_allowed() {
         assert_eq!(
             check_text("[b](b.md) [b](./b.md#part) [c](deep/c.md \"C\") [up](../README.md) [d](deep/) [r](/docs)"),
             0

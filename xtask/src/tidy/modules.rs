@@ -1,7 +1,8 @@
-//! Which file is a module of which, so that no file is forgotten and test files are known.
+//! Resolves the module tree, to find undeclared files and to identify test files.
 //!
-//! Cargo compiles each file directly under `tests/` as a program of its own, which costs a link each; so a crate has one,
-//! and the others are its modules. A file that nobody declares as a module is never compiled and never fails.
+//! Cargo compiles and links each file directly under `tests/` as a separate binary. Each crate therefore has one
+//! integration test binary, and the other files are its modules. A file that is not declared as a module is never
+//! compiled, so its tests never fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
         let reached = reach(tree, &roots(tree, folder, manifest), |_| true);
         for (path, _) in tree.rust().filter(|(path, _)| owner(&packages, path) == Some(folder)) {
             if !reached.contains(path) {
-                findings.push(Finding::file(path, "is no module of any program, so it is never compiled"));
+                findings.push(Finding::file(path, "is not a module of any target, so it is never compiled"));
             }
         }
         let programs: Vec<&str> = roots(tree, folder, manifest)
@@ -25,7 +26,7 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
         if let [first, others @ ..] = programs.as_slice()
             && !others.is_empty()
         {
-            let text = format!("one integration program per crate; make its modules of {}", others.join(", "));
+            let text = format!("only one integration test binary is allowed per crate; turn these into its modules: {}", others.join(", "));
             findings.push(Finding::file(first, text));
         }
     }
@@ -46,13 +47,13 @@ pub(crate) fn test_files(tree: &Tree) -> BTreeSet<String> {
     tests
 }
 
-/// The deepest package that a path lies in.
+/// Returns the innermost package that contains a path.
 fn owner<'a>(packages: &[(&'a str, &str)], path: &str) -> Option<&'a str> {
     let inside = |folder: &str| path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/'));
     packages.iter().map(|(folder, _)| *folder).find(|folder| inside(folder))
 }
 
-/// The files that cargo starts compiling from, by its conventions and by the manifest's `path` keys.
+/// Returns a package's crate roots, from cargo's conventions and the manifest's `path` keys.
 fn roots<'a>(tree: &'a Tree, folder: &str, manifest: &str) -> Vec<&'a str> {
     let named: Vec<&str> = manifest
         .lines()
@@ -87,7 +88,7 @@ fn reach(tree: &Tree, roots: &[&str], follow: impl Fn(&Module) -> bool) -> BTree
     reached
 }
 
-/// A `mod name;`, an `include!` of a file being one with a path.
+/// A `mod name;` declaration. An `include!` is treated as a module with an explicit path.
 struct Module {
     name: String,
     path: Option<String>,
@@ -95,7 +96,7 @@ struct Module {
 }
 
 impl Module {
-    /// Where the module's file may be, seen from the file that declares it.
+    /// Returns the candidate paths of the module's file, given the file that declares it.
     fn places(&self, from: &str, is_root: bool) -> impl Iterator<Item = String> {
         let (folder, file) = from.rsplit_once('/').unwrap_or(("", from));
         let stem = file.strip_suffix(".rs").unwrap_or(file);
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forgotten_file_is_found() {
+    fn an_undeclared_file_is_found() {
         assert_eq!(
             check_paths(&[("a/tests/main.rs", "mod b;"), ("a/tests/b/mod.rs", ""), ("a/tests/b/c.rs", "")]),
             ["a/tests/b/c.rs"]
@@ -190,14 +191,14 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_may_name_further_programs() {
+    fn a_manifest_may_declare_additional_targets() {
         let manifest = ("a/Cargo.toml", "[package]\n[[bin]]\npath = \"targets/t.rs\"\n");
         assert!(check(&Tree::of(&[manifest, ("a/targets/t.rs", "")])).is_empty());
         assert_eq!(check(&Tree::of(&[MANIFEST, ("a/targets/t.rs", "")])).len(), 1);
     }
 
     #[test]
-    fn a_second_integration_program_is_found() {
+    fn a_second_integration_test_binary_is_found() {
         assert_eq!(check_paths(&[("a/tests/one.rs", ""), ("a/tests/two.rs", "")]), ["a/tests/one.rs"]);
         assert_eq!(check_paths(&[("a/tests/one.rs", ""), ("a/tests/two/main.rs", "")]), ["a/tests/one.rs"]);
         assert!(check_paths(&[("a/tests/one.rs", "mod two;"), ("a/tests/two.rs", "")]).len() == 1);

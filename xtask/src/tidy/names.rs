@@ -1,4 +1,4 @@
-//! A file is named by its idea; these names say that there is none.
+//! Rejects generic file and folder names that do not describe their contents.
 
 use crate::tree::{Finding, Tree};
 
@@ -8,7 +8,7 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     let nameless = tree.rust().filter_map(|(path, _)| {
         let stem = path.strip_suffix(".rs").unwrap_or(path);
         let name = stem.split('/').find(|part| NAMELESS.contains(part))?;
-        Some(Finding::file(path, format!("`{name}` names no idea; name the file by what it holds")))
+        Some(Finding::file(path, format!("`{name}` is too generic; name the file after its contents")))
     });
     nameless.collect()
 }
@@ -18,7 +18,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_and_folders_without_an_idea_are_found() {
+    fn generic_file_and_folder_names_are_found() {
         let paths = ["a/src/utils.rs", "a/tests/common/mod.rs", "a/src/helpers.rs"];
         assert_eq!(check(&Tree::of(&paths.map(|path| (path, "")))).len(), 3);
         let paths = ["a/src/commons.rs", "a/src/utility_model.rs", "docs/common.md"];

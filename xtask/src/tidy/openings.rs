@@ -1,4 +1,4 @@
-//! A crate opens by saying what it is.
+//! Checks that every crate starts with a crate-level doc comment.
 
 use crate::tree::{Finding, Tree};
 
@@ -24,7 +24,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crate_without_an_opening_is_found() {
+    fn a_crate_without_a_doc_comment_is_found() {
         assert_eq!(check_text("//! The problem.\n"), 0);
         assert_eq!(check_text("use std::fmt;\n"), 1);
         assert_eq!(check_text("// Not a doc comment.\n"), 1);

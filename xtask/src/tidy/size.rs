@@ -1,12 +1,12 @@
-//! A file holds one idea, and few ideas need more than 500 lines of code. Clippy counts functions.
+//! Limits each file to 500 lines of code. Clippy limits the length of functions.
 
 use crate::source;
 use crate::tree::{Finding, Tree};
 
-/// Lines that are neither blank nor comment only.
+/// The limit excludes blank and comment-only lines.
 const CODE_LINES_MAX: usize = 500;
 
-/// Files over the limit, with their size. Entries may shrink and go; none may come or grow.
+/// Files over the limit, with their sizes. Entries may be lowered or removed, but never added or raised.
 const OVERSIZE: &[(&str, usize)] = &[];
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
@@ -20,14 +20,14 @@ fn check_against(tree: &Tree, oversize: &[(&str, usize)]) -> Vec<Finding> {
         let listed = oversize.iter().find(|(listed, _)| *listed == path).map(|(_, lines)| *lines);
         let limit = listed.unwrap_or(CODE_LINES_MAX);
         if lines > limit {
-            findings.push(Finding::file(path, format!("{lines} lines of code, over {limit}; split it by ideas")));
+            findings.push(Finding::file(path, format!("{lines} lines of code, over the limit of {limit}; split the file")));
         } else if listed.is_some_and(|listed| lines < listed) {
             let text = format!("{lines} lines of code; lower or remove its entry in xtask/src/tidy/size.rs");
             findings.push(Finding::file(path, text));
         }
     }
     let gone = oversize.iter().filter(|(path, _)| tree.text(path).is_none());
-    findings.extend(gone.map(|(path, _)| Finding::file(path, "is gone; remove it from xtask/src/tidy/size.rs")));
+    findings.extend(gone.map(|(path, _)| Finding::file(path, "does not exist; remove it from xtask/src/tidy/size.rs")));
     findings
 }
 
@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn only_code_counts() {
+    fn only_code_lines_are_counted() {
         assert_eq!(check(500, &[]), 0);
         assert_eq!(check(501, &[]), 1);
         assert_eq!(code_lines("/* a\n b */\nlet c; // d\nlet e = \"\n//\n\";"), 4);

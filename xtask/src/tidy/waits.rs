@@ -4,8 +4,7 @@ use super::modules;
 use crate::source;
 use crate::tree::{Finding, Tree};
 
-/// Files that hold the loop which polls a condition until a deadline, and so may sleep between two looks; and the one where
-/// time is simulated.
+/// Files that may sleep: those that poll a condition until a deadline, and the one that simulates time.
 const POLLERS: &[&str] = &["tests/src/wait.rs", "tests/sim/src/time.rs", "crates/consensus/src/tests/wires.rs"];
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
@@ -46,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn code_may_sleep_and_so_may_the_poller() {
+    fn non_test_code_and_pollers_may_sleep() {
         assert_eq!(check("crates/a/src/lib.rs", "tokio::time::sleep(d).await;\n#[cfg(test)]\nmod tests {}"), 0);
         assert_eq!(check("crates/a/tests/main.rs", "// sleep(d)\nasleep(d);"), 0);
         let tree = Tree::of(&[("tests/src/wait.rs", "sleep(d);")]);

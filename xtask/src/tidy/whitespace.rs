@@ -1,8 +1,8 @@
-//! No line ends in blanks, and every file ends its last line.
+//! Checks that no line has trailing whitespace and that every file ends with a newline.
 
 use crate::tree::{Finding, Tree};
 
-/// Inputs of fuzzing are what they are, to the byte.
+/// Fuzzing inputs are exempt, because their exact bytes matter.
 const CORPUS: &str = "fuzz/corpus/";
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
@@ -14,7 +14,7 @@ fn scan(path: &str, text: &str) -> Vec<Finding> {
     let lines = text.split('\n').enumerate().filter(|(_, line)| line.ends_with([' ', '\t', '\r']));
     let mut findings: Vec<Finding> = lines.map(|(at, _)| finding(at + 1, "trailing whitespace")).collect();
     if !text.is_empty() && !text.ends_with('\n') {
-        findings.push(finding(text.lines().count(), "no line break at the end"));
+        findings.push(finding(text.lines().count(), "no newline at the end of the file"));
     }
     findings
 }
@@ -28,7 +28,7 @@ mod tests {
     }
 
     #[test]
-    fn blanks_at_a_line_end_are_found() {
+    fn trailing_whitespace_is_found() {
         assert_eq!(check_text("a\nb \nc\t\nd\r\n"), [2, 3, 4]);
         assert_eq!(check_text("a\nb"), [2]);
         assert!(check_text("a\n  b\n\n").is_empty());
@@ -36,7 +36,7 @@ mod tests {
     }
 
     #[test]
-    fn inputs_of_fuzzing_are_free() {
+    fn the_fuzz_corpus_is_exempt() {
         assert_eq!(check(&Tree::of(&[("fuzz/corpus/token/a", "a \nb"), ("fuzz/src/lib.rs", "a \n")])).len(), 1);
     }
 }

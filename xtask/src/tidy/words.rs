@@ -1,4 +1,4 @@
-//! Words that mark unfinished work or switch a check off without saying why.
+//! Rejects markers of unfinished work, and checks that are disabled without a reason.
 
 use crate::source;
 use crate::tree::{Finding, Tree};
@@ -7,7 +7,7 @@ const FORBIDDEN: &[(&str, &str)] = &[
     ("todo!", "finish it, or leave it out"),
     ("unimplemented!", "finish it, or leave it out"),
     ("dbg!", "remove it"),
-    ("#[ignore", "a test that does not run is deleted"),
+    ("#[ignore", "fix the test or delete it"),
 ];
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
@@ -34,7 +34,7 @@ fn scan(path: &str, text: &str) -> Vec<Finding> {
     findings
 }
 
-/// The attributes of bare code, each with its position.
+/// Returns the attributes in blanked code, each with its offset.
 fn attributes(code: &str) -> impl Iterator<Item = (usize, &str)> {
     let starts = code.match_indices('#').map(|(at, _)| at);
     starts.filter_map(|at| {
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn the_words_may_be_spoken_of() {
+    fn forbidden_words_are_allowed_in_comments_and_strings() {
         assert_eq!(check("// todo! and #[allow(x)]\nlet a = \"dbg!\"; a.allow(b).expect(\"c\"); mytodo!();"), 0);
     }
 }
