@@ -33,28 +33,28 @@ const NODES_MAX: u16 = 9;
 pub(crate) struct Flags {
     #[command(subcommand)]
     command: Option<Command>,
-    /// How many nodes. With more than three regions, the default is one per region.
+    /// Number of nodes. With more than three regions, the default is one per region.
     #[arg(long, default_value = "3", default_value_if("regions", clap::builder::ArgPredicate::IsPresent, None))]
     nodes: Option<u16>,
-    /// Place the nodes in these regions, in turn, and delay the traffic between them as on real links.
+    /// Simulated regions; nodes are placed round-robin, and traffic between them is delayed as on real links.
     #[arg(long, value_name = "REGION,…", value_delimiter = ',', conflicts_with = "secure")]
     regions: Vec<Region>,
-    /// Limit each direction of each link between regions to this bandwidth, in Mbit/s.
+    /// Bandwidth limit for each direction of each link between regions, in Mbit/s.
     #[arg(long, value_name = "N", requires = "regions", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     link_mbit: Option<u32>,
-    /// Keep data here; a second start finds it. Without, a temporary folder is removed at the end.
+    /// Data folder, reused by later runs; by default a temporary folder that is removed on exit.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// The first port: node i listens at base + 10 (i - 1), +1 for peers, +2 for HTTP. 0 takes free ports.
+    /// First port: node i listens at base + 10 (i - 1), +1 for peers and +2 for HTTP. 0 picks free ports.
     #[arg(long, value_name = "PORT", default_value_t = 8620)]
     base_port: u16,
-    /// What callers of `authzed.api.v1` have to give as their bearer token; without, any token will do.
+    /// Bearer token required from `authzed.api.v1` callers; by default any token is accepted.
     #[arg(long, value_name = "KEY")]
     authzed_key: Option<Secret>,
-    /// Have nodes and callers prove who they are, over TLS, with certificates and a key that are made for it.
+    /// TLS and authentication of nodes and callers, with generated certificates and a generated API key.
     #[arg(long, conflicts_with = "authzed_key")]
     secure: bool,
-    /// Write where the nodes are to this file once all of them answer.
+    /// File to write the nodes' addresses to once all of them are ready.
     #[arg(long, value_name = "FILE")]
     ready_file: Option<PathBuf>,
 }
@@ -64,7 +64,7 @@ pub(crate) struct Flags {
 enum Command {
     /// Cut the links between some nodes and the rest of a `dev --regions` cluster; clients still reach every node.
     Partition {
-        /// The ids of the nodes on one side. They replace those of an earlier partition.
+        /// Ids of the nodes on one side; replaces any earlier partition.
         #[arg(value_name = "NODE", required = true, value_delimiter = ',')]
         nodes: Vec<u64>,
     },
@@ -153,7 +153,7 @@ pub(crate) fn node_count(requested: Option<u16>, regions: &[Region]) -> anyhow::
     };
     let nodes = requested.unwrap_or(needed.max(NODES_DEFAULT));
     if nodes == 0 || nodes > NODES_MAX {
-        bail!("--nodes: `{nodes}` is not possible: give 1 to {NODES_MAX}");
+        bail!("--nodes: `{nodes}` is out of range: use 1 to {NODES_MAX}");
     }
     if nodes < needed {
         bail!("--nodes: `{nodes}` leaves a region without a node: give at least {needed}, or fewer regions");
@@ -202,8 +202,8 @@ fn announce(ready: &Ready<'_>) {
 fn write_atomically(path: &Path, text: &str) -> anyhow::Result<()> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut file =
-        tempfile::NamedTempFile::new_in(folder).with_context(|| format!("`{}` cannot be written", path.display()))?;
+        tempfile::NamedTempFile::new_in(folder).with_context(|| format!("cannot write `{}`", path.display()))?;
     std::io::Write::write_all(&mut file, text.as_bytes())?;
-    file.persist(path).with_context(|| format!("`{}` cannot be written", path.display()))?;
+    file.persist(path).with_context(|| format!("cannot write `{}`", path.display()))?;
     Ok(())
 }

@@ -1,15 +1,15 @@
-//! What happens at the points that a node passes, for the harness of real processes.
+//! Failpoint actions, for the fault-injection harness that runs real processes.
 //!
-//! Only a build with the feature `planted-faults` can be told, and no build without debug assertions has that. Every other build refuses
-//! to start when it is told something, so that nobody waits for what never happens.
+//! Only a build with the `planted-faults` feature supports them, and that feature requires debug assertions. Any other
+//! build refuses to start if failpoints are configured, so that a test never waits for a fault that cannot occur.
 
 use portcullis_fault::Points;
 
-/// The environment variable that says what happens where, such as `vote.saved=exit:1%`, or gives the absolute path of a folder of
-/// tripwires. It is no setting: no build for users knows a value of it.
+/// The environment variable that maps failpoints to actions, such as `vote.saved=exit:1%`, or holds the absolute path
+/// of a tripwire folder. It is not a setting, because release builds accept no value for it.
 const VARIABLE: &str = "PORTCULLIS_FAILPOINTS";
 
-/// Who is told of points: nobody, unless the environment says what is to happen.
+/// Returns the failpoint hooks, which do nothing unless the environment configures them.
 pub(crate) fn points() -> anyhow::Result<Points> {
     match std::env::var_os(VARIABLE) {
         Some(plans) => told::points(&plans.to_string_lossy()),
@@ -32,8 +32,8 @@ mod told {
 
     struct Plans(Vec<Plan>);
 
-    /// A folder in which a file with the name of a point has the node freeze there, once. So whoever is outside can aim at a moment.
-    /// If the file contains `panic`, the task panics there instead.
+    /// A folder in which a file named after a failpoint freezes the node there once, so that a test can target that
+    /// moment. If the file contains `panic`, the task panics there instead.
     struct Tripwires(PathBuf);
 
     pub(super) fn points(text: &str) -> anyhow::Result<Points> {
@@ -42,7 +42,7 @@ mod told {
         } else {
             Arc::new(Plans(Plan::list(text).context(VARIABLE)?))
         };
-        tracing::warn!(plans = text, "things happen to this node on purpose");
+        tracing::warn!(plans = text, "failpoints are enabled on this node");
         Ok(Points::told(hook))
     }
 
@@ -53,7 +53,7 @@ mod told {
                 && std::fs::remove_file(&path).is_ok()
             {
                 assert!(contents != b"panic", "a tripwire at {point} asks for a panic");
-                // Sent to the process, the signal could let this thread go on for a moment.
+                // A signal sent to the process instead of this thread could let the thread run on briefly.
                 raise(Signal::SIGSTOP).expect("INVARIANT: a process may stop itself");
             }
             Deed::Nothing
@@ -75,7 +75,7 @@ mod told {
                 Act::Exit => {
                     tracing::warn!(%point, "this node ends here on purpose");
                     crate::logging::flush();
-                    // Nothing is closed in order.
+                    // Skips the graceful shutdown.
                     kill(Pid::this(), Signal::SIGKILL).expect("INVARIANT: a process may end itself");
                     Deed::Nothing
                 }
@@ -96,6 +96,6 @@ mod told {
     use super::VARIABLE;
 
     pub(super) fn points(plans: &str) -> anyhow::Result<Points> {
-        anyhow::bail!("{VARIABLE}: `{plans}` cannot happen in this build: it has no points")
+        anyhow::bail!("{VARIABLE}: cannot apply `{plans}`: this build has no failpoints")
     }
 }

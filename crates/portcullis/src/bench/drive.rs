@@ -1,4 +1,4 @@
-//! Driving calls and measuring them.
+//! The load generator: sends calls and measures them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,38 +11,38 @@ use serde::Serialize;
 
 use super::processor;
 
-/// Latencies above this count as this.
+/// Higher latencies are clamped to this value.
 const LATENCY_US_MAX: u64 = 60_000_000;
 
-/// One call, the nth of all; returns whether it succeeded.
+/// Sends the nth call, and returns whether it succeeded.
 pub(super) type Call = Arc<dyn Fn(Client, u64) -> BoxFuture<'static, bool> + Send + Sync>;
 
-/// How much is driven, and for how long.
+/// The intensity and duration of a load.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Load {
     pub(super) concurrency: usize,
-    /// Calls that are started each second; without, each caller waits for its answer.
+    /// Calls started per second (open loop). If `None`, each caller waits for its response (closed loop).
     pub(super) rate: Option<u32>,
     pub(super) warm_up: Duration,
     pub(super) period: Duration,
 }
 
-/// What was measured.
+/// The results of a run.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Measured {
-    /// Calls that succeeded, per second.
+    /// Successful calls per second.
     pub(super) rate: f64,
     pub(super) p50_us: u64,
     pub(super) p99_us: u64,
     pub(super) p999_us: u64,
-    /// Processor time that the called processes took for each call; `None` where they are not on this machine.
+    /// Server CPU time per call; `None` if the servers are not on this machine.
     pub(super) server_cpu_us: Option<f64>,
     pub(super) errors: u64,
 }
 
 impl Load {
-    /// Drives calls with several clients in turn, and measures those after the warm-up.
+    /// Sends calls, spread over the clients, and measures those after the warm-up.
     pub(super) async fn drive(&self, clients: &[Client], endpoints: &[String], call: Call) -> Measured {
         let (nth, started) = (Arc::new(AtomicU64::new(0)), Instant::now());
         let counted = started + self.warm_up..started + self.warm_up + self.period;
@@ -72,12 +72,12 @@ impl Load {
     }
 }
 
-/// Latencies in microseconds, to three digits.
+/// Creates a histogram of latencies in microseconds, with three significant digits.
 pub(super) fn latencies() -> Histogram<u64> {
     Histogram::new_with_max(LATENCY_US_MAX, 3).expect("INVARIANT: three digits are possible")
 }
 
-/// What a caller has seen.
+/// One caller's latencies and errors.
 struct Tally {
     latencies: Histogram<u64>,
     errors: u64,
@@ -124,7 +124,7 @@ impl Caller {
         loop {
             let nth = self.nth.fetch_add(1, Ordering::Relaxed);
             let begun = match self.rate {
-                // Latency counts from when the call was to start, so that waiting for a slow server is not left out.
+                // Latency is measured from the scheduled start, to avoid coordinated omission.
                 Some(rate) => {
                     let due =
                         self.started + Duration::from_secs(1) * u32::try_from(nth).unwrap_or(u32::MAX) / rate.max(1);

@@ -1,4 +1,4 @@
-//! The evaluation of checks alone, and one node's copy of a world, in this process and without any network.
+//! Benchmarks the evaluator and a local replica of a dataset, in-process and without a network.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -17,72 +17,73 @@ use serde::Serialize;
 use super::copy::{self, Copied};
 use super::world::{self, Parts, World};
 
-/// What is written over between two checks, so that each finds the caches of its processor as a server would.
+/// Bytes overwritten between checks, so that each finds the CPU caches as cold as on a server.
 const OTHER_WORK_BYTES: usize = 2 * 1_024 * 1_024;
-/// Latencies above this count as this.
+/// Higher latencies are clamped to this value.
 const LATENCY_NS_MAX: u64 = 1_000_000_000;
 
-/// What was measured.
+/// The results of the benchmark.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Evaluated {
-    /// What the world is made of.
+    /// The object counts of the dataset.
     pub(super) world: Parts,
     pub(super) relationships: u64,
-    /// Checks in a second of one thread that does nothing else.
+    /// Checks per second on one dedicated thread.
     pub(super) rate: f64,
-    /// What a check takes where other work was done before it.
+    /// Check latency with cold caches.
     pub(super) p50_ns: u64,
     pub(super) p99_ns: u64,
     pub(super) p999_ns: u64,
-    /// What a check takes right after the one before, on average and half of them at most.
+    /// Mean and median latency of back-to-back checks.
     pub(super) mean_ns: f64,
     pub(super) in_turn_p50_ns: u64,
-    /// Tuples that a check visits.
+    /// Mean tuples visited per check.
     pub(super) visited: f64,
     pub(super) bytes_per_relationship_memory: f64,
-    /// What the node takes it for, by which it keeps to its budget.
+    /// The node's own estimate, which it uses for its memory budget.
     pub(super) bytes_per_relationship_estimate: f64,
     pub(super) bytes_per_relationship_disk: f64,
-    /// Relationships a second: into memory; by commands of a thousand, into a node's copy; and from there at a start.
+    /// Relationships per second: loaded into memory, applied to a replica in commands of 1,000, and loaded from the
+    /// replica at startup.
     pub(super) loaded_rate: f64,
     pub(super) applied_rate: f64,
     pub(super) started_rate: f64,
-    /// The same of checks in a tenant that is read from the disk.
+    /// The results for a spilled tenant.
     pub(super) disk: FromDisk,
 }
 
-/// Checks in a tenant that is read from the disk, which the operating system has in memory.
+/// Checks in a spilled tenant whose files are in the page cache.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct FromDisk {
-    /// Checks in a second of one thread that does nothing else.
+    /// Checks per second on one dedicated thread.
     pub(super) rate: f64,
     pub(super) p50_ns: u64,
     pub(super) p99_ns: u64,
 }
 
-/// A question that is ready to be asked.
+/// A parsed check request and its expected result.
 struct Asked {
     subject: Subject,
     resource: Object,
     expected: Bounds,
 }
 
-/// Checks one question, and returns how many tuples that visited.
+/// Evaluates one check, and returns the number of tuples visited.
 type Check<'a> = &'a mut dyn FnMut(&Asked) -> anyhow::Result<u64>;
 
 /// Measures for about `period`.
 #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^53")]
 pub(super) fn run(world: &World, period: Duration) -> anyhow::Result<Evaluated> {
     if !world.has_schema() {
-        bail!("--world: `evaluate` measures worlds that have a schema");
+        bail!("--world: `evaluate` needs a dataset with a schema");
     }
     let tenant = TenantId::default_tenant();
     let before = resident_bytes()?;
     let (resident, loading) = load(world, &tenant)?;
     let bytes = resident_bytes()?.saturating_sub(before);
-    let index = resident.tenant(&tenant).context("the tenant was put")?;
+    let index = resident.tenant(&tenant).context("the tenant is missing from the index")?;
     let (relationships, estimate) = (index.relationships(), resident.bytes_estimate());
     let asked = asked(world)?;
     let mut scratch = Scratch::default();
@@ -130,9 +131,9 @@ fn from_disk(copied: &Copied, tenant: &TenantId, asked: &[Asked], period: Durati
     Ok(FromDisk { rate, p50_ns: latencies.value_at_quantile(0.5), p99_ns: latencies.value_at_quantile(0.99) })
 }
 
-/// Loads a world into memory; also returns how long that took, without making its texts.
+/// Loads a dataset into memory. Also returns the time taken, excluding generation and parsing.
 fn load(world: &World, tenant: &TenantId) -> anyhow::Result<(Resident, Duration)> {
-    let schema = portcullis_schema::compile(world::SCHEMA).expect("INVARIANT: the schema of the worlds is sound");
+    let schema = portcullis_schema::compile(world::SCHEMA).expect("INVARIANT: the benchmark schema is valid");
     let mut resident = Resident::default();
     resident.put_tenant(tenant);
     resident.put_schema(tenant, &schema);
@@ -160,7 +161,7 @@ fn asked(world: &World) -> anyhow::Result<Vec<Asked>> {
     asked.collect()
 }
 
-/// One check after the other: how many in a second, and how many tuples each visits.
+/// Runs checks back to back. Returns checks per second and the mean number of tuples visited.
 #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^53")]
 fn in_turn(check: Check<'_>, asked: &[Asked], period: Duration) -> anyhow::Result<(f64, f64)> {
     let (mut count, mut visited) = (0_u64, 0);
@@ -174,7 +175,7 @@ fn in_turn(check: Check<'_>, asked: &[Asked], period: Duration) -> anyhow::Resul
     Ok((count as f64 / begun.elapsed().as_secs_f64(), visited as f64 / count as f64))
 }
 
-/// Each check by itself, after so many bytes of other work have been done.
+/// Times each check separately, after overwriting `other_bytes` of memory.
 fn one_by_one(
     check: Check<'_>,
     asked: &[Asked],
@@ -207,13 +208,13 @@ fn decide(scratch: &mut Scratch, index: &impl Snapshot, asked: &Asked) -> anyhow
         let query = Query { subject, permission, resource };
         let outcome = check_with(scratch, index, query, None, &Budget::new(&|| false))?;
         if outcome.bounds != *expected {
-            bail!("{subject} and {resource}: the answer is {:?}, which is wrong", outcome.bounds);
+            bail!("{subject} and {resource}: wrong result {:?}", outcome.bounds);
         }
         Ok(outcome.visited)
     })
 }
 
-/// How much memory this process has.
+/// Returns this process's resident set size.
 fn resident_bytes() -> anyhow::Result<u64> {
     let status = fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS in /proc/self/status")?;
@@ -221,7 +222,7 @@ fn resident_bytes() -> anyhow::Result<u64> {
     Ok(kib * 1_024)
 }
 
-/// How many bytes the tables in a folder take, those that are there under several names once.
+/// Returns the total size of the SST files in a folder, counting hard links once.
 pub(super) fn table_bytes(folder: &Path) -> anyhow::Result<u64> {
     let (mut folders, mut tables) = (vec![folder.to_owned()], std::collections::BTreeMap::new());
     while let Some(folder) = folders.pop() {

@@ -1,8 +1,8 @@
-//! `portcullis bench`: how fast a running cluster is, beside a reference that is measured in the same run.
+//! `portcullis bench`: measures a running cluster against a baseline taken in the same run.
 //!
-//! Absolute figures drift on shared machines, so each one is reported with its ratio: checks beside the same client and
-//! the same messages against a service that does nothing, writes beside a bare loop of `fdatasync`. The evaluation alone is
-//! measured in this process, and checked: every question of a world has an answer that the world knows.
+//! Absolute figures drift on shared machines, so each is reported with a ratio. Checks are compared with the same
+//! client and messages against a no-op service, and writes with a bare `fdatasync` loop. The evaluator is measured
+//! in-process, and each of its results is verified against the dataset's expected decision.
 
 mod calls;
 mod copy;
@@ -31,102 +31,104 @@ use world::{Parts, World};
 
 pub(crate) use reference::serve_nothing;
 
-/// Connections to each node that is measured.
+/// Connections to each measured node.
 const CONNECTIONS: usize = 4;
-/// Callers at the most.
+/// Maximum concurrent callers.
 const CONCURRENCY_MAX: usize = 10_000;
-/// How long is driven before it counts.
+/// The warm-up time before measuring starts.
 const WARM_UP: Duration = Duration::from_secs(1);
 
 /// `portcullis bench`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Flags {
-    /// What to measure.
+    /// Benchmark to run.
     what: What,
-    /// The data that checks are made on; it is loaded into a tenant of its own unless it is there.
+    /// Dataset to run against; loaded into a dedicated tenant if it does not exist.
     #[arg(long, default_value = "docs")]
     world: world::Shape,
-    /// How many relationships the world has, roughly; grants count as relationships.
+    /// Approximate number of relationships in the dataset, including grants.
     #[arg(long, value_name = "N", default_value_t = 153_000)]
     size: u32,
-    /// How many checks are asked in one call.
+    /// Number of checks per call.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     batch: u32,
-    /// How many calls are under way at a time.
+    /// Number of concurrent calls.
     #[arg(long, value_name = "C", default_value_t = 32)]
     concurrency: usize,
-    /// Start so many calls a second, whether earlier ones have ended or not; without, each caller waits for its answer.
+    /// Calls to start per second, whether or not earlier ones have finished; by default each caller waits for its
+    /// response.
     #[arg(long, value_name = "R")]
     rate: Option<u32>,
-    /// Ask each question over a connection of its own, which counts.
+    /// New connection for each check, included in the measured time.
     #[arg(long)]
     new_connections: bool,
-    /// Compare with this cluster, over plain connections: checks, or single writes; `neighbour` floods it, too. Without, checks are compared
-    /// with a service that does nothing, and writes with syncs of a file.
+    /// Reference cluster for checks or single writes, reached without TLS; `neighbour` also floods it. By default,
+    /// checks are compared with a no-op service and writes with file syncs.
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',')]
     reference: Vec<String>,
-    /// How many entitlements there are, for `elevation`.
+    /// Number of entitlements, for `elevation`.
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..))]
     entitlements: u32,
-    /// How many requests wait for somebody to agree, for `elevation`.
+    /// Number of pending requests, for `elevation`.
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
     requests: u32,
-    /// For `revoke`: also measure while an import runs at full speed. The imported relationships stay, in a tenant of their own.
+    /// Additional `revoke` scenario with an import running at full speed. The imported relationships remain, in a
+    /// dedicated tenant.
     #[arg(long)]
     beside_import: bool,
-    /// How long to measure.
+    /// Duration of the measurement.
     #[arg(long = "for", value_name = "DURATION", default_value = "10s", value_parser = duration)]
     period: Duration,
 }
 
-/// What is measured.
+/// A benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum What {
     /// Linearizable checks.
     Check,
-    /// Relationships that are made, one a call; grants where the world has no schema.
+    /// One relationship write per call, or one grant if the dataset has no schema.
     Write,
-    /// Nineteen checks and one write in turn.
+    /// Nineteen checks for each write.
     Mixed,
-    /// Relationships, a thousand a call.
+    /// Bulk writes of 1,000 relationships per call.
     Load,
     /// Lookups of the documents that a user may view.
     Lookup,
-    /// Checks and writes of a tenant, alone and beside another one that floods the cluster.
+    /// One tenant's checks and writes, alone and while another tenant floods the cluster.
     Neighbour,
-    /// Lists of requests and entitlements, how soon a grant counts that was asked for, and when it ends.
+    /// Lists of requests and entitlements, and how promptly a requested grant starts and ends.
     Elevation,
-    /// The evaluation of checks alone, and one node's copy of the world, without a cluster.
+    /// The evaluator and a local replica of the dataset, without a cluster.
     Evaluate,
-    /// Revocations at each endpoint, alone and back to back, beside the least time that the network allows.
+    /// Revocations at each endpoint, spaced out and back to back, compared with the network's lower bound.
     Revoke,
 }
 
-/// What was measured, beside its reference.
+/// A measurement and its baseline.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Report {
     #[serde(flatten)]
     measured: Measured,
-    /// What the world is made of.
+    /// The object counts of the dataset.
     world: Parts,
-    /// How many checks or relationships a call was about; rates count these, the other figures calls.
+    /// Checks or relationships per call. Rates count these items; the other figures are per call.
     per_call: u32,
     reference: Measured,
-    /// Of the rates; where relationships are loaded, of the calls to the turns of the loop.
+    /// The ratio of the rates. For bulk loads, it compares calls with iterations of the sync loop.
     ratio_to_reference: f64,
 }
 
-/// Measures, and prints what came of it.
+/// Runs a benchmark and prints its results.
 pub(crate) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCode> {
     if flags.beside_import && flags.what != What::Revoke {
         bail!("--beside-import applies to `bench revoke` only: leave it out");
     }
     if flags.concurrency == 0 || flags.concurrency > CONCURRENCY_MAX {
-        bail!("--concurrency: `{}` is not possible: give 1 to {CONCURRENCY_MAX}", flags.concurrency);
+        bail!("--concurrency: `{}` is out of range: use 1 to {CONCURRENCY_MAX}", flags.concurrency);
     }
     if flags.size == 0 || flags.size > world::SIZE_MAX {
-        bail!("--size: `{}` is not possible: give 1 to {}", flags.size, world::SIZE_MAX);
+        bail!("--size: `{}` is out of range: use 1 to {}", flags.size, world::SIZE_MAX);
     }
     if flags.what == What::Revoke {
         revoke::run(global, &flags).await?;
@@ -157,7 +159,7 @@ pub(crate) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCod
         What::Load => (calls::loads(), calls::LOADED),
         What::Lookup => (calls::lookups(&world), 1),
         What::Evaluate | What::Neighbour | What::Elevation | What::Revoke => {
-            unreachable!("INVARIANT: these were done above")
+            unreachable!("INVARIANT: these were handled above")
         }
     };
     let mut measured = load.drive(&clients, &global.endpoint, call).await;
@@ -185,7 +187,7 @@ pub(crate) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCod
     Ok(ExitCode::SUCCESS)
 }
 
-/// Drives the same at what is compared with; checks where that is a service that does nothing.
+/// Runs the same load against the reference cluster, or checks against the no-op service if there is none.
 async fn beside(flags: &Flags, global: &Global, world: &World, load: &Load) -> anyhow::Result<Measured> {
     let plain =
         |endpoints: &[String]| (0..CONNECTIONS).map(|_| plain(endpoints, global)).collect::<anyhow::Result<Vec<_>>>();
@@ -205,13 +207,13 @@ async fn beside(flags: &Flags, global: &Global, world: &World, load: &Load) -> a
     Ok(load.drive(&plain(endpoints)?, endpoints, calls::checks(world)).await)
 }
 
-/// The clients, for the tenant that the world is in.
+/// Loads the dataset, and returns the clients scoped to its tenant.
 async fn loaded(world: &World, clients: &[Client]) -> anyhow::Result<Vec<Client>> {
-    let tenant = world.load(&clients[0]).await.context("the world cannot be loaded")?;
+    let tenant = world.load(&clients[0]).await.context("cannot load the dataset")?;
     Ok(clients.iter().map(|client| client.for_tenant(&tenant)).collect())
 }
 
-/// A client of what is compared with, which knows neither TLS nor callers.
+/// Creates a client for the reference, without TLS or credentials.
 fn plain(endpoints: &[String], global: &Global) -> anyhow::Result<Client> {
     let options = Options { timeout: global.timeout, tenant: global.tenant.clone(), ..Options::new(endpoints) };
     Ok(Client::new(options)?)

@@ -1,11 +1,12 @@
-//! What a tenant notices of another one that floods the cluster.
+//! The noisy-neighbour benchmark: how one tenant is affected by another that floods the cluster.
 //!
-//! One tenant asks and writes at a steady pace. The other floods the same nodes in one way after the other, and before each
-//! flood the first is measured alone, so that both runs met the same machine. A flood comes from a process of its own with the
-//! lowest priority: its callers would have machines of their own, and must not take the nodes' processors.
+//! One tenant checks and writes at a steady rate. The other floods the same nodes with each kind of load in turn. The
+//! first is measured alone before each flood, so that both runs see the same machine conditions. A flood runs in a
+//! separate process at the lowest priority: real callers would have their own machines, and must not take CPU time from
+//! the nodes.
 //!
-//! Where a machine has few processors, a busy one is slower for everybody on it. How much of what is noticed comes from that shows the same
-//! flood at a reference: another cluster on the same machine.
+//! On a machine with few CPUs, any load slows every process. Sending the same flood to a reference cluster on the same
+//! machine shows how much of the effect is due to that.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use super::{Flags, calls, clients, plain};
 use crate::args::Global;
 use crate::command;
 
-/// The kinds of floods, and how `bench` is told to make them.
+/// The kinds of flood, and the `bench` arguments that produce them.
 const FLOODS: [(&str, &[&str]); 5] = [
     ("single checks", &["check", "--concurrency", "64"]),
     ("batches of 10,000 checks", &["check", "--batch", "10000", "--concurrency", "16"]),
@@ -29,56 +30,56 @@ const FLOODS: [(&str, &[&str]); 5] = [
     ("single writes", &["write", "--concurrency", "256"]),
     ("writes of 1,000 relationships", &["load", "--concurrency", "32"]),
 ];
-/// Calls a second of the tenant that is measured, unless `--rate` says otherwise; of so many checks one is a write.
+/// The measured tenant's checks per second, unless `--rate` is given, and the number of checks per write.
 const RATE: u32 = 500;
 const CHECKS_TO_WRITES: u32 = 10;
-/// The world of the tenant that floods.
+/// The dataset of the flooding tenant.
 const FLOODING: (Shape, u32) = (Shape::Docs, 152_999);
-/// How long a flood has to rise.
+/// The ramp-up time of a flood.
 const RISING: Duration = Duration::from_secs(2);
 
-/// What came of one flood.
+/// The results of one flood.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Beside {
-    /// Which.
+    /// The name of the flood.
     pub(super) flood: &'static str,
-    /// Checks and writes of the flood in a second.
+    /// The flood's checks and writes per second.
     pub(super) flood_rate: f64,
     pub(super) checks: Noticed,
     pub(super) writes: Noticed,
 }
 
-/// What the other tenant noticed.
+/// The effect on the measured tenant.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Noticed {
     pub(super) quiet: Measured,
-    /// While the reference was flooded, if there is one.
+    /// The results while the reference cluster was flooded, if there is one.
     pub(super) elsewhere: Option<Measured>,
     pub(super) flooded: Measured,
-    /// Of the p99, to the quiet one.
+    /// The flooded p99 divided by the quiet p99.
     pub(super) ratio: f64,
-    /// To the one beside the same flood at the reference.
+    /// The flooded p99 divided by the p99 while the reference was flooded.
     pub(super) ratio_to_elsewhere: Option<f64>,
 }
 
-/// A cluster that is flooded.
+/// A cluster to flood.
 struct Target {
     endpoints: Vec<String>,
     /// A client for each node.
     nodes: Vec<Client>,
-    /// The tenant that floods it.
+    /// The flooding tenant.
     tenant: String,
-    /// How the flood proves who it is.
+    /// The credential flags of the flooding process.
     proof: Vec<String>,
 }
 
-/// Measures beside every kind of flood.
+/// Measures the tenant during each kind of flood.
 pub(super) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<Vec<Beside>> {
     let callers = clients(&global.endpoint, global)?;
     let world = World::new(flags.world, flags.size);
-    let tenant = world.load(&callers[0]).await.context("the world cannot be loaded")?;
+    let tenant = world.load(&callers[0]).await.context("cannot load the dataset")?;
     let callers: Vec<Client> = callers.iter().map(|client| client.for_tenant(&tenant)).collect();
     let here = Target::new(&global.endpoint, proof(global), |node| command::client(node, global)).await?;
     let elsewhere = match &flags.reference[..] {
@@ -118,11 +119,11 @@ impl Target {
         client: impl Fn(&[String]) -> anyhow::Result<Client>,
     ) -> anyhow::Result<Self> {
         let nodes: Vec<Client> = endpoints.chunks(1).map(client).collect::<Result<_, _>>()?;
-        let tenant = World::new(FLOODING.0, FLOODING.1).load(&nodes[0]).await.context("the world cannot be loaded")?;
+        let tenant = World::new(FLOODING.0, FLOODING.1).load(&nodes[0]).await.context("cannot load the dataset")?;
         Ok(Self { endpoints: endpoints.to_vec(), nodes, tenant, proof })
     }
 
-    /// What is measured while a flood lasts, behind the rate of the flood.
+    /// Runs `measured` during a flood. Returns the flood's rate and the result.
     async fn flooded<T>(
         &self,
         name: &str,
@@ -134,26 +135,26 @@ impl Target {
         let child = self.flood(flood)?;
         tokio::time::sleep(RISING).await;
         let before = self.asked().await?;
-        anyhow::ensure!(before > begun, "the flood of {name} does not rise");
+        anyhow::ensure!(before > begun, "the flood of {name} produced no load");
         let measured = measured.await;
         let flood_rate = rate(self.asked().await? - before, flags.period + super::WARM_UP);
         drop(child);
-        // What it has left under way is not to be measured with what comes next.
+        // Lets the flood's in-flight calls drain before the next measurement.
         tokio::time::sleep(RISING).await;
         Ok((flood_rate, measured))
     }
 
-    /// Begins a flood, which ends with the value.
+    /// Starts a flood, which stops when the returned child is dropped.
     fn flood(&self, flood: &[&str]) -> anyhow::Result<Child> {
         let mut command = Command::new("nice");
         command.args(["-n", "19"]).arg(std::env::current_exe()?);
         command.args(["--endpoint", &self.endpoints.join(",")]).args(&self.proof);
         command.arg("bench").args(flood).args(["--size", &FLOODING.1.to_string(), "--for", "1h"]);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
-        command.spawn().context("the flood does not start")
+        command.spawn().context("cannot start the flood")
     }
 
-    /// How much the tenant has asked of the nodes.
+    /// Returns the flooding tenant's total checks and writes across the nodes.
     async fn asked(&self) -> anyhow::Result<u64> {
         let mut sum = 0;
         for node in &self.nodes {
@@ -165,7 +166,7 @@ impl Target {
     }
 }
 
-/// How another process proves that it is who this one is.
+/// Returns the flags that let a child process authenticate as this one.
 fn proof(global: &Global) -> Vec<String> {
     let files = [("--ca-file", &global.ca_file), ("--api-key-file", &global.api_key_file)];
     let mut proof = Vec::new();
@@ -176,7 +177,7 @@ fn proof(global: &Global) -> Vec<String> {
     proof
 }
 
-/// Checks and writes at a steady pace.
+/// Sends checks and writes at a steady rate.
 async fn steady(world: &World, callers: &[Client], global: &Global, flags: &Flags) -> (Measured, Measured) {
     let rate = flags.rate.unwrap_or(RATE);
     let (concurrency, warm_up, period) = (flags.concurrency, super::WARM_UP, flags.period);

@@ -1,4 +1,4 @@
-//! What was measured, for people and for programs.
+//! Prints benchmark results as tables or JSON.
 
 use super::Report;
 use super::drive::Measured;
@@ -21,7 +21,7 @@ pub(super) fn report(output: Output, report: &Report) -> anyhow::Result<()> {
             output::line(format_args!("ratio to the reference: {:.3}", report.ratio_to_reference));
             output::line(made_of(&report.world));
             if report.per_call > 1 {
-                output::line(format_args!("a call was about {}; the other figures are of calls", report.per_call));
+                output::line(format_args!("each call carried {} items; the rate counts items, and the other figures are per call", report.per_call));
             }
         }
     }

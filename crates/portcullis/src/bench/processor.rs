@@ -1,4 +1,4 @@
-//! How much processor time the processes behind endpoints have used, where they run on this machine.
+//! Reads the CPU time of the local processes that serve the endpoints.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use nix::unistd::{SysconfVar, sysconf};
 
-/// The state of a socket that listens, in the kernel's list.
+/// The LISTEN state in `/proc/net/tcp`.
 const LISTENING: &str = "0A";
 
-/// Processor time of all processes that listen at one of the endpoints; `None` if one is not found.
+/// Returns the total CPU time of the processes that listen at the endpoints, or `None` if one is not found.
 pub(super) fn used(endpoints: &[String]) -> Option<Duration> {
     let mut processes = BTreeSet::new();
     for endpoint in endpoints {
@@ -20,7 +20,7 @@ pub(super) fn used(endpoints: &[String]) -> Option<Duration> {
     processes.into_iter().map(processor_time).sum()
 }
 
-/// The process that listens at a port of this machine.
+/// Returns the id of the local process that listens on a port.
 fn listener(port: u16) -> Option<u32> {
     let wanted = format!(":{port:04X}");
     let sockets = fs::read_to_string("/proc/net/tcp").ok()?;
@@ -41,7 +41,7 @@ fn holds(process: u32, socket: &str) -> bool {
 
 fn processor_time(process: u32) -> Option<Duration> {
     let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // The name of the program stands in parentheses and may hold anything.
+    // The program name is in parentheses and may contain any character.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let ticks = fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?;
     let per_second = u64::try_from(sysconf(SysconfVar::CLK_TCK).ok()??).ok()?;

@@ -1,4 +1,4 @@
-//! What is compared with: a service that does nothing, in a process of its own, and a bare loop of `fdatasync`.
+//! The baselines: a no-op service in a separate process, and a bare `fdatasync` loop.
 
 use std::fs::File;
 use std::io::Write;
@@ -12,10 +12,10 @@ use tokio::process::{Child, Command};
 
 use super::drive::{self, Measured};
 
-/// What one turn of the loop writes: about as much as an entry of the log.
+/// The bytes written per iteration, about the size of a log entry.
 const RECORD: [u8; 256] = [7; 256];
 
-/// A service that does nothing, as long as this value lives.
+/// The no-op service, which runs until this value is dropped.
 pub(super) struct Service {
     pub(super) address: String,
     _process: Child,
@@ -25,18 +25,18 @@ impl Service {
     pub(super) async fn start() -> anyhow::Result<Self> {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("empty-service").stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
-        let mut process = command.spawn().context("the empty service does not start")?;
-        let stdout = process.stdout.take().context("the empty service has no output")?;
+        let mut process = command.spawn().context("cannot start the no-op service")?;
+        let stdout = process.stdout.take().context("the no-op service has no standard output")?;
         let mut address = String::new();
         BufReader::new(stdout).read_line(&mut address).await?;
         if address.is_empty() {
-            bail!("the empty service does not say where it listens");
+            bail!("the no-op service did not report its address");
         }
         Ok(Self { address: address.trim().to_owned(), _process: process })
     }
 }
 
-/// Runs the service that does nothing, and prints where it listens.
+/// Runs the no-op service, and prints its address.
 pub(crate) async fn serve_nothing() -> anyhow::Result<ExitCode> {
     let (address, served) = empty::serve().await?;
     println!("{address}");
@@ -44,8 +44,8 @@ pub(crate) async fn serve_nothing() -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Writes and syncs a file again and again.
-#[expect(clippy::cast_precision_loss, reason = "counts of turns are far below 2^53")]
+/// Appends to a file and syncs it in a loop.
+#[expect(clippy::cast_precision_loss, reason = "iteration counts are far below 2^53")]
 pub(super) fn sync_loop(period: Duration) -> anyhow::Result<Measured> {
     let folder = tempfile::tempdir()?;
     let mut file = File::create(folder.path().join("reference"))?;

@@ -1,7 +1,8 @@
-//! `bench revoke`: the latency of revocations beside the least that the network allows.
+//! `bench revoke`: revocation latency compared with the network's lower bound.
 //!
-//! A revocation travels from the caller's node to the leader, on to every lease holder, and from each back to the caller's node. The
-//! network bound is the longest of these paths. The benchmark is meant to run close to the nodes that it calls.
+//! A revocation travels from the caller's node to the leader, on to every lease holder, and from each back to the
+//! caller's node. The network bound is the longest of these paths. The benchmark is meant to run close to the nodes
+//! that it calls.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -193,7 +194,7 @@ async fn beside_import(client: &Client, grants: &mut Grants, period: Duration) -
     Ok(tokio::try_join!(revoke, import)?.0)
 }
 
-/// All have the same length, and ids as incompressible as UUIDs.
+/// Returns a relationship of fixed length, with ids as incompressible as UUIDs.
 fn random_relationship() -> String {
     format!("document:{:032x}#parent@folder:{:032x}", rand::random::<u128>(), rand::random::<u128>())
 }

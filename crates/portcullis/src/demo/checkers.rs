@@ -14,7 +14,7 @@ use crate::dev::cluster::Cluster;
 
 const CHECKERS_PER_NODE: usize = 2;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
-/// Half of the checks are about this many of the first grants, which include all that are revoked.
+/// Half of the checks target the first this many grants, which include all that are revoked.
 const HOT_GRANTS: u32 = 1_000;
 
 /// The running checkers.

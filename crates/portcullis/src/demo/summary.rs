@@ -74,7 +74,7 @@ pub(super) fn print(revoked: &Revoked, checked: &Checked, read_paths: &[ReadPath
     }
     let passed = all_correct(revoked, checked);
     if passed {
-        say!("\nOnce a revocation was acknowledged, no node said yes.");
+        say!("\nOnce a revocation was acknowledged, no node allowed the access.");
     } else {
         say!("\nFAILED: {stale} stale answers, {} wrong denials.", checked.wrongly_denied);
     }

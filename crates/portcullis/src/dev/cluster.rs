@@ -31,7 +31,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Records the region of each node in the folder of a cluster with simulated links.
 const REGIONS_FILE: &str = "regions";
 
-/// What to start.
+/// The configuration of a local cluster.
 pub(crate) struct Plan {
     pub nodes: u16,
     /// The regions in which the nodes are placed, in turn. If empty, the nodes connect to each other directly.
@@ -253,7 +253,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Makes the first node a cluster, unless it already belongs to one.
+    /// Initialises a cluster on the first node, unless it already belongs to one.
     async fn initialize(&mut self) -> anyhow::Result<()> {
         if let Some(secured) = self.secured.clone() {
             self.wait("node 1 to create a certificate authority", async || secured.has_authority().then_some(()))
@@ -265,7 +265,7 @@ impl Cluster {
         match first.init(v1::InitRequest { admin }).await {
             Ok(created) => self.secured.as_ref().map_or(Ok(()), |secured| secured.keep(&created.api_key)),
             Err(error) if error.kind() == Kind::AlreadyExists => Ok(()),
-            Err(error) => Err(error).context("the cluster cannot be initialised"),
+            Err(error) => Err(error).context("cannot initialise the cluster"),
         }
     }
 

@@ -1,5 +1,5 @@
-//! What a local cluster proves itself with: the first node makes an authority, the others are let in by tokens, and whoever started
-//! it administers it by a key.
+//! Credentials for a local TLS cluster. The first node creates the certificate authority, the others join with tokens,
+//! and the user who started the cluster administers it with an API key.
 
 use std::fs;
 use std::io::Write;
@@ -11,10 +11,10 @@ use portcullis_client::{Client, Credential, Options, Trust, v1};
 
 use super::cluster::NodeInfo;
 
-/// Who administers a local cluster.
+/// The administrator of a local cluster.
 pub(super) const ADMIN: &str = "user:admin";
 
-/// Where it is.
+/// The paths of the cluster's credentials.
 #[derive(Clone)]
 pub(super) struct Secured {
     folder: PathBuf,
@@ -23,7 +23,7 @@ pub(super) struct Secured {
 }
 
 impl Secured {
-    /// In the folder of the cluster.
+    /// Derives the paths from the cluster's folder.
     pub(super) fn new(folder: &Path) -> Self {
         Self {
             folder: folder.to_owned(),
@@ -32,25 +32,25 @@ impl Secured {
         }
     }
 
-    /// Whether the first node has made the authority.
+    /// Returns whether the first node has created the certificate authority.
     pub(super) fn has_authority(&self) -> bool {
         fs::read_to_string(&self.authorities).is_ok_and(|pem| pem.trim_end().ends_with("-----END CERTIFICATE-----"))
     }
 
-    /// Keeps the key of the administrator, for the next start, too.
+    /// Stores the administrator's API key, which later runs reuse.
     pub(super) fn keep(&self, api_key: &str) -> anyhow::Result<()> {
         write_secret(&self.api_key, api_key)
     }
 
-    /// Options for clients that trust the nodes, and are trusted by them once there is a key.
+    /// Adds the CA certificate and, once it exists, the administrator's key to the client options.
     pub(super) fn options(&self, options: Options) -> anyhow::Result<Options> {
         let pem = fs::read_to_string(&self.authorities)
-            .with_context(|| format!("`{}` cannot be read", self.authorities.display()))?;
+            .with_context(|| format!("cannot read `{}`", self.authorities.display()))?;
         let credential = fs::read_to_string(&self.api_key).ok().map(|key| Credential::new(key.trim()));
         Ok(Options { trust: Some(Trust::Authorities(pem)), credential, ..options })
     }
 
-    /// The flags with which a node is started: one that was never let in gets a token of the `first` node.
+    /// Returns a node's TLS flags. A node that has not joined yet gets a join token from the `first` node.
     pub(super) async fn flags(&self, node: &NodeInfo, first: Option<&str>) -> anyhow::Result<Vec<String>> {
         let mut flags = vec!["--tls".to_owned()];
         if let Some(first) = first.filter(|_| !node.data_dir.join("tls/papers.json").exists()) {
@@ -63,9 +63,9 @@ impl Secured {
         Ok(flags)
     }
 
-    /// Says how to call.
+    /// Prints how to authenticate.
     pub(super) fn announce(&self) {
-        println!("Nodes and callers prove who they are. To call as {ADMIN}:");
+        println!("Nodes and callers are authenticated. To call as {ADMIN}:");
         println!("  export PORTCULLIS_CA_FILE={}", self.authorities.display());
         println!("  export PORTCULLIS_API_KEY_FILE={}", self.api_key.display());
     }
@@ -76,5 +76,5 @@ fn write_secret(path: &Path, text: &str) -> anyhow::Result<()> {
     let mut options = fs::File::options();
     options.write(true).create(true).truncate(true).mode(0o600);
     let written = options.open(path).and_then(|mut file| writeln!(file, "{text}"));
-    written.with_context(|| format!("`{}` cannot be written", path.display()))
+    written.with_context(|| format!("cannot write `{}`", path.display()))
 }

@@ -1,4 +1,4 @@
-//! The lists that people look at, each as whoever looks at it.
+//! The lists that requesters and reviewers view, each fetched as such a user.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -7,10 +7,10 @@ use portcullis_client::{Client, v1};
 use super::office::Office;
 use crate::bench::drive::Call;
 
-/// How far apart those lie who are asked about in a row. It is a prime, so that nobody is left out.
+/// The stride between consecutive requests. It is prime, so that no request is skipped.
 const STEP: u64 = 7_919;
 
-/// All of them, with their names. Nobody is asked about who would find nothing.
+/// Returns all list calls with their names. Each call uses a subject that has results.
 pub(super) fn all(office: Office) -> [(&'static str, Call); 4] {
     let pending = v1::access_request::State::Pending.into();
     let mine = v1::ListAccessRequestsRequest { mine: true, state: pending, ..v1::ListAccessRequestsRequest::default() };
@@ -23,7 +23,7 @@ pub(super) fn all(office: Office) -> [(&'static str, Call); 4] {
     ]
 }
 
-/// Another request each time, not one of its neighbours.
+/// Picks a request that is not adjacent to the previous one.
 fn nth_of(nth: u64, office: Office) -> u32 {
     let place = nth.wrapping_mul(STEP) % u64::from(office.requests);
     u32::try_from(place).expect("INVARIANT: less than the number of requests")
@@ -47,7 +47,7 @@ fn pages() -> Call {
             let page_token = held(&next).clone();
             let request = v1::ListEntitlementsRequest { page_token, ..v1::ListEntitlementsRequest::default() };
             let Ok(page) = client.list_entitlements(request).await else { return false };
-            // The last page names none, which is the first.
+            // The last page has an empty token, which restarts at the first page.
             *held(&next) = page.next_page_token;
             !page.entitlements.is_empty()
         })

@@ -1,7 +1,8 @@
-//! What it takes to ask for a role: the lists that people look at, how soon a grant counts, and the margins of its window.
+//! Benchmarks access requests: list latency, the time until a grant takes effect, and the accuracy of its start and
+//! end.
 //!
-//! Lists are asked for one after the other, as somebody waits for them. A grant by way of a request is compared with a plain one
-//! that is made right before it, so that both meet the same machine.
+//! Lists are fetched sequentially, as by an interactive user. Each requested grant is compared with a direct grant made
+//! just before it, so that both see the same machine load.
 
 mod lists;
 mod office;
@@ -20,7 +21,7 @@ use office::Office;
 pub(super) use usable::{Compared, Took};
 pub(super) use window::Margins;
 
-/// What was measured.
+/// The results of the benchmark.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Elevated {
@@ -29,11 +30,11 @@ pub(super) struct Elevated {
     pub(super) lists: Vec<Listed>,
     #[serde(flatten)]
     pub(super) compared: Compared,
-    /// Of a grant of two seconds, for each endpoint.
+    /// The margins of a two-second grant at each endpoint.
     pub(super) windows: Vec<Margins>,
 }
 
-/// How long a list takes.
+/// The latency of one list.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Listed {
@@ -42,11 +43,11 @@ pub(super) struct Listed {
     pub(super) measured: Measured,
 }
 
-/// Measures in a tenant of its own, which is loaded unless it is there.
+/// Runs the benchmark in a dedicated tenant, which is loaded if it does not exist.
 pub(super) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<Elevated> {
     let office = Office { entitlements: flags.entitlements, requests: flags.requests };
     let client = command::client(&global.endpoint, global)?;
-    let tenant = office.load(&client).await.context("entitlements and requests cannot be loaded")?;
+    let tenant = office.load(&client).await.context("cannot load entitlements and requests")?;
     let client = client.for_tenant(&tenant);
     let load = Load { concurrency: 1, rate: None, warm_up: super::WARM_UP, period: flags.period };
     let mut lists = Vec::new();

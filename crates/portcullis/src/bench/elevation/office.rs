@@ -1,4 +1,4 @@
-//! The tenant in which roles are asked for: teams that may ask for some, boards that have to agree, and requests that wait.
+//! The dataset for access requests: teams that may request roles, boards that approve them, and pending requests.
 
 use anyhow::Context;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -8,32 +8,33 @@ use portcullis_wire::wire_duration;
 
 use crate::bench::world::{load, touch};
 
-/// On what a role is given at once to whoever asks, and by which entitlement.
+/// The scope, entitlement and role of auto-approved requests.
 pub(super) const SHARED: &str = "document:shared";
 pub(super) const AT_ONCE: &str = "at-once";
 pub(super) const ROLE: &str = "viewer";
 
-/// How many entitlements a team may ask for. Each has one member.
+/// Entitlements per team. Each team has one member.
 const OF_TEAM: u32 = 100;
-/// Boards, which share the teams evenly. Each has one member, and they are so few that a whole page of requests waits for each.
+/// Number of boards, which share the teams evenly. Each has one member, and there are few enough that each has a full
+/// page of pending requests.
 const BOARDS: u32 = 10;
-/// How long requests wait: longer than anybody measures in the same tenant.
+/// The time to live of requests, longer than any benchmark uses the tenant.
 const WAIT_MS: u64 = 365 * 24 * 60 * 60 * 1_000;
-/// Relationships in one write.
+/// Relationships per write.
 const UPDATES: usize = 1_000;
-/// Writes that are under way at a time.
+/// Concurrent writes.
 const WRITES: usize = 128;
 
-/// How much there is.
+/// The size of the dataset.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Office {
     pub(super) entitlements: u32,
-    /// Open ones, spread evenly over the entitlements.
+    /// Pending requests, spread evenly over the entitlements.
     pub(super) requests: u32,
 }
 
 impl Office {
-    /// Loads all of it into a tenant of its own, unless it is there, and returns the tenant.
+    /// Loads the dataset into a dedicated tenant, unless it exists, and returns the tenant.
     pub(super) async fn load(self, client: &Client) -> anyhow::Result<String> {
         let tenant = format!("bench-elevation-{}-{}", self.entitlements, self.requests);
         let Some(client) = load::begin(client, &tenant).await? else { return Ok(tenant) };
@@ -67,7 +68,7 @@ impl Office {
             anyhow::Ok(())
         });
         let made = stream::iter(made).buffer_unordered(WRITES).try_collect::<()>();
-        made.await.context("an entitlement cannot be made")?;
+        made.await.context("cannot create an entitlement")?;
         let asked = (0..self.requests).map(|nth| async move {
             let request = v1::CreateAccessRequestRequest {
                 id: format!("r{nth}"),
@@ -79,34 +80,34 @@ impl Office {
             anyhow::Ok(())
         });
         let asked = stream::iter(asked).buffer_unordered(WRITES).try_collect::<()>();
-        asked.await.context("a role cannot be asked for")?;
+        asked.await.context("cannot create an access request")?;
         progress.finish_and_clear();
         Ok(())
     }
 
-    /// Who made a request. There are others of the same.
+    /// Returns the requester of the nth request, who also makes others.
     pub(super) fn requester(self, nth: u32) -> String {
         format!("user:t{}", self.asked_for(nth) / OF_TEAM)
     }
 
-    /// Who has to agree to a request, and to others.
+    /// Returns the reviewer of the nth request, who also reviews others.
     pub(super) fn reviewer(self, nth: u32) -> String {
         format!("user:b{}", board(self.asked_for(nth)))
     }
 
-    /// What a request is for.
+    /// Returns the entitlement of the nth request.
     fn asked_for(self, nth: u32) -> u32 {
         let place = u64::from(nth) * u64::from(self.entitlements) / u64::from(self.requests);
         u32::try_from(place).expect("INVARIANT: less than the number of entitlements")
     }
 }
 
-/// Which board has to agree to an entitlement.
+/// Returns the board that approves requests for an entitlement.
 fn board(entitlement: u32) -> u32 {
     entitlement / OF_TEAM % BOARDS
 }
 
-/// Something that one team may ask for, and one board has to agree to.
+/// Returns an entitlement that one team may request and one board must approve.
 fn entitlement(nth: u32) -> v1::Entitlement {
     let reviewers = vec![format!("group:board{}#member", board(nth))];
     let alternatives = vec![v1::ReviewAlternative { approvals: 1, denials: 1, reviewers }];
@@ -121,7 +122,7 @@ fn entitlement(nth: u32) -> v1::Entitlement {
     }
 }
 
-/// Something that anybody may ask for, and nobody has to agree to.
+/// Returns an entitlement that any user may request without approval.
 fn at_once() -> v1::Entitlement {
     v1::Entitlement {
         id: AT_ONCE.to_owned(),
@@ -137,7 +138,7 @@ fn at_once() -> v1::Entitlement {
 mod tests {
     use super::*;
 
-    /// Whoever has made a request may ask for it, and whoever has to agree is asked.
+    /// Each requester is eligible for the entitlement, and each reviewer is one of its approvers.
     #[test]
     fn requests_are_spread_over_all_entitlements() {
         for (entitlements, requests) in [(100_000, 10_000), (1, 1), (7, 1_000), (1_000, 7), (u32::MAX, u32::MAX)] {

@@ -1,4 +1,4 @@
-//! How soon a grant counts, made by the plain way and by way of a request to which nobody has to agree.
+//! Measures how soon a grant takes effect, when created directly and through an auto-approved request.
 
 use std::time::{Duration, Instant};
 
@@ -11,22 +11,22 @@ use serde::Serialize;
 use super::office::{AT_ONCE, ROLE, SHARED};
 use crate::bench::{WARM_UP, calls, drive};
 
-/// How long each grant lasts, so that those of one run do not stay for the next.
+/// The duration of each grant, short enough that grants do not accumulate across runs.
 const LASTS_MS: u64 = 60_000;
-/// How long a grant may take until it counts.
+/// Timeout for a grant to take effect.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Both ways, and how they compare.
+/// The latencies of both paths, and their ratio.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(in crate::bench) struct Compared {
     pub(in crate::bench) grant: Took,
     pub(in crate::bench) request: Took,
-    /// Of the p50 of requests to that of grants.
+    /// The p50 of requests divided by the p50 of direct grants.
     pub(in crate::bench) request_to_grant: f64,
 }
 
-/// From the call until a check says yes.
+/// The time from the call until a check allows the access.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(in crate::bench) struct Took {
@@ -34,7 +34,7 @@ pub(in crate::bench) struct Took {
     pub(in crate::bench) p99_us: u64,
 }
 
-/// Makes one grant after the other, by both ways in turn.
+/// Creates grants sequentially, alternating between the two paths.
 #[expect(clippy::cast_precision_loss, reason = "latencies in microseconds are far below 2^53")]
 pub(super) async fn compare(client: &Client, period: Duration) -> anyhow::Result<Compared> {
     let (run, begun) = (calls::run(), Instant::now());
@@ -90,7 +90,7 @@ async fn until_allowed(client: &Client, who: &str, begun: Instant) -> anyhow::Re
     Ok(begun.elapsed())
 }
 
-/// Has a caller be given the role at once, for so long.
+/// Requests the auto-approved role for the given duration.
 pub(super) async fn ask(acting: &Client, duration_ms: u64) -> anyhow::Result<()> {
     let request = v1::CreateAccessRequestRequest {
         entitlement: AT_ONCE.to_owned(),
@@ -99,11 +99,11 @@ pub(super) async fn ask(acting: &Client, duration_ms: u64) -> anyhow::Result<()>
     };
     let answer = acting.create_access_request(request).await?;
     let state = answer.request.unwrap_or_default().state();
-    ensure!(state == v1::access_request::State::Approved, "a role that is given at once was not: {state:?}");
+    ensure!(state == v1::access_request::State::Approved, "the request should have been approved automatically, but is {state:?}");
     Ok(())
 }
 
-/// Whether somebody may do now what the role gives.
+/// Returns whether a subject currently has the role's permission.
 pub(super) async fn is_allowed(client: &Client, who: &str) -> anyhow::Result<bool> {
     let item = v1::CheckItem {
         subject: who.to_owned(),

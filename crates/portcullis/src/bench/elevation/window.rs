@@ -1,7 +1,7 @@
-//! The margins of a window: from when until when a grant of two seconds allows something, at each endpoint.
+//! Measures, at each endpoint, when a two-second grant starts and stops allowing access.
 //!
-//! All times count from when the grant was asked for until an answer was there, by a clock that only goes forward. The window
-//! begins no sooner, so whatever takes long on the way makes the last allow look later in it than it was, never earlier.
+//! Times run from sending the request to receiving a decision, on a monotonic clock. The grant cannot start before the
+//! request is sent, so delays can only make the last allow appear later in the window, never earlier.
 
 use std::time::{Duration, Instant};
 
@@ -15,13 +15,13 @@ use crate::args::Global;
 use crate::bench::calls;
 use crate::command;
 
-/// How long the window is.
+/// The duration of the grant.
 const WINDOW_MS: u64 = 2_000;
-/// How long it is looked on after its end.
+/// How long polling continues after the grant ends.
 const BEYOND: Duration = Duration::from_secs(1);
-/// How many windows there are, one after the other.
+/// Number of consecutive windows.
 const WINDOWS: u32 = 5;
-/// How long it is waited between two looks.
+/// The pause between polls.
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// The worst margins of all windows at one endpoint.
@@ -29,11 +29,11 @@ const PAUSE: Duration = Duration::from_millis(1);
 #[serde(rename_all = "camelCase")]
 pub(in crate::bench) struct Margins {
     pub(in crate::bench) endpoint: String,
-    /// How late the first allow came.
+    /// The latest first allow.
     pub(in crate::bench) first_allow_ms: f64,
-    /// How late the last allow came.
+    /// The latest last allow.
     pub(in crate::bench) last_allow_ms: f64,
-    /// How much lay between the two at the least.
+    /// The shortest time between the first and last allow.
     pub(in crate::bench) usable_ms: f64,
 }
 
@@ -55,7 +55,7 @@ pub(super) async fn measure(global: &Global, tenant: &str) -> anyhow::Result<Vec
         granted?;
         for (margins, seen) in all.iter_mut().zip(seen) {
             let (first, last) =
-                seen.with_context(|| format!("`{}` never allowed what was granted", margins.endpoint))?;
+                seen.with_context(|| format!("`{}` never allowed the granted access", margins.endpoint))?;
             margins.widen(first - asked, last - asked);
         }
     }
@@ -67,7 +67,7 @@ impl Margins {
         Self { endpoint: endpoint.to_owned(), first_allow_ms: 0.0, last_allow_ms: 0.0, usable_ms: f64::INFINITY }
     }
 
-    /// Takes in another window.
+    /// Merges the margins of another window.
     fn widen(&mut self, first: Duration, last: Duration) {
         let ms = |time: Duration| time.as_secs_f64() * 1e3;
         self.first_allow_ms = self.first_allow_ms.max(ms(first));
@@ -76,11 +76,11 @@ impl Margins {
     }
 }
 
-/// Asks one endpoint again and again. Returns when it first said yes, and when it last did.
+/// Polls one endpoint, and returns the times of its first and last allow.
 async fn look(client: &Client, who: &str, until: Instant) -> Option<(Instant, Instant)> {
     let mut seen = None;
     while Instant::now() < until {
-        // An endpoint that cannot say allows nothing.
+        // An error is treated as a denial.
         if is_allowed(client, who).await.unwrap_or(false) {
             let now = Instant::now();
             seen = Some((seen.map_or(now, |(first, _)| first), now));

@@ -1,11 +1,11 @@
-//! Chance that is the same every time, so that a world of a size is always the same world.
+//! A seeded random number generator, so that a given size always produces the same dataset.
 
-/// A sequence of numbers (splitmix64) from a seed.
+/// A splitmix64 generator.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Dice(pub(super) u64);
 
 impl Dice {
-    /// A number from zero up to, and not including, `most`.
+    /// Returns a number in `0..most`.
     pub(super) fn below(&mut self, most: u32) -> u32 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -14,7 +14,7 @@ impl Dice {
         u32::try_from((mixed ^ (mixed >> 31)) % u64::from(most)).expect("INVARIANT: less than a number of 32 bits")
     }
 
-    /// The nth number of a sequence of its own, without those before it.
+    /// Returns the nth number of a seed's sequence without generating the earlier ones.
     pub(super) fn nth(seed: u64, nth: u32, most: u32) -> u32 {
         Self(seed << 40 | u64::from(nth)).below(most)
     }

@@ -1,23 +1,23 @@
-//! Documents in a tree of folders, shared with groups in groups.
+//! Documents in a folder tree, shared with nested groups.
 
 use super::dice::Dice;
 use super::{Ask, Parts};
 
-/// What all sizes have the parts of, and how many relationships that is.
+/// The base dataset, which other sizes scale: its relationships, groups, folders and documents.
 const SIZE: u32 = 153_000;
 const GROUPS: u32 = 1_000;
 const FOLDERS: u32 = 5_000;
 const DOCUMENTS: u32 = 60_000;
-/// Members of a group. Every user is in one group; one of ten groups is in no other.
+/// Members per group. Every user is in one group, and one group in ten is top-level.
 const MEMBERS: u32 = 20;
 const OUTERMOST: u32 = 10;
-/// Every so many folders one is shared, and every so many documents one has somebody banned.
+/// One in `SHARED` folders is shared, and one in `BANNED` documents has a banned user.
 const SHARED: u32 = 5;
 const BANNED: u32 = 10;
-/// Of so many allowed questions one is about the document's own viewer; the others are by way of a group.
+/// One in this many allowed checks is for the document's direct viewer; the others go through a group.
 const OWN: u32 = 5;
 
-// What is drawn, each from a sequence of its own.
+// Seeds of independent random sequences.
 const GROUP_OF_GROUP: u64 = 1;
 const GROUP_OF_FOLDER: u64 = 2;
 const FOLDER_OF: u64 = 3;
@@ -26,7 +26,7 @@ const BANNED_OF: u64 = 5;
 const PLACES: u64 = 6;
 const QUESTIONS: u64 = 7;
 
-/// The world.
+/// The dataset.
 #[derive(Clone, Debug)]
 pub(in crate::bench) struct Docs {
     groups: u32,
@@ -38,7 +38,7 @@ pub(in crate::bench) struct Docs {
 }
 
 impl Docs {
-    /// A world of about so many relationships.
+    /// Creates a dataset of about `size` relationships.
     pub(super) fn new(size: u32) -> Self {
         let part =
             |of: u32| u32::try_from(u64::from(of) * u64::from(size) / u64::from(SIZE)).unwrap_or(u32::MAX).max(2);
@@ -84,7 +84,7 @@ impl Docs {
         members.chain(nested).chain(above).chain(shared).chain(documents)
     }
 
-    /// What each part is, by name, as it is counted.
+    /// Counts the objects of each kind.
     pub(super) fn parts(&self) -> Parts {
         Parts::from([
             ("users", self.users()),
@@ -94,7 +94,7 @@ impl Docs {
         ])
     }
 
-    /// Every second question is allowed, most of those by way of a group on a folder above.
+    /// Returns the nth check. Every second one is allowed, mostly through a group on an ancestor folder.
     pub(super) fn question(&self, nth: u32) -> Ask {
         let mut dice = Dice(QUESTIONS << 40 | u64::from(nth) << 8);
         let allowed = nth.is_multiple_of(2);
@@ -111,7 +111,8 @@ impl Docs {
         }
     }
 
-    /// A member of the group with which the nearest folder at or above a document is shared, or of a group within it.
+    /// Picks a member of the group that the document's nearest shared folder is shared with, or of one of its
+    /// subgroups.
     fn member_above(&self, document: u32, dice: &mut Dice) -> u32 {
         let shared = self.shared_above(document).next().expect("INVARIANT: the topmost folder is shared");
         let within = |group: &u32| outer(*group) == Some(shared);
@@ -130,7 +131,7 @@ impl Docs {
         self.viewer(document) == user || self.shared_above(document).any(is_in)
     }
 
-    /// The groups with which folders at and above a document are shared, the nearest first.
+    /// Returns the groups that a document's ancestor folders are shared with, nearest first.
     fn shared_above(&self, document: u32) -> impl Iterator<Item = u32> {
         let folders =
             std::iter::successors(Some(self.folder_of(document)), |folder| (*folder > 0).then(|| above(*folder)));
@@ -154,12 +155,12 @@ impl Docs {
     }
 }
 
-/// The folder above another, in a tree where each has three below it.
+/// Returns a folder's parent, in a tree with three children per folder.
 fn above(folder: u32) -> u32 {
     (folder - 1) / 3
 }
 
-/// The group that a group is in.
+/// Returns a group's parent group, if any.
 fn outer(group: u32) -> Option<u32> {
     (!group.is_multiple_of(OUTERMOST)).then(|| Dice::nth(GROUP_OF_GROUP, group, group))
 }

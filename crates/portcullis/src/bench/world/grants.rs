@@ -1,11 +1,11 @@
-//! Documents in a tree of folders, with grants in place of a schema.
+//! Documents in a folder tree, with grants instead of a schema.
 
 use super::{Ask, Parts};
 
-/// What all sizes have the parts of, in documents, and how many relationships and grants that is.
+/// The base dataset, which other sizes scale: its total of relationships and grants, and its documents.
 const SIZE: u32 = 14_700;
 const DOCUMENTS: u32 = 6_000;
-/// Members of a group.
+/// Members per group.
 const MEMBERS: u32 = 20;
 
 /// Each document has a viewer; every fifth folder is shared with a group, nine tenths of which are nested in another.
@@ -43,7 +43,7 @@ impl Grants {
         members.chain(above).chain((0..self.documents).map(place))
     }
 
-    /// Subjects and scopes.
+    /// Returns the subject and scope of each grant.
     pub(super) fn grants(self) -> impl Iterator<Item = (String, String)> {
         let on_documents =
             (0..self.documents).map(move |document| (self.viewer(document), format!("document:d{document}")));
@@ -63,9 +63,9 @@ impl Grants {
         ])
     }
 
-    /// About half are allowed: those of strangers are by chance.
+    /// Returns the nth check. About half are allowed; checks for random users may also be allowed by chance.
     pub(super) fn question(self, nth: u32) -> Ask {
-        // A step that shares no factor with most sizes spreads the questions over the whole world.
+        // A stride coprime with most sizes spreads the checks over the whole dataset.
         let document = nth.wrapping_mul(7_919) % self.documents;
         let subject = match nth % 10 {
             0..4 => format!("user:u{}", self.member(self.shared_with(self.shared_above(document)), nth % MEMBERS)),
@@ -91,7 +91,7 @@ impl Grants {
         folder / 5 % self.groups()
     }
 
-    /// The nearest folder at or above a document that is shared with a group.
+    /// Returns a document's nearest ancestor folder that is shared with a group.
     fn shared_above(self, document: u32) -> u32 {
         let mut folder = self.folder_of(document);
         while !folder.is_multiple_of(5) {

@@ -1,4 +1,4 @@
-//! Loading a world into a cluster.
+//! Loads a dataset into a cluster.
 
 use anyhow::Context;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -7,17 +7,17 @@ use portcullis_client::{Client, Error, Kind, v1};
 
 use super::{World, touch};
 
-/// Updates in one write.
+/// Updates per write.
 const UPDATES: usize = 1_000;
-/// Writes of many updates, and of one grant, that are under way at a time.
+/// Concurrent relationship batches, and concurrent grant writes.
 const BATCHES: usize = 8;
 const GRANTS: usize = 64;
 
-/// A role that is made last, so that a world that was loaded in part is not measured.
+/// A marker role that is created last, so that a partly loaded dataset is never measured.
 const LOADED: &str = "loaded";
 
 impl World {
-    /// Loads the world into a tenant of its own, unless it is there, and returns the tenant.
+    /// Loads the dataset into a dedicated tenant, unless it exists, and returns the tenant.
     pub(in crate::bench) async fn load(&self, client: &Client) -> anyhow::Result<String> {
         let tenant = format!("bench-{:?}-{}", self.shape, self.size).to_lowercase();
         let Some(client) = begin(client, &tenant).await? else { return Ok(tenant) };
@@ -42,7 +42,7 @@ impl World {
             progress.inc(count);
             Ok::<(), Error>(())
         });
-        writes.buffer_unordered(BATCHES).try_collect::<()>().await.context("relationships cannot be written")?;
+        writes.buffer_unordered(BATCHES).try_collect::<()>().await.context("cannot write relationships")?;
         let made = self.grants().map(|(subject, scope)| async move {
             let role = "viewer".to_owned();
             let request = v1::CreateGrantRequest { subject, role, scope, ..v1::CreateGrantRequest::default() };
@@ -50,7 +50,7 @@ impl World {
             progress.inc(1);
             Ok::<(), Error>(())
         });
-        stream::iter(made).buffer_unordered(GRANTS).try_collect::<()>().await.context("a grant cannot be made")?;
+        stream::iter(made).buffer_unordered(GRANTS).try_collect::<()>().await.context("cannot create a grant")?;
         progress.finish_and_clear();
         Ok(())
     }
@@ -64,13 +64,13 @@ impl World {
     }
 }
 
-/// Makes a tenant for a world, and returns a client that is to load it; `None` if it was loaded before.
+/// Creates a dataset's tenant and returns a client for loading it, or `None` if it is already loaded.
 pub(in crate::bench) async fn begin(client: &Client, tenant: &str) -> anyhow::Result<Option<Client>> {
     match client.create_tenant(v1::CreateTenantRequest { id: tenant.to_owned(), options: None }).await {
         Ok(_) => Ok(Some(client.for_tenant(tenant))),
         Err(error) if error.kind() == Kind::AlreadyExists => {
             let marker = v1::GetRoleRequest { id: LOADED.to_owned(), ..v1::GetRoleRequest::default() };
-            let remedy = "it was not loaded to its end: remove it with `portcullis tenant delete";
+            let remedy = "the dataset is only partly loaded: remove it with `portcullis tenant delete";
             client.for_tenant(tenant).get_role(marker).await.with_context(|| format!("{remedy} {tenant}`"))?;
             Ok(None)
         }
@@ -78,13 +78,13 @@ pub(in crate::bench) async fn begin(client: &Client, tenant: &str) -> anyhow::Re
     }
 }
 
-/// Takes note that a world was loaded to its end.
+/// Marks a dataset as fully loaded.
 pub(in crate::bench) async fn end(client: &Client) -> anyhow::Result<()> {
     client.create_role(role(LOADED)).await?;
     Ok(())
 }
 
-/// A role that lets documents be viewed.
+/// Returns a request for a role that allows viewing documents.
 pub(in crate::bench) fn role(id: &str) -> v1::CreateRoleRequest {
     let permissions = vec!["document#view".to_owned()];
     v1::CreateRoleRequest { id: id.to_owned(), permissions, ..v1::CreateRoleRequest::default() }
