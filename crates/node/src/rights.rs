@@ -275,7 +275,7 @@ impl Node {
         }
     }
 
-    /// Decides the same request anew.
+    /// Re-authorizes the same request.
     pub async fn admit_again(&self, admission: &Admission, deadline: Instant) -> Result<Admission, RightsError> {
         match &admission.decided {
             Some(decided) => self.admit((*decided.request).clone(), deadline).await,
@@ -283,7 +283,7 @@ impl Node {
         }
     }
 
-    /// Decides the same request anew, on a state that holds everything up to a revision.
+    /// Re-authorizes the same request on a state that includes `revision`.
     pub async fn admit_behind(
         &self,
         admission: &Admission,
@@ -304,7 +304,7 @@ impl Node {
         })
     }
 
-    /// Lets the same caller in for something else.
+    /// Authorizes the same caller for other rights or another tenant.
     pub async fn admit_to(
         &self,
         admission: &Admission,
@@ -318,7 +318,7 @@ impl Node {
         }
     }
 
-    /// Looks again, at the last moment, whether an answer to a caller may leave.
+    /// Revalidates a caller's authorization just before a response is sent.
     pub fn still_admits(&self, admission: &Admission, deadline: Instant) -> bool {
         let Some(decided) = &admission.decided else { return true };
         let allowed = Finding::Allowed(admission.actor.clone());
@@ -374,7 +374,7 @@ impl Node {
         until: Option<Timestamp>,
         deadline: Instant,
     ) -> Result<Holding, DecideError> {
-        // Read before anything is looked at: what was taken away under an older version is noted nowhere.
+        // Read the version before evaluating, because older cluster versions do not record lost access.
         let is_noted = self.active_version().is_none_or(|version| version >= since::HOLDINGS);
         let nothing = Context::default();
         let judge = |ground: &Ground<'_>| {
@@ -402,7 +402,7 @@ impl Node {
         })
     }
 
-    /// What is so, and until when it does not end by itself.
+    /// Evaluates an authorization request, and returns the result with its earliest possible expiry.
     fn find(
         &self,
         ground: &Ground<'_>,
@@ -429,17 +429,17 @@ impl Node {
     }
 }
 
-/// A request before one state of the tenant `system`.
+/// Evaluates authorization against one snapshot of the `system` tenant.
 struct Asked<'a, S> {
     snapshot: &'a S,
     clock: Clock,
     budget: &'a Budget<'a>,
-    /// When the first thing that was looked at may end by itself.
+    /// The earliest possible expiry of anything read so far.
     until: &'a Cell<Timestamp>,
 }
 
 impl<S: Snapshot> Asked<'_, S> {
-    /// What is so; `None` while it is changing.
+    /// Evaluates a request; `None` while the result is changing.
     fn find(&self, request: &Request) -> Result<Option<Finding>, eval::Error> {
         let (caller, groups, verified) = match &request.claim {
             Claim::Proven { subject, groups, verified, .. } => (subject.clone(), groups.as_slice(), *verified),
@@ -468,7 +468,8 @@ impl<S: Snapshot> Asked<'_, S> {
         })
     }
 
-    /// Whose a key is, if it counts and serves for what is needed, and for acting for somebody else where that is asked.
+    /// Returns an API key's owner, if the key is valid and its scope covers the required rights, including
+    /// impersonation if requested.
     fn whose(
         &self,
         id: KeyId,
@@ -476,7 +477,7 @@ impl<S: Snapshot> Asked<'_, S> {
         Request { needs, on_behalf_of, .. }: &Request,
     ) -> Option<Result<Object, Finding>> {
         let purpose = |right: Right| Permission { object_type: Right::object_type(), name: right.permission() };
-        // Whatever the key serves for, it says who its holder is.
+        // Any right will do for finding the key's owner.
         let first = purpose(needs.first().copied().unwrap_or(Right::Check));
         let Some(Deputy { of, counts, end, .. }) = eval::deputy(self.snapshot, key, &first, self.clock) else {
             return Some(Err(Finding::KeyUnknown(id)));
@@ -494,8 +495,8 @@ impl<S: Snapshot> Asked<'_, S> {
         Some(Ok(of))
     }
 
-    /// The first right that somebody lacks over a tenant. Whoever is locked lacks them all, by whatever it would have them, and also
-    /// where none is needed.
+    /// Returns the first right that a subject lacks over a tenant. A locked subject lacks all rights, whatever their
+    /// source, and is refused even if none is required.
     fn lacks(&self, who: &Object, groups: &[Object], needs: &[Right], tenant: &TenantId) -> Result<Lacks, eval::Error> {
         let scope = Right::scope(tenant);
         for subject in subjects(who, groups) {
@@ -527,7 +528,7 @@ impl<S: Snapshot> Asked<'_, S> {
                     .with_borrow_mut(|scratch| eval::check_with(scratch, self.snapshot, query, now, self.budget))?;
                 held = held.or(outcome.bounds);
                 if outcome.ends {
-                    // Which grant it is, and when that ends, is not known.
+                    // The expiring grant and its expiry time are unknown.
                     self.until.set(ANY_TIME);
                 }
                 if held.lower {
@@ -544,7 +545,8 @@ fn just_before(end: Timestamp) -> Clock {
     Clock { reading: end.minus_ms(1), error_ms: 0 }
 }
 
-/// As whom somebody has rights: itself, and as a member of the groups that whoever vouches for it counts it to.
+/// Returns the subjects through which a caller holds rights: itself, and the member usersets of its credential's
+/// groups.
 fn subjects(who: &Object, groups: &[Object]) -> impl Iterator<Item = Subject> {
     let members = RelationName::new("member").expect("INVARIANT: the name matches the grammar");
     let of_groups =
@@ -552,11 +554,11 @@ fn subjects(who: &Object, groups: &[Object]) -> impl Iterator<Item = Subject> {
     std::iter::once(Subject::Object(who.clone())).chain(of_groups)
 }
 
-/// What somebody lacks.
+/// The rights that a subject lacks.
 enum Lacks {
     Nothing,
     Everything(Object),
     This(Object, Right),
-    /// It is changing.
+    /// The result is changing.
     Unclear,
 }

@@ -1,5 +1,5 @@
-//! Leases that were longer, or granted by a larger drift, before their configuration was changed: once none of them can be
-//! left, whoever leads says so, and new leaders no longer wait for them (R8).
+//! Settles lease configuration changes. Once every lease with the previous, larger length or drift bound must have
+//! expired, the leader records that, and new leaders stop waiting for such leases (R8).
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use crate::draft::Action;
 use crate::internal::Answer;
 use crate::node::Node;
 
-/// How often the leader looks. It only delays what nobody waits for.
+/// How often the leader polls. No request waits for settlement.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// Says what is settled while this node leads. Ends when the node is dropped.
+/// Settles lease configuration changes while this node leads. Ends when the node is dropped.
 pub(crate) async fn settle_leases(node: Weak<Node>) {
     let mut looks = tokio::time::interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -23,10 +23,10 @@ pub(crate) async fn settle_leases(node: Weak<Node>) {
     loop {
         looks.tick().await;
         let Some(node) = node.upgrade() else { return };
-        // The clocks are read after it is known that this node leads, and grants by the new configuration.
+        // Read the clocks only after confirming that this node leads and grants leases under the new configuration.
         let seen = node.group.unsettled();
         settling = look(settling, seen, node.clock.read());
-        // Whoever leads again waits anew.
+        // The wait restarts if this node loses and regains leadership.
         let is_still_so = |seen: &Unsettled| node.group.unsettled().as_ref() == Some(seen);
         if let Some((seen, wait)) = settling
             && wait.is_over(&node.clock.read())
@@ -37,7 +37,7 @@ pub(crate) async fn settle_leases(node: Weak<Node>) {
     }
 }
 
-/// What is waited for after a look: the same as before, or something else from now on.
+/// Keeps the current wait if the unsettled change is the same, and otherwise starts a new one.
 fn look(before: Option<(Unsettled, Wait)>, seen: Option<Unsettled>, now: Reading) -> Option<(Unsettled, Wait)> {
     let seen = seen?;
     before.filter(|(waited_for, _)| *waited_for == seen).or_else(|| Some((seen, Wait::new(&now, seen.after))))
@@ -46,10 +46,10 @@ fn look(before: Option<(Unsettled, Wait)>, seen: Option<Unsettled>, now: Reading
 async fn say(node: &Node, changed_at: u64) {
     node.points.wait(Point::LeaseSettleBeforePropose).await;
     let answer = node.write_as_leader(node.own_draft(Action::SettleLeases { changed_at }), None).await;
-    // Whoever leads at the next look says what could not be said now.
+    // On failure, the leader at the next poll retries.
     let Answer::Wrote(proposed) = answer else { return };
     match proposed.reply.result {
-        Ok(_) => tracing::info!(changed_at, "no lease is left of what was configured before"),
+        Ok(_) => tracing::info!(changed_at, "all leases of the previous configuration have expired"),
         Err(refusal) => tracing::info!(%refusal, "leases are not settled yet"),
     }
 }
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn r8_the_wait_begins_with_the_first_look_of_a_leader() {
+    fn r8_the_wait_begins_at_a_leaders_first_poll() {
         let settling = look(None, Some(unsettled(3, 7)), at(1_000));
         let again = look(settling, Some(unsettled(3, 7)), at(2_900));
         assert_eq!(again, settling);
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn r8_another_leader_or_another_change_waits_anew() {
+    fn r8_a_new_leader_or_change_restarts_the_wait() {
         let settling = look(None, Some(unsettled(3, 7)), at(1_000));
         for other in [unsettled(4, 7), unsettled(3, 8)] {
             let (seen, wait) = look(settling, Some(other), at(2_000)).unwrap();

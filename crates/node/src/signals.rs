@@ -1,5 +1,5 @@
-//! What rules over the logs need of a node: whether somebody has given themself more than they had, and a way to say once what was
-//! seen. The rules themselves are the affair of whoever serves the node.
+//! Node support for detection rules: finding callers that expanded their own access, and raising deduplicated alerts.
+//! The server runs the rules themselves.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,23 +16,23 @@ use crate::past::blocking;
 use crate::view::ViewError;
 use crate::write::WriteError;
 
-/// Who says what was seen: the same whichever node has seen it, so that it is the same call.
+/// The caller of all alert writes. It is the same on every node, so that idempotency keys deduplicate across nodes.
 const CALLER: &str = "cluster:signals";
 
 impl Node {
-    /// Whether this node looks at what is changed: one does, and alerts are known to all.
+    /// Returns whether this node runs the rules over changes: it leads, and the cluster version supports alerts.
     pub fn looks_at_changes(&self) -> bool {
         self.leader() == Some(self.id()) && self.can_alert()
     }
 
-    /// By what whoever made each of some changes has given themself more than they had, where they have.
+    /// Returns, for each change, the object through which its caller expanded its own access, if any.
     pub async fn expansions(&self, changes: &VecDeque<Arc<Change>>) -> Result<Vec<Option<Object>>, ViewError> {
         let (reader, changes) = (self.reader.clone(), changes.clone());
         let read = move || changes.iter().map(|change| reader.expansion(change)).collect::<Result<_, _>>();
         blocking(move || Ok(read())).await?.map_err(|error: Unreadable| ViewError::failed(&error))
     }
 
-    /// Has the cluster say what a rule has seen; returns whether that is new. The same is said again only after a day.
+    /// Raises an alert and returns whether it is new. Duplicates are suppressed for a day.
     pub async fn raise(&self, tenant: &TenantId, alert: Alert, deadline: Instant) -> Result<bool, WriteError> {
         let caller: Subject = CALLER.parse().expect("INVARIANT: the name matches the grammar");
         let key = key(&alert);
@@ -51,7 +51,7 @@ impl Node {
         };
         let keyless = Draft { idempotency_key: None, ..draft.clone() };
         match self.write(draft, deadline).await {
-            // Somebody has taken the key for something else, so that nothing is said: it is said without.
+            // Another write has taken the idempotency key, which would suppress the alert. Raise it without a key.
             Err(WriteError::Refused { refusal: Refusal::IdempotencyKeyReused(_), .. }) => {
                 self.write(keyless, deadline).await.map(|_| true)
             }
@@ -59,13 +59,13 @@ impl Node {
         }
     }
 
-    /// Whether all nodes know what an alert is.
+    /// Returns whether the cluster version supports alerts.
     pub fn can_alert(&self) -> bool {
         self.reader.active_version().is_ok_and(|version| version >= since::ALERTS)
     }
 
-    /// Whether it is known here that the same was said within a day. Whoever does not know it yet says it again, and is told so by
-    /// the machine; each time that leaves a leaf.
+    /// Returns whether the local state shows the same alert within the last day. A node that does not know yet proposes
+    /// it again. The state machine then detects the duplicate, but each attempt adds an audit leaf.
     fn was_raised(&self, key: &MemoryKey) -> Result<bool, WriteError> {
         let known = self.reader.remembered(key).map_err(|error| WriteError::Failed(error.to_string()))?;
         let now = self.wall().reading.0;
@@ -74,7 +74,7 @@ impl Node {
     }
 }
 
-/// What makes two alerts the same: the rule, whose doing it is, and what with. How often it was seen does not.
+/// Derives an alert's idempotency key from its rule, subject and object. The count is excluded.
 fn key(alert: &Alert) -> IdempotencyKey {
     let with = alert.with.as_ref().map(ToString::to_string).unwrap_or_default();
     let digest = Sha256::digest(format!("{} {} {with}", alert.rule, alert.subject));

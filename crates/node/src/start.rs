@@ -1,4 +1,4 @@
-//! Starting a node, and stopping it. Futures are boxed so that they are compiled here, and not again in the binary.
+//! Node startup and shutdown. Futures are boxed so that they are compiled here, and not again in the binary.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -40,7 +40,7 @@ use crate::watch::Watchers;
 use crate::write;
 use crate::write_budget::WriteBudget;
 
-/// How often a node makes sure that it is fresh, so that reads of any age know theirs.
+/// How often a node proves its freshness, so that stale reads can report their age.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 
 /// RocksDB's messages for failures that leave the data intact, and the remedy for each.
@@ -53,26 +53,27 @@ const INTACT_FAILURES: [(&str, &str); 6] = [
     ("While lock file", "is another process using it? stop that process, or give this node its own data folder"),
 ];
 
-/// What a node takes from its surroundings.
+/// A node's injected dependencies.
 pub struct Seams {
-    /// The way to other nodes.
+    /// The transport to other nodes.
     pub transport: Arc<dyn Transport>,
     /// The clocks.
     pub clock: Arc<dyn Clock>,
     /// Randomness.
     pub entropy: Arc<dyn Entropy>,
-    /// Who writes the log.
+    /// How the log is written.
     pub writing: log::Writing,
-    /// The threads that make long evaluations, as many as [`Node::long_threads`] says; without, whoever asks makes them.
+    /// The worker pool for expensive evaluations, with [`Node::long_threads`] threads. Without one, they run on the
+    /// caller's task.
     pub long: Option<Handle>,
-    /// Rules that are broken to see whether it is noticed: none, outside of checks.
+    /// Injected faults (mutants). Empty outside tests.
     pub faults: Faults,
-    /// Who is told of the points that the node passes: nobody, outside of tests.
+    /// Failpoints. Inactive outside tests.
     pub points: Points,
 }
 
 impl Seams {
-    /// The clocks and the randomness of the system, and a thread of its own for the log.
+    /// Uses the system's clocks and randomness, and a dedicated log writer thread.
     pub fn system(transport: Arc<dyn Transport>) -> Self {
         let (clock, entropy) = (Arc::new(SystemClock), Arc::new(SystemEntropy));
         let (faults, points) = (Faults::default(), Points::default());
@@ -80,38 +81,38 @@ impl Seams {
     }
 }
 
-/// Why a node does not start.
+/// Why a node failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The data folder cannot be made.
+    /// The data folder cannot be created.
     #[error("the data folder `{}` cannot be used", path.display())]
     Folder {
         /// The folder.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: std::io::Error,
     },
-    /// A database does not open, for a reason other than damage.
+    /// A database cannot be opened, for a reason other than corruption.
     #[error("the database in `{}` does not open ({cause}): {remedy}", path.display())]
     Inaccessible {
         /// Its folder.
         path: PathBuf,
         /// RocksDB's message.
         cause: String,
-        /// What to do.
+        /// The remedy.
         remedy: &'static str,
     },
-    /// The log does not open.
+    /// The log cannot be opened.
     #[error(transparent)]
     Log(#[from] log::OpenError),
-    /// The state does not open.
+    /// The state cannot be opened.
     #[error(transparent)]
     State(#[from] state::OpenError),
-    /// Entries that the state has not seen are gone from the log.
+    /// The log no longer has entries that the state has not applied.
     #[error(
-        "the state in `{}` ends at entry {applied}, and the log begins behind entry {purged}: the state was lost; wipe \
-         the node's data folder and let it join again as a learner under a new node id",
+        "the state in `{}` ends at entry {applied}, and the log begins after entry {purged}: the state was \
+         lost; wipe the node's data folder and let it join again as a learner under a new node id",
         path.display()
     )]
     StateLost {
@@ -119,16 +120,16 @@ pub enum StartError {
         path: PathBuf,
         /// The last entry that it includes.
         applied: u64,
-        /// The last entry that the log no longer has.
+        /// The last entry purged from the log.
         purged: u64,
     },
-    /// Consensus does not start.
+    /// The consensus layer failed to start.
     #[error(transparent)]
     Consensus(#[from] portcullis_consensus::StartError),
 }
 
 impl Node {
-    /// Opens the data folder and starts the node. It answers once it belongs to a cluster that has a leader.
+    /// Opens the data folder and starts the node. It serves requests once it belongs to a cluster that has a leader.
     pub fn start(config: Config, seams: Seams) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
         async move {
             let Seams { transport, clock, entropy, writing, long, faults, points } = seams;
@@ -193,7 +194,7 @@ impl Node {
         .boxed()
     }
 
-    /// Stops taking part.
+    /// Stops the node's Raft group member.
     pub fn stop(&self) -> BoxFuture<'_, ()> {
         async move {
             self.group.stop().await;
@@ -202,7 +203,7 @@ impl Node {
     }
 }
 
-/// Opens the two databases of a data folder. The log goes on from where the state ends, or the node does not start.
+/// Opens the log and state databases. Fails if there is a gap between the end of the state and the start of the log.
 fn open(
     config: &Config,
     writing: log::Writing,
@@ -251,13 +252,14 @@ fn open(
     }
 }
 
-/// The error for a failure that is known not to be damage, so that nobody is advised to wipe intact data.
+/// Returns the error for a failure that is known not to be corruption, so that operators are not advised to wipe intact
+/// data.
 fn inaccessible(path: &Path, cause: String) -> Option<StartError> {
     let (_, remedy) = INTACT_FAILURES.into_iter().find(|(message, _)| cause.contains(message))?;
     Some(StartError::Inaccessible { path: path.to_owned(), cause, remedy })
 }
 
-/// Proves now and then that the copy is fresh.
+/// Periodically proves that the replica is fresh.
 async fn keep_fresh(node: std::sync::Weak<Node>) {
     let mut probes = tokio::time::interval(PROBE_EVERY);
     probes.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -265,7 +267,7 @@ async fn keep_fresh(node: std::sync::Weak<Node>) {
         probes.tick().await;
         let Some(node) = node.upgrade() else { return };
         if node.cluster().is_some() {
-            // A node that is not fresh now says so to whoever asks.
+            // Ignore failures: reads report staleness themselves.
             let _ = node.prove_fresh(Instant::now() + PROBE_EVERY).await;
         }
     }

@@ -1,6 +1,6 @@
-//! Grants that hold, and give nothing while a lock covers their subject or their scope.
+//! Suspended grants: active grants that give no access while a lock covers their subject or scope.
 //!
-//! Nothing that is stored says so: it follows from the locks, and is looked at when grants are shown.
+//! Suspension is not stored. It is derived from the locks when grants are read.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::node::Node;
 use crate::over::over;
 
 impl Node {
-    /// Those of some grants, which were read from `source`, that are active and suspended there.
+    /// Returns the ids of those `grants`, read from `source`, that are active and suspended at its revision.
     pub async fn suspended(
         &self,
         source: &Source,
@@ -24,7 +24,7 @@ impl Node {
         deadline: Instant,
     ) -> Result<BTreeSet<GrantId>, DecideError> {
         let active: Vec<Grant> = grants.iter().filter(|grant| grant.state == GrantState::Active).cloned().collect();
-        // Most tenants have no lock, and then no more is looked at.
+        // Fast path: most tenants have no locks.
         if active.is_empty() || self.locks(source, tenant, None, 1)?.found.items.is_empty() {
             return Ok(BTreeSet::new());
         }

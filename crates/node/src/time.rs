@@ -1,9 +1,9 @@
 //! The time of day, confirmed by a majority of voters.
 //!
-//! A node never acts on its wall clock alone. It compares the wall clocks of all voters in the background and carries the result
-//! forward on its boot clock, so a check needs no round trip and a step is noticed at the reading that shows it. While the time
-//! is unconfirmed, checks assume the least favourable time, nothing is scheduled early, and writes that grant for a time are
-//! refused. Revocations and locks always commit.
+//! A node never acts on its wall clock alone. It compares the wall clocks of all voters in the background and carries
+//! the result forward on its boot clock, so a check needs no round trip and a step is detected by the first reading
+//! after it. While the time is unconfirmed, checks assume the least favourable time, nothing is scheduled early, and
+//! writes that grant time-limited access are refused. Revocations and locks always commit.
 
 mod estimate;
 mod reset;
@@ -29,14 +29,14 @@ pub use reset::{TimeFinding, TimeReport};
 
 /// How often the clocks are compared while the time is confirmed.
 const COMPARE_EVERY: Duration = Duration::from_secs(2);
-/// How often the node looks for a step, and compares the clocks while the time is unconfirmed.
+/// How often the node checks for a step, and compares the clocks while the time is unconfirmed.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// How long a write waits for the first comparison after a start or a step.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(2);
 /// How far a clock or the log may be from the confirmed time without an alarm, in milliseconds.
 const DEVIATION_MS_MAX: u64 = 2_000;
 
-/// What a node knows of the time.
+/// A node's estimate of the time.
 pub(crate) struct Time {
     estimate: watch::Sender<Estimate>,
     compare_now: Notify,
@@ -58,7 +58,7 @@ impl Now {
     }
 }
 
-/// What an action does with its stamp.
+/// How an action uses its timestamp.
 #[derive(Clone, Copy)]
 enum TimeUse {
     /// It gives access from or until a time.
@@ -67,7 +67,7 @@ enum TimeUse {
     Restricts,
     /// It makes the stamp the log's time.
     Resets,
-    /// It only records it.
+    /// It only records the stamp.
     Records,
 }
 
@@ -115,13 +115,13 @@ impl Node {
         if now.is_confirmed() { self.covering(&now) } else { self.plain(self.reached(&now)) }
     }
 
-    /// Returns the time by which access is ended. After a step back, grants still end when they would have without it.
+    /// Returns the clock used for expiries. After a step back, grants still expire when they would have without it.
     pub(crate) fn ending_clock(&self) -> Clock {
         let now = self.now();
         if now.certainty == Certainty::Disputed { self.plain(now.best) } else { self.reached_clock() }
     }
 
-    /// Returns the clock with which the leader stamps an action, or by how many milliseconds the time is in doubt.
+    /// Returns the clock with which the leader stamps an action, or the uncertainty in milliseconds if it cannot.
     pub(crate) async fn clock_for(&self, action: &Action) -> Result<Clock, i64> {
         let now = self.examined_now().await;
         match (TimeUse::of(action), now.is_confirmed()) {
@@ -185,7 +185,7 @@ impl Node {
 
     /// Returns a time that has been reached whichever clock is right.
     fn reached(&self, now: &Now) -> Timestamp {
-        // Before the first comparison the local clock has no support but the log.
+        // Before the first comparison, only the log can corroborate the local clock.
         let logged = self.last_stamp().filter(|logged| logged.0 > 0 && now.certainty == Certainty::Unexamined);
         logged.map_or(now.earliest, |logged| logged.min(now.earliest))
     }
@@ -221,7 +221,7 @@ impl Node {
     }
 
     fn boot_ms(&self) -> i64 {
-        i64::try_from(self.clock.read().boot.as_millis()).expect("INVARIANT: a machine does not run for aeons")
+        i64::try_from(self.clock.read().boot.as_millis()).expect("INVARIANT: the uptime in milliseconds fits an i64")
     }
 }
 
@@ -239,12 +239,12 @@ pub(crate) async fn confirm_time(node: Weak<Node>) {
         let is_disputed = now.certainty == Certainty::Disputed;
         if is_disputed && !was_disputed {
             let (earliest, latest) = (now.earliest, now.latest);
-            tracing::warn!(%earliest, %latest, "the time is unconfirmed; access that is limited in time may be denied");
+            tracing::warn!(%earliest, %latest, "the time is unconfirmed; time-limited access may be denied");
         } else if was_disputed && now.is_confirmed() {
             tracing::warn!(from = %before.best, to = %now.best, "the time is confirmed again");
         }
         was_disputed = is_disputed;
-        // A timeout is the usual way to go on.
+        // Timing out is the normal case.
         let _ = tokio::time::timeout(LOOK_EVERY, node.time.compare_now.notified()).await;
     }
 }
@@ -261,7 +261,7 @@ async fn compare(node: &Node) {
     let mut answers: FuturesUnordered<_> = peers.map(|peer| sample(node, peer)).collect();
     loop {
         let round = Round { samples: &samples, voters: voters.len(), local, boot_ms: node.boot_ms() };
-        // A voter that does not answer must not prolong a doubt that the others settle.
+        // Do not wait for an unresponsive voter if the others can confirm the time.
         let settles = node.now().certainty == Certainty::Unexamined && node.time.estimate.borrow().agrees(&round);
         if settles || answers.is_empty() {
             node.time.estimate.send_modify(|estimate| estimate.observe(&round));

@@ -1,5 +1,5 @@
-//! Starts and ends of grants, and ends of relationships, locks and access reviews: whoever leads proposes what is due, from the state itself, so no timer
-//! can be lost.
+//! The activation and expiry scheduler for grants, relationships, locks and access reviews. The leader reads the due
+//! items from the state and proposes them, so no timer can be lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,16 +12,16 @@ use portcullis_model::{Actor, Clock, Subject, TenantId, Verified};
 
 use crate::node::Node;
 
-/// How often the leader looks for what is due.
+/// How often the leader polls for due items.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// How much earlier than necessary an end is proposed, in milliseconds, so that it is visible in time.
+/// How early an expiry is proposed, in milliseconds, so that it is visible in time.
 const LEAD_MS: u64 = 300;
-/// How many starts or ends go into one command.
+/// The maximum number of activations or expiries per command.
 const BATCH_MAX: usize = 1_000;
-/// How many access reviews are completed before the leader looks again for what else is due: each may revoke thousands of grants.
+/// The maximum number of access reviews completed per poll, because each may revoke thousands of grants.
 const REVIEWS_MAX: usize = 10;
 
-/// Proposes what is due while this node leads. Ends when the node is dropped.
+/// Proposes due items while this node leads. Ends when the node is dropped.
 pub(crate) async fn keep_time(node: std::sync::Weak<Node>) {
     let mut looks = tokio::time::interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -39,7 +39,7 @@ async fn propose_due(node: &Arc<Node>) {
     let due = match node.reader.due(clock.earliest(), node.ending_clock().latest().plus_ms(LEAD_MS), BATCH_MAX) {
         Ok(due) => due,
         Err(error) => {
-            tracing::error!(%error, "starts and ends cannot be read");
+            tracing::error!(%error, "cannot read the due activations and expiries");
             return;
         }
     };
@@ -66,14 +66,15 @@ async fn propose_due(node: &Arc<Node>) {
     }
 }
 
-/// Whether the end of a relationship has to have come for certain, and may not have: the machine would leave it alone.
+/// Returns whether a relationship restricts access and has not certainly expired yet. The state machine would ignore
+/// its expiry.
 fn waits(node: &Node, due: &DueRelationship, clock: Clock) -> bool {
     let view = node.reader.view();
     let takes_away = view.resident.tenant(&due.tenant).is_some_and(|tenant| tenant.takes_away(&due.relationship));
     takes_away && clock.earliest() < due.expires
 }
 
-/// Has the cluster carry out a command of its own, and returns whether it was carried out.
+/// Proposes an internal command and returns whether it was applied.
 pub(crate) async fn propose(node: &Arc<Node>, clock: Clock, command: Command) -> bool {
     let Ok(Some(version)) = node.version_to_propose() else { return false };
     let caller: Subject = format!("node:{}", node.id()).parse().expect("INVARIANT: a node id is a subject");
@@ -91,11 +92,11 @@ pub(crate) async fn propose(node: &Arc<Node>, clock: Clock, command: Command) ->
     match node.group.propose(&envelope, Ack::Everywhere, None).await {
         Ok(proposed) => {
             if let Err(refusal) = &proposed.reply.result {
-                tracing::error!(%refusal, "the machine refuses what this leader proposes of itself");
+                tracing::error!(%refusal, "the state machine refused an internal command of the leader");
             }
             proposed.reply.result.is_ok()
         }
-        // Whoever leads next finds the same things due.
+        // The next leader will find the same items due.
         Err(ProposeError::NotLeader { .. } | ProposeError::Unknown | ProposeError::Stopped) => false,
     }
 }

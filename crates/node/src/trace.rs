@@ -1,4 +1,4 @@
-//! What decisions were put together from.
+//! Evaluation traces of checks.
 
 use portcullis_eval::{self as eval, Budget, Step};
 use portcullis_model::TenantId;
@@ -11,19 +11,19 @@ use crate::over::over;
 use crate::quota::Load;
 use crate::view::{Freshness, Served};
 
-/// A decision, and what it was put together from.
+/// A decision with its evaluation trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Traced {
     /// The decision.
     pub answer: Answer,
-    /// The question, and below it what was asked for.
+    /// The root of the trace: the check, with its subchecks below it.
     pub step: Step,
     /// Whether steps were left out.
     pub truncated: bool,
 }
 
 impl Node {
-    /// Decides one question like [`Node::check`], and says what the decision was put together from.
+    /// Evaluates one check like [`Node::check`], and returns its trace.
     pub async fn trace(
         &self,
         freshness: Freshness,

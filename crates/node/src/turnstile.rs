@@ -1,4 +1,4 @@
-//! Who goes next where not everybody can at once, so that a tenant that asks for much makes itself wait, and nobody else.
+//! A fair queue that limits concurrency, so that a busy tenant delays only itself.
 
 mod queue;
 
@@ -11,23 +11,23 @@ use tokio::time::Instant;
 use queue::Queue;
 pub(crate) use queue::{Places, Turn};
 
-/// A tenant asks for so much at a time that a call of it did not get its turn.
+/// A call was not admitted because its tenant has too many concurrent calls.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("so many calls of tenant `{0}` are under way that this one did not get its turn: send fewer at a time")]
+#[error("tenant `{0}` has too many concurrent requests: send fewer at a time")]
 pub struct Crowded(pub TenantId);
 
-/// Lets only so many go on at a time, those of each tenant in turn.
+/// Limits concurrency, and admits tenants round-robin.
 pub(crate) struct Turnstile {
     started: Instant,
     queue: Mutex<Queue<oneshot::Sender<Place>>>,
 }
 
-/// Places that somebody has taken, given back when this is dropped.
+/// A permit for some slots, which are released when it is dropped.
 pub(crate) struct Place {
     turnstile: Arc<Turnstile>,
     tenant: TenantId,
     turn: Turn,
-    /// Whether the places are given back by somebody else.
+    /// Whether the slots are released elsewhere, so that dropping must not release them.
     is_void: bool,
 }
 
@@ -36,7 +36,7 @@ impl Turnstile {
         Arc::new(Self { started: Instant::now(), queue: Mutex::new(Queue::new(places)) })
     }
 
-    /// Waits for the turn of a call. One that is urgent is refused only when it is too late.
+    /// Waits for a permit. An urgent call is refused only at the deadline.
     pub(crate) async fn enter(
         self: &Arc<Self>,
         tenant: &TenantId,
@@ -64,7 +64,7 @@ impl Turnstile {
             let next = self.queue().next(self.started.elapsed());
             let Some((tenant, turn, its_turn)) = next else { return };
             if let Err(mut place) = its_turn.send(self.place(tenant, turn)) {
-                // It waits no longer.
+                // The waiter has been cancelled.
                 place.is_void = true;
                 self.queue().leave(&place.tenant, place.turn);
             }
@@ -99,7 +99,7 @@ mod tests {
     const ONE: Turn = Turn { places: 1, urgent: false };
 
     #[tokio::test(start_paused = true)]
-    async fn those_who_wait_no_longer_keep_nobody_waiting() {
+    async fn cancelled_waiters_block_nobody() {
         let turnstile = Turnstile::new(Places { all: 1, alone: 1, shared: 1 });
         let tenant: TenantId = "t".parse().unwrap();
         let soon = Instant::now() + Duration::from_secs(1);
@@ -110,7 +110,7 @@ mod tests {
         drop(gone);
         drop(first);
         let place = late.await.unwrap();
-        // One that got its turn and was never asked again has given it back.
+        // A waiter that is granted a permit and then dropped without being polled releases it.
         let mut unasked = Box::pin(enter());
         assert!((&mut unasked).now_or_never().is_none());
         drop(place);

@@ -1,4 +1,4 @@
-//! At which version a read may be served: the one place that decides it.
+//! Chooses the version from which a read is served.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,20 +16,20 @@ use crate::decide::DecideError;
 use crate::node::Node;
 use crate::write::WriteError;
 
-/// How fresh the answer to a read has to be.
+/// The freshness that a read requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// As everything that was acknowledged anywhere before the read began.
+    /// Reflects every write acknowledged anywhere before the read began.
     Linearizable,
-    /// The same, and a decision that is being changed at this very moment is no at once.
+    /// Linearizable, but a decision that is changing is denied immediately instead of waiting.
     FailClosed,
     /// At least as fresh as a token.
     AtLeast(Token),
-    /// Exactly at a token, while history reaches back that far.
+    /// Exactly at a token, if that revision is retained.
     Exactly(Token),
-    /// Exactly at a moment, while history reaches back that far.
+    /// Exactly at a timestamp, if that time is retained.
     ExactlyAt(Timestamp),
-    /// Whatever this node has, with its age.
+    /// The node's current state, with its age.
     MinimizeLatency,
 }
 
@@ -38,48 +38,48 @@ pub enum Freshness {
 pub struct Served {
     /// The version.
     pub view: Arc<View>,
-    /// What a later read must be as fresh as, so that it is no older than this one could have been.
+    /// The revision that later reads must reach to be at least as fresh as this one could have been.
     pub token: Revision,
-    /// What made it fresh.
+    /// How freshness was established.
     pub by: ServedBy,
-    /// For a decision that was made by the lease: what it takes into account.
+    /// The read watermark, if the read was served under the lease.
     pub(crate) counted: Option<Counted>,
-    /// The time that counts, where that is not the present: when the state became so, for a state of the past.
+    /// The evaluation time, for a historical read.
     pub(crate) then: Option<Clock>,
-    /// How long ago it was known to hold everything acknowledged; only where less than that was asked for.
+    /// The time since the replica was last known to be up to date. Set only for reads that accept any age.
     pub age: Option<Duration>,
 }
 
 impl Served {
-    /// What was decided by a lease, from a View and what it takes into account.
+    /// Describes a read served under the lease, from a view and its read watermark.
     pub(crate) fn by_lease(began: &Began, view: &Shown, by: ServedBy, counted: Counted) -> Self {
-        // The answer may rest on entries that are in this log and not visible yet.
+        // The result may depend on entries that are in this node's log and not visible yet.
         let mark = view.mark();
         let token = Revision(began.token(mark).max(mark.registered.index));
         Self { view: Arc::clone(&view.state), token, age: None, by, counted: Some(counted), then: None }
     }
 
-    /// The time that counted, where that was not the present.
+    /// Returns the evaluation time of a historical read.
     pub fn as_of(&self) -> Option<Timestamp> {
         self.then.map(|then| then.reading)
     }
 
-    /// The schema of a tenant in it, if it has one.
+    /// Returns a tenant's schema at this version, if it has one.
     pub fn schema(&self, tenant: &TenantId) -> Option<&Schema> {
         self.view.resident.tenant(tenant)?.program().map(Program::schema)
     }
 }
 
-/// What made an answer as fresh as was asked for.
+/// How a read's freshness was established.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServedBy {
-    /// The lease of this node, at once.
+    /// By this node's lease, without waiting.
     Lease,
-    /// The lease, once what was under way had become visible.
+    /// By the lease, after waiting for pending entries to become visible.
     Waiting,
-    /// The leader's word, because this node had no lease.
+    /// By a read index from the leader, because this node had no lease.
     Leader,
-    /// Nothing: less was asked for.
+    /// Not established, because the read was not linearizable.
     Nothing,
 }
 
@@ -97,63 +97,65 @@ impl std::fmt::Display for ServedBy {
 /// Why a read cannot be served. A retry, here or at another node, is safe.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ViewError {
-    /// This node cannot prove that its copy is fresh.
+    /// This node cannot prove that its replica is fresh.
     #[error("this node cannot prove that its answer would be fresh: {0}")]
     NotFresh(#[from] ReadError),
-    /// The token is of another group.
-    #[error("the token is of group {given}, and this is group {own}: use the token of an answer of this cluster")]
+    /// The token belongs to another group.
+    #[error("the token belongs to group {given}, and this is group {own}: use a token returned by this cluster")]
     OtherGroup {
         /// The token's group.
         given: GroupId,
         /// This group.
         own: GroupId,
     },
-    /// History does not reach back that far.
-    #[error("revision {asked} is no longer kept: history begins at revision {floor}; ask for that or a later one")]
+    /// The revision is no longer retained.
+    #[error("revision {asked} is no longer kept: history begins at revision {floor}; request that revision or a later \
+     one")]
     NotRetained {
-        /// The revision asked for.
+        /// The requested revision.
         asked: Revision,
-        /// The oldest that is kept.
+        /// The oldest retained revision.
         floor: Revision,
     },
-    /// A time is not over.
-    #[error("the time {asked} is not over: it is {now} here; ask for an earlier time, or for the present")]
+    /// The requested time has not passed yet.
+    #[error("the time {asked} has not passed yet: it is {now} on this node; request an earlier time, or the latest \
+     state")]
     TimeNotOver {
-        /// The time asked for.
+        /// The requested time.
         asked: Timestamp,
-        /// What the clock says.
+        /// This node's clock reading.
         now: Timestamp,
     },
-    /// A time from before everything that is known.
-    #[error("nothing is known of {asked}: history begins at {begins}; ask for that time or a later one")]
+    /// The requested time is before the start of history.
+    #[error("the time {asked} is not retained: history begins at {begins}; request that time or a later one")]
     TimeNotRetained {
-        /// The time asked for.
+        /// The requested time.
         asked: Timestamp,
-        /// The earliest that can be asked for.
+        /// The earliest readable time.
         begins: Timestamp,
     },
-    /// Nothing later than a time is known here, so what was made by then may still come.
+    /// No later write is visible on this node, so a write from before the requested time may still be in flight.
     #[error(
-        "nothing that was written after {asked} is visible here, so something that was written by then may be under way, \
-         and the leader has to say that it is not: {why}"
+        "cannot read at {asked}: no later write is visible on this node, so an earlier one may still be in \
+         flight, and the leader could not rule that out: {why}"
     )]
     TimeNotSettled {
-        /// The time asked for.
+        /// The requested time.
         asked: Timestamp,
-        /// Why the leader did not.
+        /// Why the leader's no-op write failed.
         why: WriteError,
     },
-    /// The tenant was too large then.
+    /// The tenant was too large at that revision to rebuild.
     #[error("{0}")]
     PastTooLarge(String),
-    /// The caller's deadline came first.
-    #[error("the deadline came before the earlier state was made again")]
+    /// The caller's deadline expired.
+    #[error("the deadline expired before the historical state was rebuilt")]
     Late,
     /// This node cannot read its state.
-    #[error("this node cannot read its state: ask another node")]
+    #[error("this node cannot read its state: try another node")]
     Failed,
-    /// This node ends.
-    #[error("this node is stopping: ask another node")]
+    /// This node is stopping.
+    #[error("this node is stopping: try another node")]
     Stopping,
 }
 
@@ -169,7 +171,7 @@ impl From<PastError> for ViewError {
 }
 
 impl ViewError {
-    /// What callers are told when the node cannot read its own copy.
+    /// Logs a storage error and returns the error that callers see.
     pub(crate) fn failed(error: &(dyn std::error::Error + 'static)) -> Self {
         tracing::error!(error, "the state cannot be read");
         Self::Failed
@@ -177,10 +179,10 @@ impl ViewError {
 }
 
 impl Node {
-    /// Decides at which version a question about a tenant may be answered, waiting for it until `deadline`.
+    /// Chooses the version for a read of a tenant, waiting for it until `deadline`.
     ///
-    /// Every decision goes through here or through [`Node::decide`], and every list through [`Node::source`]. Nothing that is
-    /// not published is ever served.
+    /// Every decision goes through here or through [`Node::decide`], and every list through [`Node::source`]. Only
+    /// published state is ever served.
     pub(crate) async fn view(
         &self,
         freshness: Freshness,
@@ -196,7 +198,7 @@ impl Node {
         }
     }
 
-    /// A version that holds everything that was acknowledged anywhere before the call.
+    /// Returns a version that includes every write acknowledged anywhere before the call.
     pub async fn prove_fresh(&self, deadline: Instant) -> Result<Served, ViewError> {
         loop {
             let Ok((began, _)) = self.group.begin_read() else { return self.view_without_lease(deadline).await };
@@ -219,14 +221,14 @@ impl Node {
         Served { age: Some(age), ..self.newest(ServedBy::Nothing) }
     }
 
-    /// How long ago the copy was known to hold everything acknowledged.
+    /// Returns the time since the replica was last known to include every acknowledged write.
     pub(crate) fn age(&self) -> Duration {
         let last_fresh = *self.last_fresh.borrow();
         // A clock that went backwards proves nothing about the age.
         self.clock.read().eager_since(&last_fresh).unwrap_or(Duration::MAX)
     }
 
-    /// A version that the leader's word proves fresh, for a node that has no lease.
+    /// Returns a version proven fresh by a read index from the leader, for a node without a lease.
     pub(crate) async fn view_without_lease(&self, deadline: Instant) -> Result<Served, ViewError> {
         let asked = self.clock.read();
         let fresh = self.group.wait_fresh(deadline).await;
@@ -235,7 +237,7 @@ impl Node {
         Ok(self.newest(ServedBy::Leader))
     }
 
-    /// The schema of a tenant as this node shows it now, if it has one. It may be older than others that were acknowledged.
+    /// Returns a tenant's schema as published on this node, if any. It may be older than an acknowledged schema write.
     pub fn schema_shown(&self, tenant: &TenantId) -> Option<Schema> {
         self.newest(ServedBy::Nothing).schema(tenant).cloned()
     }
@@ -245,12 +247,12 @@ impl Node {
         Served { token: view.revision, view, by, counted: None, then: None, age: None }
     }
 
-    /// Notes when the copy was known to hold everything acknowledged. Proofs may end in another order than they began, and
-    /// what one has proved another does not undo.
+    /// Records when the replica was known to be up to date. Proofs may finish out of order, so an older one never
+    /// replaces a newer one.
     fn was_fresh(&self, asked: Reading) {
         let now = self.clock.read();
         self.last_fresh.send_if_modified(|known| {
-            // A clock that went backwards since has nothing to say about what it said before.
+            // If the clock has gone backwards, the stored reading is meaningless.
             let is_older = known.eager_since(&asked).is_some() && now.eager_since(known).is_some();
             if !is_older {
                 *known = asked;

@@ -1,14 +1,14 @@
-//! Values behind a wall of types.
+//! Type-erased handles that reduce compile time.
 
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// A shared value of which the compiler sees only that it may be sent and shared.
+/// A shared value whose type is erased, so that the compiler sees only that it is `Send` and `Sync`.
 ///
-/// Each method of each interface is a future that has to be proven to be [`Send`], and for that the compiler looks at whatever the
-/// future holds, anew for each method: without the wall at all of a node and of what it has in memory. That took most of the
-/// time that the server takes to compile.
+/// Every service method is a future that must be proven [`Send`], for which the compiler inspects everything that the
+/// future holds, separately for each method. Without erasure that includes the whole node and its in-memory index,
+/// which dominates the server's compile time.
 pub struct Walled<T>(Arc<dyn Holds<T>>);
 
 trait Holds<T>: Send + Sync {

@@ -1,10 +1,10 @@
-//! Watching: what changed, in the order of the log, each commit as a whole, from any revision on that history reaches back to.
+//! Watches: streams of changes in log order, one whole commit at a time, from any retained revision.
 //!
-//! There is one record of each change, the same at every node, so the position of a watcher is a revision and nothing else: it
-//! may go on from it at any node, after a failure or a snapshot. A watcher reads for itself what is published here
-//! behind its position, when it is asked for the next; nothing is pushed to it but a sign that there is more, and nobody waits for it.
+//! Every node has the same record of each change, so a watcher's position is just a revision, and it can resume on any
+//! node after a failure or a snapshot. A watcher pulls the published records after its position when its next event is
+//! requested. Only a wake-up is pushed to it, so a slow watcher blocks nothing.
 //!
-//! INVARIANT: only what is published is told, which is only what was declared visible (R12).
+//! INVARIANT: only published changes are delivered, and only visible entries are published (R12).
 
 mod bells;
 mod records;
@@ -32,51 +32,51 @@ use tail::Tail;
 pub(crate) use wanted::concerned;
 pub use wanted::{ChangeKind, Wanted};
 
-/// How long a node may fail to prove that its copy is fresh before its watchers have to go elsewhere: it may be cut off, and
-/// would be silent.
+/// How long a node may fail to prove its freshness before it ends its watches. It may be partitioned, and they would
+/// silently miss changes.
 const STALE_AFTER: Duration = Duration::from_secs(10);
-/// How often a watcher of whom nothing is wanted looks how far everything is quiet, so that it is never far behind.
+/// How often an idle watcher advances its position, so that it never lags far behind.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// What is watched.
+/// The parameters of a watch.
 #[derive(Clone, Debug)]
 pub struct Watched {
-    /// Whose.
+    /// The watched tenant.
     pub tenant: TenantId,
-    /// Which changes are told.
+    /// The watch filter.
     pub wanted: Wanted,
-    /// How often it is said up to where everything was told.
+    /// The interval between checkpoints.
     pub checkpoint_every: Duration,
 }
 
-/// What a watcher is told.
+/// A watch event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Told {
-    /// What one command changed.
+    /// The changes of one command.
     Commit(Commit),
-    /// Everything up to here was told.
+    /// All changes up to this revision have been delivered.
     Checkpoint(Revision),
 }
 
-/// What one command changed, as a whole.
+/// The changes of one command, delivered together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Commit {
-    /// Where.
+    /// Its revision.
     pub revision: Revision,
-    /// When, by the leader's clock.
+    /// Its time, by the leader's clock.
     pub at: Timestamp,
-    /// Who.
+    /// Its caller.
     pub actor: Actor,
-    /// Why.
+    /// The caller's reason.
     pub reason: Option<Reason>,
-    /// What its caller wants those who watch to be told.
+    /// The caller's metadata for watchers.
     pub metadata: Option<Context>,
-    /// What is watched of its effects, in order; never empty.
+    /// Its effects that match the filter, in order; never empty.
     pub effects: Vec<Effect>,
 }
 
 impl Told {
-    /// From where on to watch again without missing or repeating anything.
+    /// Returns the revision from which to resume without gaps or duplicates.
     pub fn position(&self) -> Revision {
         match self {
             Self::Commit(commit) => commit.revision,
@@ -85,28 +85,28 @@ impl Told {
     }
 }
 
-/// Why a watch does not begin, or ends.
+/// Why a watch failed to start, or ended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WatchError {
-    /// It cannot be told here what changed.
+    /// This node cannot read the changes.
     #[error(transparent)]
     View(#[from] ViewError),
-    /// There is nothing to watch, or no longer.
-    #[error("tenant `{0}` does not exist: create it, or name another")]
+    /// The tenant does not exist, or was deleted.
+    #[error("tenant `{0}` does not exist: create it, or use another tenant")]
     TenantMissing(TenantId),
-    /// This node may be cut off from the others, and would be silent.
-    #[error("this node could not prove for {age:?} that it knows of every change: watch at another")]
+    /// This node may be partitioned, and would silently miss changes.
+    #[error("this node has been unable to confirm that it is up to date for {age:?}: watch on another node")]
     Stale {
-        /// How long ago it was known to.
+        /// The time since it was last known to be up to date.
         age: Duration,
     },
     /// This node has too many watchers.
-    #[error("this node has {most} watchers already: watch at another")]
+    #[error("this node has reached its limit of {most} watchers: watch on another node")]
     TooMany {
         /// The limit.
         most: usize,
     },
-    /// The tenant has as many as it may have.
+    /// The tenant has exhausted its watcher quota.
     #[error(transparent)]
     OverQuota(#[from] OverQuota),
 }
@@ -125,13 +125,13 @@ impl Node {
         self.watchers.count.load(Ordering::Relaxed)
     }
 
-    /// How long a watcher may leave an event untaken before it has to be disconnected.
+    /// Returns how long a watcher may leave an event unread before it must be disconnected.
     pub fn watcher_patience(&self) -> Duration {
         self.config.watcher_patience
     }
 
-    /// Begins to watch behind a token, or behind everything that was acknowledged anywhere before the call. Waits until
-    /// `deadline` for this node to have come that far.
+    /// Starts a watch after a token, or after every write acknowledged anywhere before the call. Waits until `deadline`
+    /// for this node to reach that revision.
     pub async fn watch(
         self: &Arc<Self>,
         watched: Watched,
@@ -140,7 +140,7 @@ impl Node {
     ) -> Result<Watcher, WatchError> {
         let place = Place::take(self, &watched.tenant)?;
         self.points.wait(Point::WatchBegun).await;
-        // Whatever comes from here on wakes the watcher.
+        // Subscribe first, so that every later change wakes the watcher.
         let ear = bells::hear(self, &watched.tenant);
         let served = match since {
             Some(token) => self.at_least(token, deadline).await?,
@@ -174,10 +174,10 @@ impl Node {
     }
 }
 
-/// One of the watchers that a node may have.
+/// A permit for one of the node's watchers.
 struct Place {
     node: Arc<Node>,
-    /// It counts for the tenant, too.
+    /// Also counts against the tenant's quota.
     _watching: Option<Watching>,
 }
 
@@ -199,14 +199,14 @@ impl Drop for Place {
     }
 }
 
-/// Somebody who watches.
+/// An open watch.
 pub struct Watcher {
     watched: Watched,
-    /// Everything up to here was told.
+    /// All changes up to this revision have been delivered.
     position: Revision,
-    /// Records that were read and not looked at yet.
+    /// Records that were read but not yet processed.
     read: VecDeque<Arc<Change>>,
-    /// Where those that were read end.
+    /// The revision up to which records were read.
     reached: Revision,
     /// Whether the tenant was seen to exist.
     exists: bool,
@@ -216,12 +216,12 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    /// From where on to watch again without missing or repeating anything.
+    /// Returns the revision from which to resume without gaps or duplicates.
     pub fn position(&self) -> Revision {
         self.position
     }
 
-    /// Waits for what is to be told next; a checkpoint comes first. A call that is given up loses nothing.
+    /// Waits for the next event. The first event is a checkpoint. Cancel-safe.
     pub async fn next(&mut self) -> Result<Told, WatchError> {
         loop {
             if let Some(commit) = self.look_at_read()? {
@@ -247,7 +247,7 @@ impl Watcher {
         }
     }
 
-    /// Reads some of what is published here behind the position, or finds that there is nothing.
+    /// Reads the next published records after the position, or marks the watcher as caught up.
     async fn read_on(&mut self) -> Result<(), WatchError> {
         self.ear.forget();
         let Node { watchers, reader, .. } = &*self.place.node;
@@ -263,7 +263,7 @@ impl Watcher {
         if self.exists { Ok(()) } else { Err(WatchError::TenantMissing(self.watched.tenant.clone())) }
     }
 
-    /// Looks at what was read, up to something that is to be told.
+    /// Processes buffered records until one matches the filter.
     fn look_at_read(&mut self) -> Result<Option<Commit>, WatchError> {
         while let Some(change) = self.read.pop_front() {
             let follows = change.revision.0 == self.position.0 + 1;
@@ -272,7 +272,7 @@ impl Watcher {
                 continue;
             }
             if drops(&change, &self.watched.tenant) {
-                // Another one of the same name may come: whoever watches on from here is told of that one.
+                // A tenant with the same name may be created later. A watch resumed from here follows that one.
                 return Err(WatchError::TenantMissing(self.watched.tenant.clone()));
             }
             if let Some(commit) = self.watched.commit(&change) {
@@ -285,7 +285,7 @@ impl Watcher {
 }
 
 impl Watched {
-    /// What is told of a change: whatever tenant it was made in, its effects count.
+    /// Builds the event for a change. Filters by the tenant of each effect, not that of the command.
     fn commit(&self, change: &Change) -> Option<Commit> {
         let effects = change.effects.iter().filter(|effect| self.wanted.selects(&self.tenant, effect));
         let effects: Vec<Effect> = effects.cloned().collect();

@@ -1,7 +1,7 @@
-//! Webhooks as the node knows them: whom to tell, how far each has come, and the notes that whoever leads takes of it.
+//! Webhook state: the configured webhooks, and the delivery progress that the leader records.
 //!
-//! What is told, and how, is the affair of whoever serves the node. The change records are the outbox: they are the same at every
-//! node and stay, so a new leader goes on from the last note, and what was told since then is told once more.
+//! The server decides which events are delivered, and how. The change records are the outbox: they are the same on
+//! every node and are kept, so a new leader resumes from the last recorded progress and redelivers any later events.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,37 +20,37 @@ use crate::past::blocking;
 use crate::timekeeper::propose;
 use crate::view::ViewError;
 
-/// A webhook, and where it stands.
+/// A webhook and its delivery status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Standing {
     /// The webhook.
     pub webhook: Webhook,
-    /// How far it has come.
+    /// Its delivery progress.
     pub progress: WebhookProgress,
-    /// The events that it has given up.
+    /// Its dead letters.
     pub letters: Vec<DeadLetter>,
 }
 
-/// What a webhook that makes grants usable elsewhere has said of one.
+/// The confirmation status of a grant at a webhook that provisions grants in another system.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Confirmation {
-    /// Nothing yet, as far as that was noted.
+    /// No response has been recorded yet.
     Pending,
-    /// It is usable there.
+    /// The grant is usable in that system.
     Confirmed,
-    /// It is not, for this reason, and it is tried again only when somebody asks for that.
+    /// Delivery failed for this reason, and is retried only on request.
     Failed(String),
-    /// Nobody can tell: it may be among the events that were given up and are kept no more.
+    /// The event may be among the dead letters that were discarded.
     Unknown,
 }
 
 impl Standing {
-    /// What it has said of a grant; `None` if it says nothing of any, or if the grant is older.
+    /// Returns a grant's confirmation status; `None` if the webhook does not confirm grants or the grant predates it.
     pub fn confirmation(&self, grant: &Grant) -> Option<Confirmation> {
         if !self.webhook.confirms || grant.created <= self.webhook.created {
             return None;
         }
-        // Grants that were made by one change are not told apart: if one of them failed, none is sure.
+        // Grants created by one change are not distinguished: if one failed, all are reported as failed.
         let is_of_it =
             |letter: &&DeadLetter| letter.place.revision == grant.created && letter.kind == EventKind::GrantCreated;
         if let Some(letter) = self.letters.iter().find(is_of_it) {
@@ -59,7 +59,7 @@ impl Standing {
         if self.progress.upto < EventPlace::end_of(grant.created) {
             return Some(Confirmation::Pending);
         }
-        // The oldest are forgotten first, so what is behind one that is kept was taken.
+        // The oldest dead letters are discarded first, so an event after a retained one was delivered.
         let is_behind_kept = self.letters.first().is_some_and(|first| first.place.revision < grant.created);
         let is_sure = self.progress.forgotten == 0 || is_behind_kept;
         Some(if is_sure { Confirmation::Confirmed } else { Confirmation::Unknown })
@@ -67,31 +67,32 @@ impl Standing {
 }
 
 impl Node {
-    /// Whom to tell what changes, while this node leads: the same value until that is another.
+    /// Returns the webhooks to deliver to, which are none unless this node leads. The leader returns the same `Arc`
+    /// until they change.
     pub fn webhooks_to_tell(&self) -> Arc<Webhooks> {
         let leads = self.leader() == Some(self.id());
         let can = self.reader.active_version().is_ok_and(|version| version >= since::WEBHOOKS);
         if leads && can { Arc::clone(self.reader.view().resident.webhooks()) } else { Arc::default() }
     }
 
-    /// Where a webhook stands, as of now; `None` if it does not exist.
+    /// Returns a webhook's latest status; `None` if it does not exist.
     pub async fn webhook_now(&self, tenant: &TenantId, webhook: &WebhookId) -> Result<Option<Standing>, ViewError> {
         let (reader, tenant, webhook) = (self.reader.clone(), tenant.clone(), webhook.clone());
         blocking(move || Ok(standing(&reader.present()?, &tenant, &webhook)?)).await
     }
 
-    /// A change record that is visible, if there was a command at that revision.
+    /// Returns the change record at a revision, if it is visible and that entry was a command.
     pub async fn change(&self, revision: Revision) -> Result<Option<Change>, ViewError> {
         let reader = self.reader.clone();
         blocking(move || if revision > reader.view().revision { Ok(None) } else { Ok(reader.change(revision)?) }).await
     }
 
-    /// Has the cluster note how far webhooks have come; returns whether it has. It does no harm to say it again.
+    /// Records webhook delivery progress and returns whether that succeeded. Idempotent.
     pub async fn note_deliveries(self: &Arc<Self>, webhooks: BTreeMap<(TenantId, WebhookId), Deliveries>) -> bool {
         propose(self, self.reached_clock(), Command::NoteDeliveries(NoteDeliveries { webhooks })).await
     }
 
-    /// A webhook, and where it stands. As of now, whatever was asked for.
+    /// Returns a webhook and its status. Reads the latest state for a historical `source`.
     pub fn webhook(
         &self,
         source: &Source,
@@ -110,7 +111,7 @@ impl Node {
         })
     }
 
-    /// The webhooks that make grants usable elsewhere.
+    /// Lists the webhooks that confirm grants.
     pub fn confirming(&self, source: &Source, tenant: &TenantId) -> Result<Vec<Standing>, ViewError> {
         let read = self.as_of_now(source, |present| {
             let webhooks = present.webhooks(tenant)?;
@@ -121,7 +122,7 @@ impl Node {
         read.map(|read| read.found)
     }
 
-    /// The events that a webhook has given up, in the order of the log.
+    /// Lists a webhook's dead letters in log order.
     pub fn dead_letters(
         &self,
         source: &Source,
@@ -175,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_is_confirmed_once_all_of_its_change_was_told_and_nothing_of_it_given_up() {
+    fn a_grant_is_confirmed_once_its_change_is_delivered_without_dead_letters() {
         let letter = |revision, kind| DeadLetter {
             place: EventPlace { revision: Revision(revision), effect: 1 },
             kind,
@@ -204,13 +205,13 @@ mod tests {
             (5, Some(Confirmation::Failed("why".to_owned()))),
             (7, Some(Confirmation::Confirmed)),
             (8, Some(Confirmation::Confirmed)),
-            // Other events of its change may be left to tell, and one of them may be the grant.
+            // Other events of its change may be undelivered, and one of them may be the grant.
             (9, Some(Confirmation::Pending)),
             (10, Some(Confirmation::Pending)),
         ] {
             assert_eq!(standing(true, 0).confirmation(&grant(created)), expected, "{created}");
             assert_eq!(standing(false, 0).confirmation(&grant(created)), None);
-            // What is older than any event that is kept may have been given up and forgotten.
+            // An event older than every retained dead letter may have failed and been discarded.
             let expected = if created == 4 { Some(Confirmation::Unknown) } else { expected };
             assert_eq!(standing(true, 1).confirmation(&grant(created)), expected, "{created}, with some forgotten");
         }

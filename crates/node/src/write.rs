@@ -1,4 +1,4 @@
-//! Writes: to the leader, wherever it is.
+//! The write path: forwarding to the leader, admission and proposal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,109 +26,112 @@ use crate::write_budget::{Permit, SMALL_WRITE_BYTES_MAX};
 /// How long a write waits before it looks for a leader again.
 const LEADER_PAUSE: Duration = Duration::from_millis(20);
 
-/// How many entries may wait to become visible before what adds is refused. What takes away never is.
+/// The number of not-yet-visible entries above which additions are refused. Revocations never are.
 const PENDING_MAX: u64 = 10_000;
 
-/// How long a write that adds may wait for its turn at the leader before it is refused.
+/// How long an addition may wait in the leader's fair queue before it is refused.
 const TURN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a deletion of many relationships may, before it goes on all the same. Other removals never wait.
+/// How long a bulk deletion waits in the queue before it proceeds anyway. Other removals never wait.
 const URGENT_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// How long a write that was answered is taken to hold up others at the most.
+/// How long an acknowledged write may hold its permits while it is not yet visible.
 const VISIBLE_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// How many writes may be under way: proposed, and not visible yet. What is under way when a write comes is ahead of it, so a
-/// tenant has few places while others write as well.
+/// Limits on writes in flight (proposed and not yet visible). A new write waits behind all of them, so a tenant gets
+/// few slots while others are writing too.
 const WRITERS: Places = Places { all: 256, alone: 192, shared: 16 };
 
-/// How many times as many may be under way where the way to other nodes takes longer than all the rest.
+/// The multiplier for these limits in wide-area clusters, where network latency dominates.
 const WIDE_AREA: usize = 8;
 
-/// How many writes may be under way in a group that lives by these times.
+/// Returns the limits on writes in flight for a group's timing.
 pub(crate) fn places(timing: Timing) -> Places {
     let times = if timing.heartbeat > Timing::LAN.heartbeat { WIDE_AREA } else { 1 };
     Places { all: WRITERS.all * times, alone: WRITERS.alone * times, shared: WRITERS.shared * times }
 }
 
-/// A write that was carried out.
+/// An applied write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// Where.
+    /// Its revision.
     pub revision: Revision,
-    /// What came of it.
+    /// Its outcome.
     pub outcome: Outcome,
-    /// What it had reached when it was answered.
+    /// The acknowledgement level that it reached.
     pub acked: Acked,
 }
 
-/// Why a write was not carried out, or may not have been.
+/// Why a write failed or has an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
-    /// It was refused where it was judged. Nothing was changed.
+    /// The state machine refused it. Nothing was changed.
     #[error("{refusal}")]
     Refused {
-        /// Where it was judged.
+        /// The revision at which it was refused.
         revision: Revision,
-        /// Why.
+        /// The reason.
         refusal: Refusal,
     },
     /// No leader was found in time. Nothing was changed; a retry is safe.
-    #[error("no leader was found in time: the cluster has lost its majority, or is electing")]
+    #[error("no leader was found before the deadline: the cluster has lost its majority or is electing a leader")]
     NoLeader,
     /// There is no leader because this node belongs to no cluster. Nothing was changed.
     #[error("this node has no leader: {}", ReadError::NoCluster)]
     NoCluster,
-    /// It may or may not have been carried out, now or later. A retry is safe under the same idempotency key.
+    /// It may have been applied, or may be applied later. A retry with the same idempotency key is safe.
     #[error("the outcome is unknown: {0}; try again with the same idempotency key")]
     Unknown(String),
-    /// A disk is nearly full, and what is left is kept for what takes away. Nothing was changed; a retry is safe, and
-    /// helps once there is space.
+    /// A disk is nearly full, and the remaining space is reserved for revocations. Nothing was changed; a retry is
+    /// safe, and helps once there is space.
     #[error(
-        "node {} has {} bytes of disk left, and {} are kept so that revocations still succeed: free some space; until \
-         then only revocations and deletions are taken",
+        "node {} has {} bytes of disk left, and {} are reserved so that revocations still succeed: free some \
+         space; until then only revocations and deletions are accepted",
         .0.node, .0.free_bytes, .0.reserve_bytes
     )]
     LowDisk(LowDisk),
-    /// The write depends on the time, which is in doubt. Nothing was changed; a retry is safe, and helps once it is confirmed.
+    /// The write depends on the time, which is unconfirmed. Nothing was changed; a retry is safe, and helps once it is
+    /// confirmed.
     #[error(
-        "the clocks are {0} ms apart from each other or from the log, so access cannot be granted for a time: correct them; if they \
-         are right, run `cluster reset-time`"
+        "the clocks are {0} ms apart from each other or from the log, so time-limited access cannot be \
+         granted: correct them; if they are right, run `cluster reset-time`"
     )]
     ClockDeviates(i64),
-    /// Too many entries wait to become visible. Nothing was changed; a retry is safe, and helps once the holder that holds
-    /// them up has caught up or lost its lease.
+    /// Too many entries are waiting to become visible. Nothing was changed; a retry is safe, and helps once the lagging
+    /// lease holder has caught up or lost its lease.
     #[error(
-        "{0} entries wait to become visible, and {PENDING_MAX} are the most: until there are fewer, only revocations and \
-         deletions are taken; see `cluster status` for who holds them up"
+        "{0} entries are waiting to become visible, and the limit is {PENDING_MAX}: until there are fewer, \
+         only revocations and deletions are accepted; see `cluster status` for the lagging node"
     )]
     TooManyPending(u64),
-    /// The tenant has used up a quota, and the write would add. Nothing was changed.
+    /// The tenant has exhausted a quota, and the write adds data. Nothing was changed.
     #[error(transparent)]
     OverQuota(#[from] OverQuota),
-    /// The tenant writes too much at a time. Nothing was changed; a retry is safe, and helps once less is under way.
+    /// The tenant has too many writes in flight. Nothing was changed; a retry is safe, and helps once there are fewer.
     #[error(transparent)]
     Crowded(#[from] Crowded),
-    /// It may take something away, so its writer must not be answered while a node may still show it. Nothing was changed.
+    /// The write may revoke access, so it must not be acknowledged while a node may still serve the old state. Nothing
+    /// was changed.
     #[error(
-        "`ack = quorum` is for writes that only add: revocations, deletions and updates are answered once no node can show \
-         what was before; leave it out"
+        "`ack = quorum` is for writes that only add: revocations, deletions and updates are acknowledged once \
+         no node can serve the old state; omit it"
     )]
     AckTooEarly,
-    /// The caller has lost a right that it needs while the write was under way. Nothing was changed.
+    /// The caller lost a required right while the write was in flight. Nothing was changed.
     #[error("{0}")]
     RightLost(String),
-    /// What the caller may do, or holds, had to be looked at again and again. Nothing was changed; a retry is safe.
+    /// Concurrent revocations repeatedly invalidated the caller's authorization. Nothing was changed; a retry is safe.
     #[error(
-        "so much is taken away from others that what the caller may do and holds had to be looked at again each time: try again"
+        "concurrent revocations repeatedly forced the caller's rights and access to be checked again: retry \
+         the request"
     )]
     RightsChanging,
-    /// This node cannot take it. Nothing was changed; a retry at another node is safe.
-    #[error("this node cannot take the write: {0}")]
+    /// This node cannot accept the write. Nothing was changed; a retry at another node is safe.
+    #[error("this node cannot accept the write: {0}")]
     Failed(String),
 }
 
-/// What came of one attempt.
+/// The result of one attempt.
 enum Attempt {
     Done(Proposed),
     /// It was not proposed, and may be tried again.
@@ -138,7 +141,7 @@ enum Attempt {
 }
 
 impl Node {
-    /// Carries out a write, at the leader. A write with an idempotency key is tried again while its outcome is unknown.
+    /// Executes a write through the leader. A write with an idempotency key is retried while its outcome is unknown.
     pub fn write(&self, draft: Draft, deadline: Instant) -> BoxFuture<'_, Result<Written, WriteError>> {
         // Boxed so that it is compiled here, and not again in every method of every interface.
         self.carry_out(draft, deadline).boxed()
@@ -161,7 +164,7 @@ impl Node {
                         Err(refusal) => Err(WriteError::Refused { revision, refusal }),
                     };
                 }
-                // That this attempt came to nothing says nothing of those before it.
+                // An earlier attempt with an unknown outcome may still have been applied.
                 Attempt::Failed(error) => return Err(unknown.map_or(error, WriteError::Unknown)),
                 Attempt::NotProposed => {}
                 Attempt::Unknown(why) if draft.idempotency_key.is_none() => return Err(WriteError::Unknown(why)),
@@ -180,7 +183,7 @@ impl Node {
         }
     }
 
-    /// Names the grants that match a filter here and now, in place of the filter.
+    /// Replaces a revocation filter with the ids of the grants that currently match on this node.
     fn by_ids(&self, tenant: &TenantId, action: Action) -> Action {
         let Action::RevokeByFilter(filter) = &action else { return action };
         let found = self
@@ -195,7 +198,7 @@ impl Node {
         if leader == self.id() {
             return match tokio::time::timeout_at(deadline, self.write_as_leader(draft.clone(), None)).await {
                 Ok(answer) => attempt(answer),
-                Err(_) => Attempt::Unknown("the deadline came first".to_owned()),
+                Err(_) => Attempt::Unknown("the deadline expired".to_owned()),
             };
         }
         self.points.wait(Point::WriteForwardBeforeSend).await;
@@ -214,7 +217,8 @@ impl Node {
         } else {
             self.group.enqueue(leader, &peer, Traffic::Writes, message, timeout)
         };
-        // The call goes on when the write is answered before it: whoever leads has it in hand.
+        // Spawned so that the call continues if the write is acknowledged directly while the leader is still processing
+        // it.
         let mut called = tokio::spawn(called);
         let answered = async {
             match awaited {
@@ -234,9 +238,9 @@ impl Node {
                     Err(error) => Attempt::Unknown(error.to_string()),
                 }
             }
-            // A leader that was cut off does not say so, and whoever leads now knows what became of the write by its key.
+            // A partitioned leader never responds. The new leader can determine the outcome from the idempotency key.
             () = self.group.until_other_leader(leader), if draft.idempotency_key.is_some() => {
-                Attempt::Unknown("another node came to lead while the write was under way".to_owned())
+                Attempt::Unknown("another node became the leader while the write was in flight".to_owned())
             }
         }
     }
@@ -272,7 +276,8 @@ impl Node {
         let needed = draft.since();
         if needed > version {
             return Answer::Failed(format!(
-                "it needs version {needed}, and the active version of the cluster is {version}: upgrade every node"
+                "it needs version {needed}, and the active version of the cluster is {version}: upgrade every \
+                 node"
             ));
         }
         let ack = draft.ack;
@@ -286,13 +291,13 @@ impl Node {
             Ok(proposed) => {
                 match proposed.acked {
                     Acked::Everywhere { .. } => permit.visible(),
-                    // It delays later writes for as long as one that is answered only when it is visible.
+                    // The write delays later ones until it is visible, even though it is acknowledged earlier.
                     Acked::Quorum => hold_until_visible(&self.group, proposed.reply.revision.0, place, permit),
                 }
                 Answer::Wrote(proposed)
             }
             Err(ProposeError::NotLeader { .. }) => Answer::NotLeader,
-            // Of a node that is stopping it is not known either whether the entry is in the log.
+            // On a stopping node it is also unknown whether the entry is in the log.
             Err(ProposeError::Unknown | ProposeError::Stopped) => Answer::Unknown,
         }
     }
@@ -312,12 +317,12 @@ impl Node {
         Ok((place, self.write_budget.take(bytes)))
     }
 
-    /// Where clients reach whoever leads, as far as this node knows.
+    /// Returns the leader's client address, as known to this node.
     pub fn leader_address(&self) -> Option<String> {
         self.group.leader().map(|(_, peer)| peer.client)
     }
 
-    /// Who leads, as far as this node knows.
+    /// Returns the leader, as known to this node.
     pub fn leader(&self) -> Option<NodeId> {
         self.group.leader().map(|(leader, _)| leader)
     }
@@ -341,7 +346,7 @@ impl Drop for Proposing<'_> {
 fn hold_until_visible(group: &Arc<Group>, index: u64, place: Option<Place>, permit: Permit) {
     let group = Arc::clone(group);
     tokio::spawn(async move {
-        // An error means that it takes very long, or that the node is stopping.
+        // An error means a timeout, or that the node is stopping.
         if group.wait_published(index, Instant::now() + VISIBLE_TIMEOUT).await.is_ok() {
             permit.visible();
         }
@@ -364,7 +369,7 @@ fn attempt(answer: Answer) -> Attempt {
     match answer {
         Answer::Wrote(proposed) => Attempt::Done(proposed),
         Answer::NotLeader => Attempt::NotProposed,
-        Answer::Unknown => Attempt::Unknown("the leader changed while the write was under way".to_owned()),
+        Answer::Unknown => Attempt::Unknown("the leader changed while the write was in flight".to_owned()),
         Answer::Failed(why) => Attempt::Failed(WriteError::Failed(why)),
         Answer::LowDisk(low) => Attempt::Failed(WriteError::LowDisk(low)),
         Answer::TooManyPending(pending) => Attempt::Failed(WriteError::TooManyPending(pending)),
@@ -377,6 +382,6 @@ fn attempt(answer: Answer) -> Attempt {
         | Answer::Reaches(_)
         | Answer::Proofs(_)
         | Answer::StateHash(_)
-        | Answer::Replication(_) => Attempt::Unknown("the leader answered another question".to_owned()),
+        | Answer::Replication(_) => Attempt::Unknown("the leader sent an unexpected response".to_owned()),
     }
 }

@@ -93,7 +93,7 @@ impl WriteBudget {
         if state.waiting.is_empty() {
             state.flows.clear();
         }
-        // A permit that nobody receives is dropped, which takes the lock.
+        // Unlock first: an undelivered permit is dropped, which takes the lock.
         drop(state);
         for (grant, permit) in granted {
             drop(grant.send(permit));

@@ -14,7 +14,7 @@ use crate::node::Node;
 use crate::over::over;
 use crate::view::Freshness;
 
-/// Stands in for the resource when only the subject's locks matter.
+/// A placeholder resource, for when only the subject's locks matter.
 const NO_RESOURCE: &str = "portcullis:caller";
 
 impl Node {

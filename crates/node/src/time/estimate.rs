@@ -36,14 +36,14 @@ pub(super) struct Round<'a> {
     pub(super) boot_ms: i64,
 }
 
-/// How far the time can be relied on.
+/// How reliable the time is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Certainty {
     /// A majority of voters has confirmed it.
     Confirmed,
     /// The clocks have not been compared since the node started or its clock stepped.
     Unexamined,
-    /// They have been compared, and that did not settle it.
+    /// The clocks were compared, but the result was inconclusive.
     Disputed,
 }
 
@@ -80,7 +80,7 @@ struct Dispute {
 }
 
 impl Estimate {
-    /// `error_ms` is the most that a correct clock is wrong, so two of them differ by at most twice that.
+    /// `error_ms` is the maximum error of a correct clock, so two correct clocks differ by at most twice that.
     pub(super) fn new(error_ms: u64) -> Self {
         let tolerance_ms = i64::try_from(error_ms).unwrap_or(i64::MAX).saturating_mul(2).max(TOLERANCE_MS_MIN);
         Self { tolerance_ms, confirmed: None, dispute: None, local: None }
@@ -94,7 +94,7 @@ impl Estimate {
             (None, Some(dispute)) => (dispute.range.low, dispute.range),
             (None, None) => (local, Range::at(local)),
         };
-        // A step may as well be the boot clock's, as in a virtual machine that was frozen.
+        // The step may instead be in the boot clock, as in a virtual machine that was paused.
         if step.abs() > JITTER_MS {
             possible = possible.with(Range::at(best + step));
         }
@@ -133,7 +133,7 @@ impl Estimate {
         }
     }
 
-    /// Returns whether the samples pin the time down as closely as correct clocks would.
+    /// Returns whether the samples agree as closely as correct clocks would.
     pub(super) fn agrees(&self, round: &Round<'_>) -> bool {
         let round_trip = round.samples.iter().map(|sample| sample.offset.high - sample.offset.low).max().unwrap_or(0);
         round.majority_range().is_some_and(|range| range.high - range.low - round_trip <= self.tolerance_ms)

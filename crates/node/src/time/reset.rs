@@ -1,4 +1,4 @@
-//! Reports what a log whose time is ahead has begun or ended early.
+//! Reports the records that started or ended early because the log's time is ahead.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -40,18 +40,18 @@ pub struct TimeReport {
     pub omitted: u64,
 }
 
-/// Something that began or ended at the wrong time, or may do so.
+/// A record that started or ended at the wrong time, or may do so.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TimeFinding {
     /// What happened, such as `LOCK_ENDED_EARLY`.
     pub kind: &'static str,
     /// Its tenant.
     pub tenant: TenantId,
-    /// The id or the text of what it happened to.
+    /// The id or text of the affected record.
     pub name: String,
     /// The start or end that it was given, if that is still known.
     pub due: Option<Timestamp>,
-    /// The change that did it.
+    /// The revision of the change.
     pub revision: Revision,
 }
 
@@ -63,7 +63,8 @@ impl Node {
         let now = self.examined_now().await;
         if !now.is_confirmed() {
             let why =
-                "the time is unconfirmed: correct the clocks, and try again once the alarm TIME_UNCONFIRMED has ended";
+                "the time is unconfirmed: correct the clocks, and try again once the alarm TIME_UNCONFIRMED \
+                 has cleared";
             return Err(AdministerError::Refused(why.to_owned()));
         }
         let logged = self.last_stamp().unwrap_or(now.best);

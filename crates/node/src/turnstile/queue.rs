@@ -1,49 +1,49 @@
-//! Who goes next, as a value: time is an argument, and whoever waits is whatever the caller knows it by.
+//! The fair queue's scheduling logic, without I/O: time is an argument, and the waiter type is generic.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use portcullis_model::TenantId;
 
-/// For how long a tenant counts as one that wants its share, after it came last.
+/// How long slots stay shared after requests of different tenants have arrived.
 const SHARED_FOR: Duration = Duration::from_secs(1);
-/// How many of a tenant may wait.
+/// The maximum number of waiters per tenant.
 const WAITING_MAX: usize = 10_000;
 
-/// How many places there are, and who may have how many.
+/// The slot limits of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Places {
-    /// All of them.
+    /// The total number of slots.
     pub(crate) all: usize,
-    /// Those that one tenant may have while no other wants any. Fewer than all, so that another one finds a place at once.
+    /// The limit for a tenant without competition. Below the total, so that another tenant finds a slot immediately.
     pub(crate) alone: usize,
-    /// Those that each may have while others want some.
+    /// The limit for each tenant under contention.
     pub(crate) shared: usize,
 }
 
-/// What somebody comes with.
+/// A request's weight and priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Turn {
-    /// How many places it takes, as far as there are so many.
+    /// The number of slots that it takes, capped at the shared limit.
     pub(crate) places: usize,
-    /// Whether it goes before the others of its tenant, and may take the places that the tenant would have alone.
+    /// Whether it goes ahead of its tenant's other requests, and may use the uncontended limit.
     pub(crate) urgent: bool,
 }
 
-/// Gives places to tenants in turn, and to those of one tenant in the order in which they came.
+/// Assigns slots to tenants round-robin, and in arrival order within a tenant.
 #[derive(Debug)]
 pub(crate) struct Queue<W> {
     places: Places,
     taken: usize,
     lines: HashMap<TenantId, Line<W>>,
-    /// The tenants of which somebody waits, the next one first.
+    /// The tenants with waiters, in round-robin order.
     turns: VecDeque<TenantId>,
-    /// Who came last, and until when places are shared.
+    /// The tenant of the last arrival, and until when slots are shared.
     last: Option<TenantId>,
     shared_until: Duration,
 }
 
-/// A tenant.
+/// One tenant's slots and waiters.
 #[derive(Debug)]
 struct Line<W> {
     taken: usize,
@@ -73,7 +73,7 @@ impl<W> Queue<W> {
         Self { places, taken: 0, lines, turns, last: None, shared_until }
     }
 
-    /// Takes places for somebody of a tenant, if there are any for it and nobody of the tenant waits that goes before it.
+    /// Takes slots for a request if enough are available and no waiter of its tenant is ahead of it.
     pub(crate) fn enter(&mut self, now: Duration, tenant: &TenantId, turn: Turn) -> bool {
         if self.last.as_ref() != Some(tenant) && self.last.replace(tenant.clone()).is_some() {
             self.shared_until = now + SHARED_FOR;
@@ -89,7 +89,7 @@ impl<W> Queue<W> {
         is_first && fits
     }
 
-    /// Has somebody wait; gives it back where too many of the tenant do. What is urgent always may.
+    /// Enqueues a waiter, or returns it if the tenant has too many. Urgent waiters are always accepted.
     pub(crate) fn wait(&mut self, tenant: &TenantId, turn: Turn, who: W) -> Result<(), W> {
         let turn = self.fitted(turn);
         let line = self.lines.entry(tenant.clone()).or_default();
@@ -103,25 +103,25 @@ impl<W> Queue<W> {
         Ok(())
     }
 
-    /// Gives back what somebody took.
+    /// Releases a request's slots.
     pub(crate) fn leave(&mut self, tenant: &TenantId, turn: Turn) {
         let places = self.fitted(turn).places;
         self.taken -= places;
-        let line = self.lines.get_mut(tenant).expect("INVARIANT: who leaves has entered");
+        let line = self.lines.get_mut(tenant).expect("INVARIANT: a tenant that releases slots has taken them");
         line.taken -= places;
         if line.taken == 0 && line.waiting() == 0 {
             self.lines.remove(tenant);
         }
     }
 
-    /// Takes places for the next of those that wait. To be asked until there is none.
+    /// Takes slots for the next waiter. Call this until it returns `None`.
     pub(crate) fn next(&mut self, now: Duration) -> Option<(TenantId, Turn, W)> {
         for _ in 0..self.turns.len() {
             let tenant = self.turns.pop_front()?;
-            let line = self.lines.get(&tenant).expect("INVARIANT: somebody of the tenant waits");
-            let turn = line.first().expect("INVARIANT: somebody of the tenant waits");
+            let line = self.lines.get(&tenant).expect("INVARIANT: the tenant has a waiter");
+            let turn = line.first().expect("INVARIANT: the tenant has a waiter");
             let places = self.places_for(now, turn);
-            // It keeps its turn, so that those who need fewer places cannot keep it out for ever.
+            // The tenant keeps its turn, so that smaller requests cannot starve it.
             if self.taken + turn.places > self.places.all {
                 self.turns.push_front(tenant);
                 return None;
@@ -142,7 +142,7 @@ impl<W> Queue<W> {
         None
     }
 
-    /// Nobody can take more places than a tenant may have while it shares them.
+    /// Caps a request's weight at the shared limit.
     fn fitted(&self, turn: Turn) -> Turn {
         Turn { places: turn.places.clamp(1, self.places.shared), ..turn }
     }
@@ -165,7 +165,8 @@ mod tests {
         name.parse().unwrap()
     }
 
-    /// Has so many of a tenant come; those that find no place wait under their numbers. Returns how many went on at once.
+    /// Submits `count` requests of a tenant. Those without a slot wait under their index. Returns how many were
+    /// admitted immediately.
     fn come(queue: &mut Queue<usize>, now: Duration, name: &str, count: usize) -> usize {
         let waits = |nth: &usize| {
             let entered = queue.enter(now, &tenant(name), ONE);
@@ -182,7 +183,7 @@ mod tests {
     fn a_tenant_alone_leaves_room_for_another() {
         let mut queue = Queue::new(PLACES);
         assert_eq!(come(&mut queue, START, "loud", 100), 8);
-        assert_eq!(come(&mut queue, START, "quiet", 1), 1, "there is a place for it at once");
+        assert_eq!(come(&mut queue, START, "quiet", 1), 1, "it gets a slot immediately");
         assert_eq!(next(&mut queue, START), None);
         // From now on, both have a share.
         for _ in 0..5 {
@@ -190,9 +191,9 @@ mod tests {
             assert_eq!(next(&mut queue, START), None);
         }
         queue.leave(&tenant("loud"), ONE);
-        assert_eq!(next(&mut queue, START), Some(("loud".to_owned(), 8)), "in the order in which they came");
+        assert_eq!(next(&mut queue, START), Some(("loud".to_owned(), 8)), "in arrival order");
         assert_eq!(next(&mut queue, START), None);
-        // Once the other has not come for a while, it may have all that it had.
+        // Once the other tenant has been idle for a while, the uncontended limit applies again.
         let later = START + SHARED_FOR;
         let let_in = std::iter::from_fn(|| next(&mut queue, later)).count();
         assert_eq!(let_in, 5);
@@ -213,29 +214,29 @@ mod tests {
             }
         }
         assert_eq!(order.len(), 7 + 2 + 2);
-        // Whoever wants little has it soon, however much the other wants.
+        // Light tenants finish soon, however much the heavy one requests.
         let last_of = |name: &str| order.iter().rposition(|one| one == name).unwrap();
         assert!(last_of("b") <= 6 && last_of("c") <= 6, "{order:?}");
         assert_eq!((queue.taken, queue.lines.len(), queue.turns.len()), (0, 0, 0));
     }
 
     #[test]
-    fn what_is_urgent_goes_first_and_finds_room() {
+    fn urgent_requests_go_first_and_use_the_uncontended_limit() {
         let mut queue = Queue::new(PLACES);
         assert_eq!(come(&mut queue, START, "quiet", 1), 1);
         assert_eq!(come(&mut queue, START, "loud", 9), 3);
         let loud = tenant("loud");
         let at_once = (0..9).filter(|_| queue.enter(START, &loud, URGENT)).count();
-        assert_eq!(at_once, 5, "up to what it would have alone");
+        assert_eq!(at_once, 5, "up to the uncontended limit");
         queue.wait(&loud, URGENT, 77).unwrap();
-        assert!(!queue.enter(START, &loud, URGENT), "another one was there before");
+        assert!(!queue.enter(START, &loud, URGENT), "an earlier urgent request is waiting");
         queue.leave(&loud, URGENT);
         assert_eq!(next(&mut queue, START), Some(("loud".to_owned(), 77)));
         assert_eq!(next(&mut queue, START), None);
     }
 
     #[test]
-    fn who_needs_many_places_gets_them() {
+    fn a_large_request_is_not_starved() {
         let mut queue = Queue::new(Places { all: 4, alone: 4, shared: 3 });
         let large = Turn { places: 1_000, urgent: false };
         assert_eq!(come(&mut queue, START, "small", 9), 4);
@@ -251,11 +252,11 @@ mod tests {
             }
         };
         assert_eq!((found, queue.taken), (50, 4));
-        assert!(left <= 4, "those who need fewer keep it out: {left}");
+        assert!(left <= 4, "smaller requests starve it: {left}");
     }
 
     #[test]
-    fn only_so_many_wait_but_for_those_that_are_urgent() {
+    fn waiters_are_limited_except_urgent_ones() {
         let mut queue = Queue::new(PLACES);
         let loud = tenant("loud");
         for nth in 0..WAITING_MAX {

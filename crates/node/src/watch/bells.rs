@@ -1,10 +1,11 @@
-//! Waking watchers, each when something of its tenant has changed.
+//! The watch notifier, which wakes watchers when their tenant changes.
 //!
-//! One task reads what is published, before the watchers do, and rings the bell of every tenant that a change concerns. So
-//! whoever applies commands wakes one task however many watch, and watchers of other tenants sleep on. The task is there while
-//! somebody watches.
+//! One task reads the published changes ahead of the watchers and notifies each affected tenant. Applying a command
+//! therefore wakes one task regardless of the number of watchers, and watchers of other tenants stay asleep. The task
+//! runs only while there are watchers.
 //!
-//! INVARIANT: a change is rung before it counts as quiet. Whoever was caught up and hears nothing up to there has missed nothing.
+//! INVARIANT: a change is notified before the `quiet` revision passes it. A caught-up watcher that has received no
+//! notification has missed nothing up to that revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,12 +20,12 @@ use super::wanted::concerned;
 use crate::node::Node;
 use crate::view::ViewError;
 
-/// How long nothing is rung, for each watcher that was woken last, so that no more than 50,000 are woken in a second.
+/// The pause after a round of notifications, per woken watcher. Limits wake-ups to 50,000 per second.
 const PAUSE_PER_WOKEN: Duration = Duration::from_micros(20);
-/// How often bells that nobody hears are taken away.
+/// How often channels without subscribers are removed.
 const TAKE_AWAY_EVERY: Duration = Duration::from_secs(1);
 
-/// A bell for each tenant that is watched.
+/// A notification channel for each watched tenant.
 #[derive(Default)]
 pub(crate) struct Bells {
     hung: Mutex<Hung>,
@@ -34,22 +35,22 @@ pub(crate) struct Bells {
 #[derive(Default)]
 struct Hung {
     of: BTreeMap<TenantId, watch::Sender<()>>,
-    /// Whether there is a task that rings.
+    /// Whether the notifier task is running.
     is_rung: bool,
 }
 
 impl Bells {
-    /// Everything up to here that concerns a tenant was rung.
+    /// Returns the revision up to which all changes have been notified.
     pub(super) fn quiet(&self) -> Revision {
         Revision(self.quiet.load(Ordering::Acquire))
     }
 
     fn hung(&self) -> MutexGuard<'_, Hung> {
-        self.hung.lock().expect("INVARIANT: nothing panics while holding the bells")
+        self.hung.lock().expect("INVARIANT: nothing panics while holding the notifier lock")
     }
 }
 
-/// Hears of whatever is published from here on and concerns a tenant.
+/// Subscribes to a tenant's changes that are published from now on.
 pub(super) fn hear(node: &Arc<Node>, tenant: &TenantId) -> Ear {
     let bells = &node.watchers.bells;
     let mut hung = bells.hung();
@@ -61,7 +62,7 @@ pub(super) fn hear(node: &Arc<Node>, tenant: &TenantId) -> Ear {
     hung.ear(tenant)
 }
 
-/// What a watcher hears by.
+/// A watcher's subscription.
 pub(super) struct Ear {
     bell: watch::Receiver<()>,
     is_caught_up: bool,
@@ -72,8 +73,8 @@ pub(super) struct Ear {
 pub(super) struct Silenced;
 
 impl Ear {
-    /// Whether nothing that concerns the tenant was rung since everything was looked at. Then there is nothing up to where all
-    /// was quiet before this was asked.
+    /// Returns whether no notification has arrived since the subscriber caught up. If so, its tenant has no unread
+    /// changes up to a `quiet` revision that was loaded before this call.
     pub(super) fn is_quiet(&mut self) -> Result<bool, Silenced> {
         self.is_caught_up &= !self.bell.has_changed().map_err(|_| Silenced)?;
         Ok(self.is_caught_up)
@@ -83,17 +84,17 @@ impl Ear {
         self.is_caught_up
     }
 
-    /// Forgets what was rung: it is published, and all of that is looked at next.
+    /// Clears pending notifications. Their changes are published, and the caller reads them next.
     pub(super) fn forget(&mut self) {
         self.bell.mark_unchanged();
     }
 
-    /// Everything was looked at that was published when it was last forgotten.
+    /// Records that every change published before the last `forget` has been read.
     pub(super) fn catch_up(&mut self) {
         self.is_caught_up = true;
     }
 
-    /// Waits until something is rung, or until a time.
+    /// Waits for a notification, or until a deadline.
     pub(super) async fn wait(&mut self, until: Instant) {
         if let Ok(Ok(())) = tokio::time::timeout_at(until, self.bell.changed()).await {
             self.is_caught_up = false;
@@ -108,7 +109,7 @@ impl Hung {
     }
 }
 
-/// Rings until nobody hears it, or the node stops.
+/// Runs the notifier until there are no subscribers or the node stops.
 async fn ring(node: Arc<Node>) {
     let bells = &node.watchers.bells;
     let mut published = node.group.published();
@@ -131,7 +132,7 @@ async fn ring(node: Arc<Node>) {
         let concerned = concerned_until(&node, upto).await;
         let woken = match concerned {
             Ok(tenants) => bells.ring(|tenant| tenants.contains(tenant)),
-            // Whoever is woken finds out by himself.
+            // Wake every watcher, so that each reads for itself.
             Err(_) => bells.ring(|_| true),
         };
         bells.quiet.store(upto.0, Ordering::Release);
@@ -142,7 +143,7 @@ async fn ring(node: Arc<Node>) {
     }
 }
 
-/// The tenants that are concerned by what is not quiet yet.
+/// Returns the tenants affected by the changes that have not been notified yet.
 async fn concerned_until(node: &Node, upto: Revision) -> Result<BTreeSet<TenantId>, ViewError> {
     let mut at = node.watchers.bells.quiet();
     let mut tenants = BTreeSet::new();
@@ -159,7 +160,7 @@ async fn concerned_until(node: &Node, upto: Revision) -> Result<BTreeSet<TenantI
 }
 
 impl Bells {
-    /// Rings, and says how many heard it.
+    /// Notifies the matching tenants and returns the number of subscribers woken.
     fn ring(&self, is_rung: impl Fn(&TenantId) -> bool) -> usize {
         let hung = self.hung();
         let rung = hung.of.iter().filter(|(tenant, _)| is_rung(tenant));
@@ -176,12 +177,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn whoever_missed_something_is_not_quiet() {
+    async fn a_subscriber_with_unread_changes_is_not_quiet() {
         let (here, there) = (TenantId::default_tenant(), TenantId::system());
         let bells = Bells::default();
         let mut ear = bells.hung().ear(&here);
-        assert!(!ear.is_quiet().unwrap(), "it has looked at nothing yet");
-        // Rung while it reads: whether what is read includes that is not known.
+        assert!(!ear.is_quiet().unwrap(), "it has read nothing yet");
+        // Notified during a read, which may or may not include the change.
         ear.forget();
         assert_eq!(bells.ring(|tenant| *tenant == here), 1);
         ear.catch_up();
@@ -189,10 +190,10 @@ mod tests {
         ear.forget();
         ear.catch_up();
         assert!(ear.is_quiet().unwrap());
-        // What concerns others is not heard.
+        // Changes of other tenants do not notify it.
         assert_eq!(bells.ring(|tenant| *tenant == there), 0);
         assert!(ear.is_quiet().unwrap());
-        // Rung before it waits, and while it does.
+        // Notified before waiting, and then while waiting.
         let late = Instant::now() + Duration::from_mins(1);
         assert_eq!(bells.ring(|_| true), 1);
         ear.wait(late).await;
@@ -200,8 +201,8 @@ mod tests {
         ear.forget();
         ear.catch_up();
         let (_, ()) = tokio::join!(async { bells.ring(|_| true) }, ear.wait(late));
-        assert!(!ear.is_quiet().unwrap(), "it was woken, and has not looked");
-        // Nobody rings any more.
+        assert!(!ear.is_quiet().unwrap(), "it was woken, and has not read the changes");
+        // The notifier has stopped.
         *bells.hung() = Hung::default();
         assert!(ear.is_quiet().is_err());
     }

@@ -1,7 +1,7 @@
-//! Reading all that concerns a tenant, for whoever tells it to others on behalf of the cluster.
+//! Reads a tenant's change records for internal consumers, such as webhook delivery.
 //!
-//! Like a watcher it reads what is published behind its position, when it is asked for more. Unlike one it may begin anywhere in
-//! the log, since change records stay, and takes the place of nobody.
+//! Like a watcher, a reader pulls the published records after its position. Unlike one, it may start at any revision,
+//! because change records are kept, and it does not count against the watcher limits.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::bells::{self, Ear};
 use crate::node::Node;
 use crate::view::ViewError;
 
-/// Somebody who reads the change records of a tenant.
+/// A reader of a tenant's change records.
 pub struct Records {
     node: Arc<Node>,
     ear: Ear,
@@ -24,12 +24,13 @@ pub struct Records {
 }
 
 impl Node {
-    /// Begins to read what concerns a tenant behind a revision.
+    /// Starts reading a tenant's changes after a revision.
     pub fn records(self: &Arc<Self>, tenant: &TenantId, after: Revision) -> Records {
         Records { ear: bells::hear(self, tenant), node: Arc::clone(self), reached: after }
     }
 
-    /// Some of the changes behind a revision, in order and whatever tenant they concern, and up to where these are all.
+    /// Returns the next changes of all tenants after a revision, in order, and the revision up to which they are
+    /// complete.
     pub async fn changes(&self, after: Revision) -> Result<(VecDeque<Arc<Change>>, Revision), ViewError> {
         let upto = self.visible();
         if after >= upto {
@@ -41,13 +42,13 @@ impl Node {
 }
 
 impl Records {
-    /// Up to where everything that concerns the tenant was returned.
+    /// Returns the revision up to which all of the tenant's changes have been returned.
     pub fn reached(&self) -> Revision {
         self.reached
     }
 
-    /// The records that follow, in order, among them those that concern other tenants. There may be none: then this has waited a
-    /// little for more. A call that is given up loses nothing.
+    /// Returns the next records in order, including those of other tenants. If there are none, may wait briefly and
+    /// returns an empty batch. Cancel-safe.
     pub async fn next(&mut self) -> Result<VecDeque<Arc<Change>>, ViewError> {
         let Node { watchers, reader, .. } = &*self.node;
         let quiet = watchers.bells.quiet();

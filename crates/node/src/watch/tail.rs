@@ -1,5 +1,5 @@
-//! The last change records that were read, shared by all watchers, so that a change is read and decoded once however many
-//! watch. Who is farther behind reads for itself.
+//! A cache of recent change records, shared by all watchers so that each change is read and decoded once. A watcher
+//! that lags further reads from storage.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -12,25 +12,25 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use crate::past::blocking;
 use crate::view::ViewError;
 
-/// How much is kept, in bytes as it is stored. The last record is, however large.
+/// The cache size, in stored bytes. The newest record is always kept, however large.
 const KEPT_BYTES_MAX: usize = 4 * 1_024 * 1_024;
-/// How much is read, or handed to a watcher, in one go.
+/// Limits on one read from storage, and on one batch for a watcher.
 const PIECE: Most = Most { records: 256, bytes: 1_024 * 1_024 };
-/// How many watchers read for themselves at a time, so that threads are left for others.
+/// The maximum number of concurrent uncached reads, so that threads remain for other work.
 const READERS_MAX: usize = 4;
 
-/// The last records, and the way to earlier ones.
+/// The cache of recent records, with access to older ones.
 pub(crate) struct Tail {
     kept: Mutex<Kept>,
-    /// Held by the one that reads on for all.
+    /// Held by the one reader that extends the cache.
     reads_on: Semaphore,
     readers: Semaphore,
 }
 
-/// Some records, without a gap.
+/// A contiguous batch of records.
 pub(super) struct Piece {
     pub(super) changes: VecDeque<Arc<Change>>,
-    /// No more were made up to here.
+    /// The batch is complete up to this revision.
     pub(super) reached: Revision,
 }
 
@@ -45,14 +45,14 @@ impl Default for Tail {
 }
 
 impl Tail {
-    /// The records behind `after`, up to `upto`, which is published, or as many as are good for one go.
+    /// Returns one batch of the records after `after`, up to the published revision `upto`.
     pub(super) async fn read(&self, reader: &Reader, after: Revision, upto: Revision) -> Result<Piece, ViewError> {
         if let Some(piece) = self.kept().piece(after, upto) {
             return Ok(piece);
         }
         if self.kept().from <= after {
             let _reads = permit(&self.reads_on).await;
-            // Whoever was here before may have read it.
+            // The previous permit holder may have cached them.
             let end = {
                 let mut kept = self.kept();
                 if let Some(piece) = kept.piece(after, upto) {
@@ -91,7 +91,7 @@ async fn read(reader: &Reader, after: Revision, upto: Revision) -> Result<Record
     blocking(move || Ok(reader.changes(after, upto, PIECE)?)).await
 }
 
-/// All records behind `from` up to `upto`.
+/// All records after `from`, up to `upto`.
 struct Kept {
     from: Revision,
     upto: Revision,
@@ -117,7 +117,7 @@ impl Kept {
         }
     }
 
-    /// Some of the records behind `after`; `None` if the next of them is not there.
+    /// Returns a batch of the records after `after`; `None` if the next one is not cached.
     fn piece(&self, after: Revision, upto: Revision) -> Option<Piece> {
         if after < self.from || after >= self.upto {
             return None;
@@ -143,7 +143,7 @@ mod tests {
 
     use super::*;
 
-    /// Enough, each being large, that not all are kept.
+    /// Enough large changes to overflow the cache.
     const CHANGES: u64 = 300;
     const UPDATES: usize = 40;
 
@@ -169,7 +169,7 @@ mod tests {
         envelope(TenantId::default_tenant(), Command::WriteRelationships(WriteRelationships { updates }))
     }
 
-    /// Whoever reads is given every record once, in order, however far behind he is and whoever else reads.
+    /// Each reader gets every record once and in order, regardless of its lag and of other readers.
     #[tokio::test(flavor = "multi_thread")]
     async fn every_reader_is_given_every_record_once() {
         let folder = tempfile::tempdir().unwrap();
@@ -179,7 +179,7 @@ mod tests {
         let (reader, tail) = (store.reader(), Tail::default());
         let mut at: Vec<u64> = vec![0, 1, 1, 1];
         for index in 2..=CHANGES {
-            // Every third entry is none of a command.
+            // Every third entry is blank.
             let id = LogId { term: 1, index };
             if index % 3 == 0 {
                 store.apply_blank(id).unwrap();
@@ -197,14 +197,14 @@ mod tests {
                     let Piece { changes, reached } = tail.read(&reader, Revision(*at), Revision(index)).await.unwrap();
                     let found: Vec<u64> = changes.iter().map(|change| change.revision.0).collect();
                     let expected = (*at + 1..=reached.0).filter(|index| !index.is_multiple_of(3));
-                    assert_eq!(found, expected.collect::<Vec<_>>(), "reader {nth} behind {at}");
-                    assert!(reached.0 > *at && reached.0 <= index, "reader {nth} behind {at} reached {reached:?}");
+                    assert_eq!(found, expected.collect::<Vec<_>>(), "reader {nth} after {at}");
+                    assert!(reached.0 > *at && reached.0 <= index, "reader {nth} after {at} reached {reached:?}");
                     *at = reached.0;
                 }
             }
         }
         let kept = tail.kept();
-        assert!(kept.bytes <= KEPT_BYTES_MAX && kept.from > Revision(1), "not all is kept");
+        assert!(kept.bytes <= KEPT_BYTES_MAX && kept.from > Revision(1), "the cache has evicted records");
         assert_eq!(kept.upto, Revision(CHANGES));
     }
 }

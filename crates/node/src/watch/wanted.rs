@@ -1,4 +1,4 @@
-//! Which changes a watcher is told of.
+//! Watch filters.
 
 use std::collections::BTreeSet;
 
@@ -6,18 +6,18 @@ use portcullis_machine::Effect;
 use portcullis_machine::elevation::Put;
 use portcullis_model::{Grant, Relationship, TenantId, TupleFilter, TypeName};
 
-/// Which changes are told; by default all are.
+/// A watch filter. The default matches every change.
 #[derive(Clone, Debug, Default)]
 pub struct Wanted {
-    /// Those of these kinds; of every kind if there is none.
+    /// The kinds of change to deliver; all if empty.
     pub kinds: BTreeSet<ChangeKind>,
-    /// Of relationships and grants those on objects of these types; of every type if there is none.
+    /// The object types of the relationships, grants and access requests to deliver; all if empty.
     pub types: BTreeSet<TypeName>,
-    /// Of relationships those that one of these selects; all if there is none.
+    /// Filters of which a relationship must match one; all relationships match if empty.
     pub relationships: Vec<TupleFilter>,
 }
 
-/// What a change is about.
+/// The kind of record that a change affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ChangeKind {
     /// Relationships.
@@ -36,7 +36,7 @@ pub enum ChangeKind {
     RiskScore,
 }
 
-/// The tenant whose watchers an effect concerns.
+/// Returns the tenant whose watchers an effect should wake.
 pub(crate) fn concerned(effect: &Effect) -> Option<&TenantId> {
     match effect {
         Effect::PutRelationship { tenant, .. }
@@ -51,7 +51,7 @@ pub(crate) fn concerned(effect: &Effect) -> Option<&TenantId> {
         | Effect::DeleteLock { tenant, .. }
         | Effect::PutRisk { tenant, .. }
         | Effect::DeleteRisk { tenant, .. }
-        // Webhooks alone are told of it.
+        // Delivered only to webhooks.
         | Effect::Alert { tenant, .. }
         | Effect::DropTenant(tenant) => Some(tenant),
         Effect::Cluster(_)
@@ -78,7 +78,7 @@ pub(crate) fn concerned(effect: &Effect) -> Option<&TenantId> {
 }
 
 impl Wanted {
-    /// Whether an effect is told to a watcher of a tenant.
+    /// Returns whether an effect is delivered to a watcher of `tenant`.
     pub(super) fn selects(&self, tenant: &TenantId, effect: &Effect) -> bool {
         concerned(effect) == Some(tenant)
             && match effect {
@@ -87,7 +87,7 @@ impl Wanted {
                 }
                 Effect::PutTuple { tuple, .. } => self.selects_relationship(&tuple.relationship),
                 Effect::PutGrant { grant, .. } => self.selects_grant(grant),
-                // How a role is to be had is told with the role.
+                // A role's elevated-only flag is delivered as a role change.
                 Effect::PutRole { .. }
                 | Effect::DeleteRole { .. }
                 | Effect::Elevation { put: Put::ElevatedOnly(_), .. } => self.has(ChangeKind::Role),
@@ -95,7 +95,7 @@ impl Wanted {
                 Effect::Elevation { put: Put::Request(request), .. } => {
                     self.has(ChangeKind::Request) && self.has_type(&request.scope.object_type)
                 }
-                // A lock on somebody is about objects of every type.
+                // A lock on a subject affects objects of every type.
                 Effect::PutLock { .. } | Effect::DeleteLock { .. } => self.has(ChangeKind::Lock),
                 Effect::PutRisk { .. } | Effect::DeleteRisk { .. } => self.has(ChangeKind::RiskScore),
                 Effect::Cluster(_)
@@ -183,7 +183,7 @@ mod tests {
         Effect::PutGrant { tenant: here(), grant: Box::new(grant) }
     }
 
-    /// One effect of each kind that is watched, by a name.
+    /// Returns named sample effects of the watched kinds.
     fn effects() -> Vec<(&'static str, Effect)> {
         let role = Role {
             id: "viewer".parse().unwrap(),
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wanted_is_told() {
+    fn filters_select_the_matching_effects() {
         let all: Vec<&str> = effects().into_iter().map(|(name, _)| name).collect();
         let kinds = |kinds: &[ChangeKind]| Wanted { kinds: kinds.iter().copied().collect(), ..Wanted::default() };
         let types = |types: &[&str]| Wanted {
@@ -239,6 +239,6 @@ mod tests {
         ] {
             assert_eq!(selected(&wanted, &here()), expected, "{wanted:?}");
         }
-        assert!(selected(&Wanted::default(), &TenantId::system()).is_empty(), "what is of another tenant is not told");
+        assert!(selected(&Wanted::default(), &TenantId::system()).is_empty(), "changes of another tenant are not delivered");
     }
 }
