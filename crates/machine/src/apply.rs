@@ -1,4 +1,4 @@
-//! Carrying out one command.
+//! Applies one command.
 
 use portcullis_model::{Clock, Revision, TenantId, Verified, limit};
 
@@ -8,27 +8,27 @@ use crate::{
     VERSION_SUPPORTED, administrators, diagnostics, restriction, rights, since,
 };
 
-/// How many outdated outcomes one command forgets at most, so that no command is slow because of others.
+/// Maximum number of idempotency records that one command evicts, which bounds its latency.
 const FORGET_MAX: usize = 16;
 
-/// What came of a command.
+/// The result of applying a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// Where its outcome was decided: its own position, or that of the call that it repeats.
+    /// The revision that decided the outcome: the command's own, or the original's for a retry.
     pub revision: Revision,
     /// Its outcome as the caller receives it, with diagnostic text.
     pub result: Result<Outcome, Refusal>,
-    /// The record of it, which holds the effects to carry out.
+    /// The change record, which holds the effects to store.
     pub change: Change,
 }
 
-/// Why a node cannot go on applying. It has to stop: going on would make its copy differ from the others.
+/// A fatal error while applying. The node must stop, or its replica would diverge.
 #[derive(Debug, thiserror::Error)]
 pub enum Fault {
-    /// Its state cannot be read.
+    /// The state cannot be read.
     #[error(transparent)]
     Unreadable(#[from] Unreadable),
-    /// The cluster has moved on.
+    /// The cluster version is newer than this build supports.
     #[error(
         "the log holds a command of version {version}, and this build knows versions up to {VERSION_SUPPORTED}: \
          upgrade this node's binary"
@@ -39,11 +39,11 @@ pub enum Fault {
     },
 }
 
-/// Carries out the command at `revision` on `state`. Returns the same on every node.
+/// Applies the command at `revision` to `state`. The result is the same on every node.
 ///
 /// # Panics
 ///
-/// When a command touches what it did not declare: the node must not go on.
+/// If a command writes outside its declared write set. The node must not continue.
 pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
     if envelope.version > VERSION_SUPPORTED {
         return Err(Fault::VersionUnsupported { version: envelope.version });
@@ -87,7 +87,7 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
                 Ok(outcome) => Ok(outcome.clone()),
                 Err(refusal) => Err(diagnostics::stored(state, &envelope, refusal)?),
             };
-            // The rights are looked at anew, and then it is the same request.
+            // Not recorded, because the request is authorized again and retried under the same key.
             let is_final = !matches!(result, Err(Refusal::RightsChanged(_)));
             if let (Some(idempotency), true) = (idempotency, is_final && remembers(state, &envelope.tenant, &effects)?)
             {
@@ -150,7 +150,7 @@ fn memory_key(envelope: &Envelope, idempotency: &Idempotency) -> MemoryKey {
     MemoryKey { tenant: envelope.tenant.clone(), caller: envelope.actor.caller.clone(), key: idempotency.key.clone() }
 }
 
-/// A tenant that does not exist, or is dropped by this very command, remembers nothing.
+/// Returns whether the tenant can store an idempotency record: it exists after this command.
 fn remembers<S: State>(state: &S, tenant: &TenantId, effects: &[Effect]) -> Read<bool> {
     let dropped = effects.iter().any(|effect| matches!(effect, Effect::DropTenant(gone) if gone == tenant));
     let created = effects.iter().any(|effect| matches!(effect, Effect::PutTenant(new) if new.id == *tenant));
@@ -177,10 +177,10 @@ fn is_outdated(old: &Remembered, clock: Clock) -> bool {
     clock.reading.0.saturating_sub(old.at.0) >= limit::IDEMPOTENCY_RETENTION_MS
 }
 
-/// Forgets what is too old or too much, oldest first.
+/// Evicts expired and excess idempotency records, oldest first.
 fn forget<S: State>(state: &S, tenant: &TenantId, clock: Clock) -> Read<Vec<Effect>> {
     let too_many = (state.remembered_count(tenant)? + 1).saturating_sub(limit::IDEMPOTENCY_KEYS_MAX);
-    // Most commands find nothing to forget, so they look at one outcome only.
+    // Most commands have nothing to evict, so check only the oldest record first.
     let has_to = state.oldest_remembered(tenant, 1)?.iter().any(|(_, old)| too_many > 0 || is_outdated(old, clock));
     let oldest = if has_to { state.oldest_remembered(tenant, FORGET_MAX)? } else { Vec::new() };
     let outdated = oldest

@@ -1,38 +1,39 @@
-//! Change records: the evidence that every command leaves.
+//! Change records: the audit record of each command.
 
 use portcullis_model::{Actor, Context, Reason, Revision, TenantId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::{Command, Effect, Outcome, Refusal};
 
-/// Who did what, why, when, and what came of it. One for each command, refusals included, written in the same batch
-/// as the effects.
+/// The record of one command and its result. Refused commands have one too. It is written in the same batch as the
+/// effects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// Where in the log.
+    /// The position in the log.
     pub revision: Revision,
-    /// The world it was about.
+    /// The command's tenant.
     pub tenant: TenantId,
-    /// Who.
+    /// The caller.
     pub actor: Actor,
-    /// Why.
+    /// The caller's reason.
     pub reason: Option<Reason>,
-    /// When, by the leader's clock; never earlier than that of the change before, unless it [resets the time](Self::resets_time).
+    /// The leader's timestamp. Never earlier than the previous change's, unless this change [resets the
+    /// time](Self::resets_time).
     pub at: Timestamp,
-    /// From which the commitments of personal fields are salted.
+    /// The salt for the commitments to personal fields.
     pub salt: [u8; 16],
-    /// What was asked.
+    /// The command.
     pub command: Command,
-    /// What came of it. From cluster version 9 on a refusal has no diagnostic text here.
+    /// The result. From cluster version 9, a refusal is stored without diagnostic text.
     pub result: Result<Outcome, Refusal>,
-    /// The revision of the call that this one repeats, where it does.
+    /// For a retry, the revision of the original call.
     pub repeats: Option<Revision>,
-    /// All that it changed, in order.
+    /// The effects, in order.
     pub effects: Vec<Effect>,
 }
 
 impl Change {
-    /// What its caller wants those who watch to be told.
+    /// Returns the metadata that the caller attached for watchers.
     pub fn metadata(&self) -> Option<&Context> {
         match &self.command {
             Command::Annotated(annotated) => Some(&annotated.metadata),

@@ -1,4 +1,4 @@
-//! What a command changes.
+//! The state changes that commands produce.
 
 use portcullis_lease::Configuration;
 use portcullis_model::{
@@ -11,188 +11,189 @@ use serde::{Deserialize, Serialize};
 use crate::elevation::Put;
 use crate::{Outcome, Refusal};
 
-/// One change of the state. A list of them is carried out in order and as a whole.
+/// One change to the state. A command's effects are applied atomically and in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Effect {
-    /// The cluster has an identity.
+    /// Sets the cluster id.
     Cluster(ClusterId),
-    /// Another version gates commands from here on.
+    /// Sets the active cluster version.
     ActiveVersion(u32),
-    /// A node was let in.
+    /// Admits a node.
     AdmitNode(NodeId),
-    /// A node id is used up.
+    /// Retires a node id.
     RetireNode(NodeId),
-    /// A tenant exists.
+    /// Creates a tenant.
     PutTenant(Tenant),
-    /// A tenant and everything in it is gone, but for its change records.
+    /// Deletes a tenant and all its data except change records.
     DropTenant(TenantId),
-    /// A role exists, or is another.
+    /// Creates or replaces a role.
     PutRole {
-        /// Whose.
+        /// The tenant.
         tenant: TenantId,
         /// The whole role.
         role: Role,
     },
-    /// A role is gone.
+    /// Deletes a role.
     DeleteRole {
-        /// Whose.
+        /// The tenant.
         tenant: TenantId,
-        /// Which.
+        /// The role.
         role: RoleId,
     },
-    /// A grant exists, or stands elsewhere. Grants stay after their end, as history.
+    /// Creates or updates a grant. Ended grants are kept as history.
     PutGrant {
-        /// Whose.
+        /// The tenant.
         tenant: TenantId,
         /// The whole grant.
         grant: Box<Grant>,
     },
-    /// A relationship exists.
+    /// Writes a relationship.
     PutRelationship {
-        /// Whose.
+        /// The tenant.
         tenant: TenantId,
-        /// Which.
+        /// The relationship.
         relationship: Relationship,
     },
-    /// A relationship is gone.
+    /// Deletes a relationship.
     DeleteRelationship {
-        /// Whose.
+        /// The tenant.
         tenant: TenantId,
-        /// Which.
+        /// The relationship.
         relationship: Relationship,
     },
-    /// The outcome of this command is remembered under its idempotency key.
+    /// Stores the command's outcome under its idempotency key.
     Remember {
-        /// Whose.
+        /// The tenant.
         tenant: TenantId,
-        /// Who called.
+        /// The caller.
         caller: Subject,
-        /// The name of the call.
+        /// The idempotency key.
         key: IdempotencyKey,
-        /// What is remembered.
+        /// The idempotency record.
         remembered: Box<Remembered>,
     },
-    /// A remembered outcome is too old, or one too many.
+    /// Evicts an expired or excess idempotency record.
     Forget {
-        /// Whose.
+        /// The tenant.
         tenant: TenantId,
-        /// Who called.
+        /// The caller.
         caller: Subject,
-        /// The name of the call.
+        /// The idempotency key.
         key: IdempotencyKey,
-        /// Where it was remembered.
+        /// The revision of the record.
         revision: Revision,
     },
-    /// Leases are granted otherwise.
+    /// Sets the lease configuration.
     Leases(Box<Configuration>),
-    /// History begins here: what was replaced at this revision or before is gone.
+    /// Sets the start of history: versions replaced at or before this revision are removed.
     HistoryFloor(Revision),
-    /// A relationship exists, and holds under something.
+    /// Writes a relationship with a caveat or expiration.
     PutTuple {
-        /// Whose.
+        /// The tenant.
         tenant: TenantId,
-        /// What.
+        /// The tuple.
         tuple: Box<Tuple>,
     },
-    /// The tenant has a schema, or another one.
+    /// Creates or replaces a tenant's schema.
     PutSchema {
-        /// Whose.
+        /// The tenant.
         tenant: TenantId,
-        /// What.
+        /// The schema.
         schema: Box<StoredSchema>,
     },
-    /// The cluster trusts others.
+    /// Sets the trusted certificate authorities and the join tokens.
     Trust(Box<Trust>),
-    /// A right of a caller was taken away here: what was found about rights before counts no more.
+    /// Records that a caller lost a right at this revision, which invalidates earlier authorization results.
     RightsReduced(Revision),
-    /// The tenant may take this much.
+    /// Sets a tenant's quotas.
     PutQuotas {
-        /// Whose.
+        /// The tenant.
         tenant: TenantId,
-        /// All limits that it has.
+        /// All of the tenant's quotas.
         quotas: Quotas,
     },
-    /// What a caller proved itself with before a time counts no more.
+    /// Invalidates a caller's credentials issued before a given time.
     PutNotBefore {
-        /// Whose.
+        /// The subject.
         subject: Object,
         /// The time.
         time: Timestamp,
     },
-    /// An entitlement, a request or the terms of a grant are as they were not before.
+    /// Changes elevation state, such as an entitlement, a request or a grant's constraints.
     Elevation {
-        /// Whose.
+        /// The tenant.
         tenant: TenantId,
-        /// What.
+        /// The change.
         put: Put,
     },
-    /// A lock exists.
+    /// Creates a lock.
     PutLock {
-        /// Whose.
+        /// The tenant.
         tenant: TenantId,
         /// The whole lock.
         lock: Box<Lock>,
     },
-    /// A lock is gone.
+    /// Deletes a lock.
     DeleteLock {
-        /// Whose.
+        /// The tenant.
         tenant: TenantId,
-        /// Which.
+        /// The lock.
         id: LockId,
-        /// Whom or what it was on.
+        /// The lock's target.
         target: LockTarget,
     },
-    /// A webhook is another, or has come farther.
+    /// Changes a webhook or its delivery progress.
     Webhook {
-        /// Whose.
+        /// The tenant.
         tenant: TenantId,
-        /// Which.
+        /// The webhook.
         id: WebhookId,
-        /// What is so now.
+        /// The change.
         effect: WebhookEffect,
     },
-    /// Other keys sign the heads of the change log.
+    /// Sets the keys that sign audit log heads.
     SigningKeys(Box<SigningKeys>),
-    /// Something else stands for somebody in what is kept of the past.
+    /// Replaces a subject with a pseudonym in stored history.
     EraseSubject {
-        /// For whom.
+        /// The subject.
         subject: Object,
-        /// The keys of the rows in which it does from now on.
+        /// The keys of the rows to rewrite.
         rows: Vec<Vec<u8>>,
-        /// Whether nothing tells any more whom the change log means.
+        /// Whether to also delete the data that identifies the subject in the audit log.
         last: bool,
     },
-    /// A rule has seen something. The state stays as it is: the change record is where this is kept.
+    /// Records an alert. It is stored only in the change record and does not change the state.
     Alert {
-        /// Whom it concerns.
+        /// The tenant.
         tenant: TenantId,
-        /// What was seen.
+        /// The alert.
         alert: Box<Alert>,
     },
-    /// The last head of another log that was witnessed.
+    /// Stores the latest witnessed head of another log.
     WitnessHead(Box<WitnessedHead>),
-    /// How risky a subject is, in place of what was said before.
+    /// Sets a subject's risk score.
     PutRisk {
-        /// Where.
+        /// The tenant.
         tenant: TenantId,
-        /// The whole of it.
+        /// The subject and its score.
         risk: Box<Risk>,
     },
-    /// It is not known any more how risky a subject is.
+    /// Clears a subject's risk score.
     DeleteRisk {
-        /// Where.
+        /// The tenant.
         tenant: TenantId,
-        /// Whose.
+        /// The subject.
         subject: Object,
     },
-    /// Something was taken away here that somebody had in a tenant, or may have been: what was found about that before counts no more.
+    /// Records that access in a tenant may have been reduced at this revision, which invalidates earlier
+    /// privilege-escalation checks.
     HoldingsReduced(TenantId, Revision),
     /// The regions in which the leader should be, best first.
     LeaderPreference(Vec<Region>),
 }
 
 impl Effect {
-    /// A relationship exists, and holds under what the tuple says.
+    /// Returns the effect that writes a tuple.
     pub fn put(tenant: TenantId, tuple: Tuple) -> Self {
         if tuple.qualifier.is_none() {
             Self::PutRelationship { tenant, relationship: tuple.relationship }
@@ -201,24 +202,24 @@ impl Effect {
         }
     }
 
-    /// Something about a webhook is so now.
+    /// Returns an effect on a webhook.
     pub fn webhook(tenant: &TenantId, id: &WebhookId, effect: WebhookEffect) -> Self {
         Self::Webhook { tenant: tenant.clone(), id: id.clone(), effect }
     }
 }
 
-/// What changes of a webhook.
+/// A change to a webhook.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WebhookEffect {
-    /// It exists, and is so.
+    /// Creates or replaces the webhook.
     Put(Box<Webhook>),
-    /// It is gone, with everything that was kept of it.
+    /// Deletes the webhook, its progress and its dead letters.
     Delete,
-    /// It has come so far.
+    /// Records delivery progress.
     Told(WebhookProgress),
-    /// It has given up an event, or is to tell it again.
+    /// Stores a dead letter, or marks it for redelivery.
     PutLetter(Box<DeadLetter>),
-    /// An event that it had given up was told, or is kept no more.
+    /// Removes a dead letter that was delivered or evicted.
     DeleteLetter(EventPlace),
 }
 
@@ -227,19 +228,19 @@ pub enum WebhookEffect {
 pub struct StoredSchema {
     /// Its text, as it was written.
     pub text: String,
-    /// Where it was written, which is its version.
+    /// The revision at which it was written, which is its version.
     pub written: Revision,
 }
 
-/// The outcome of an earlier call, kept so that a retry is not carried out again.
+/// An idempotency record: the outcome of an earlier call, kept so that a retry is not applied again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Remembered {
     /// SHA-256 of the request.
     pub digest: [u8; 32],
-    /// Where it was carried out or refused.
+    /// The revision at which the call was applied or refused.
     pub revision: Revision,
-    /// When, by the leader's clock.
+    /// The leader's timestamp.
     pub at: Timestamp,
-    /// What came of it.
+    /// The result.
     pub result: Result<Outcome, Refusal>,
 }

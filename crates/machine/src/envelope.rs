@@ -1,49 +1,49 @@
-//! What travels through the log around every command.
+//! The envelope that wraps each command in the log.
 
 use portcullis_model::{Actor, Clock, IdempotencyKey, Reason, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::{Command, Precondition};
 
-/// The newest version of commands, records and rules that this build carries out.
+/// The newest cluster version that this build supports.
 pub const VERSION_SUPPORTED: u32 = 9;
 
-/// The version with which each thing came that was not there from the beginning. A command of an older version meets the
-/// rules of that version, so that nodes of both builds decide alike.
+/// The cluster version that introduced each feature. A command is decided by the rules of its own version, so that old
+/// and new builds agree.
 pub mod since {
-    /// Commands about the cluster and its tenants are carried out for the tenant `system` alone.
+    /// Cluster and tenant management commands run only in the `system` tenant.
     pub const SYSTEM_ONLY: u32 = 2;
     /// History is compacted, by [`CompactHistory`](crate::command::CompactHistory).
     pub const HISTORY_COMPACTION: u32 = 2;
-    /// The depth of inheritance is measured from the roles above a role that changes, too.
+    /// Inheritance depth is also checked for the roles that inherit an updated role.
     pub const INHERITANCE_UPWARDS: u32 = 2;
-    /// Tenants have schemas, and relationships may hold under something.
+    /// Tenants have schemas, and relationships may have caveats and expirations.
     pub const SCHEMAS: u32 = 2;
-    /// Relationships are deleted, and expected, by filters that can say more; and writes carry metadata.
+    /// Deletions and preconditions accept richer filters, and writes carry metadata.
     pub const TUPLE_FILTERS: u32 = 3;
-    /// Nodes prove to each other who they are, and are let in by tokens.
+    /// Nodes authenticate each other and join with tokens.
     pub const TRUST: u32 = 4;
-    /// Callers prove who they are, and have rights.
+    /// Callers are authenticated and authorized.
     pub const CALLERS: u32 = 5;
     /// Tenants have quotas.
     pub const QUOTAS: u32 = 5;
-    /// Roles are asked for, by entitlements, and subjects and objects are locked.
+    /// Roles can be requested through entitlements, and subjects and objects can be locked.
     pub const ELEVATION: u32 = 6;
-    /// Changes are told over HTTP.
+    /// Webhooks deliver changes over HTTP.
     pub const WEBHOOKS: u32 = 6;
-    /// Every command leaves a leaf in the change log.
+    /// Every command appends a leaf to the audit log.
     pub const AUDIT: u32 = 7;
-    /// The key that signs heads of the change log is rotated.
+    /// The key that signs audit log heads can be rotated.
     pub const SIGNING_KEYS: u32 = 8;
-    /// Leaves of the change log name nobody who could not be erased.
+    /// Audit log leaves identify subjects only in a form that can be erased.
     pub const PSEUDONYMS: u32 = 8;
-    /// Rules raise alerts.
+    /// Detection rules raise alerts.
     pub const ALERTS: u32 = 8;
-    /// Heads of other change logs are witnessed.
+    /// Heads of other audit logs are witnessed.
     pub const WITNESSED_HEADS: u32 = 8;
-    /// It is said how risky subjects are.
+    /// Subjects have risk scores.
     pub const RISK_SCORES: u32 = 8;
-    /// A grant is refused if its giver may have lost what it held when that was looked at.
+    /// A grant is refused if the grantor may have lost access since the privilege-escalation check.
     pub const HOLDINGS: u32 = 8;
     /// Refusals are stored without their diagnostic text.
     pub const UNSTORED_DIAGNOSTICS: u32 = 9;
@@ -61,30 +61,30 @@ pub mod since {
     pub const WEBHOOK_DRAINING: u32 = 9;
 }
 
-/// A command, who gives it and why, and everything about the moment that the leader decided for all nodes.
+/// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Envelope {
     /// The cluster's active version when the leader stamped the command.
     pub version: u32,
-    /// The world that the command is about.
+    /// The command's tenant.
     pub tenant: TenantId,
-    /// Who gives it.
+    /// The caller.
     pub actor: Actor,
-    /// Why.
+    /// The caller's reason.
     pub reason: Option<Reason>,
-    /// How a retry of the same call is recognised.
+    /// Identifies retries of the same call.
     pub idempotency: Option<Idempotency>,
-    /// What has to hold for the command to be carried out.
+    /// Conditions that must hold for the command to be applied.
     pub preconditions: Vec<Precondition>,
     /// The leader's wall clock and the bound on its error.
     pub stamp: Stamp,
-    /// Random bytes from the leader, from which the commitments of personal fields are salted.
+    /// Random bytes from the leader, which salt the commitments to personal fields.
     pub salt: [u8; 16],
-    /// What to do.
+    /// The command.
     pub command: Command,
 }
 
-/// The first fields of an [`Envelope`], which say whom a command is about without reading all of it.
+/// The leading fields of an [`Envelope`], which identify its tenant without decoding the rest.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Head {
     pub(crate) version: u32,
@@ -94,7 +94,7 @@ pub struct Head {
 impl Head {
     /// The only tenant in which the command can change anything; `None` if there may be others.
     pub fn only_tenant(&self) -> Option<&TenantId> {
-        // What is about others is carried out for the tenant `system` alone.
+        // Commands that affect other tenants run only in `system`.
         let is_known = (since::SYSTEM_ONLY..=VERSION_SUPPORTED).contains(&self.version);
         (is_known && self.tenant != TenantId::system()).then_some(&self.tenant)
     }
@@ -105,14 +105,14 @@ impl Head {
 pub struct Stamp {
     /// Milliseconds since 1970-01-01 UTC.
     pub reading_ms: i64,
-    /// The most that the reading may be wrong, in milliseconds.
+    /// The bound on the reading's error, in milliseconds.
     pub error_ms: u64,
 }
 
-/// The name that a caller gave to a write, and a digest of what was asked under it.
+/// A write's idempotency key and the digest of its request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Idempotency {
-    /// The name.
+    /// The key that the caller chose.
     pub key: IdempotencyKey,
     /// SHA-256 of the request as the caller sent it, before anything was stamped into it.
     pub digest: [u8; 32],

@@ -1,11 +1,11 @@
-//! Taking somebody out of what is kept of the past.
+//! Erases a subject from stored history.
 //!
-//! Change records, ended grants and finished requests are about others as well, so they stay, and something else stands for the
-//! one who is erased. Whatever a value is, its names are where serde shows them, so nothing that is added to the model can be
-//! forgotten here.
+//! Change records, ended grants and closed requests also concern other subjects, so they are kept, with a pseudonym in
+//! place of the erased name. Names are found by walking each value's serde representation, so types added to the model
+//! are covered automatically.
 //!
-//! What people wrote, and what identity providers said, may describe somebody without the name. So it goes wherever the name was, and
-//! with it whatever a guess at the name could be tried on.
+//! Free text and identity provider claims may identify a subject without naming it. They are removed from every value
+//! that contained the name, along with salts and digests against which a guessed name could be tested.
 
 use std::borrow::Cow;
 
@@ -14,47 +14,47 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_content::{Data, Deserializer, Number, Serializer, Value};
 
-/// Fields that say of which type something is, and those beside them that say what it is called, in objects and in filters.
+/// The fields of objects and filters that hold a type and, below, an id.
 const TYPES: [&str; 2] = ["object_type", "resource_type"];
 const KEYS: [&str; 4] = ["key", "resource_key", "resource_prefix", "which"];
-/// Free texts: reasons, and tickets.
+/// Free-text fields.
 const TEXTS: [&str; 2] = ["reason", "ticket"];
-/// What callers and identity providers said besides.
+/// Fields with caller metadata and identity provider claims.
 const CONTEXTS: [&str; 2] = ["metadata", "identity"];
-/// What commitments were salted from, and digests of whole requests.
+/// Commitment salts and request digests.
 const DIGESTS: [&str; 2] = ["salt", "digest"];
-/// Schemas mean something, and are about nobody.
+/// Schema types, which are skipped: their text has semantics and names no subject.
 const SCHEMAS: [&str; 2] = ["StoredSchema", "WriteSchema"];
 
-/// Somebody who is erased, and what stands there from now on.
+/// A subject to erase, and its pseudonym.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Erasure {
-    /// Who.
+    /// The subject.
     subject: Object,
-    /// What stands for it.
+    /// The pseudonym.
     stand_in: Object,
-    /// Both as they are written.
+    /// The subject and the pseudonym as strings.
     texts: (String, String),
 }
 
 impl Erasure {
-    /// Has one thing stand for another.
+    /// Creates an erasure that replaces `subject` with `stand_in`.
     pub fn new(subject: Object, stand_in: Object) -> Self {
         let texts = (subject.to_string(), stand_in.to_string());
         Self { subject, stand_in, texts }
     }
 
-    /// Who is erased.
+    /// Returns the erased subject.
     pub fn subject(&self) -> &Object {
         &self.subject
     }
 
-    /// What stands for it.
+    /// Returns the pseudonym.
     pub fn stand_in(&self) -> &Object {
         &self.stand_in
     }
 
-    /// The value without the name; `None` if it does not have it.
+    /// Returns the value with the subject erased, or `None` if it does not contain the subject.
     pub fn of<T: Serialize + DeserializeOwned>(&self, value: &T) -> Option<T> {
         let mut content = Serializer::new().serialize(value).expect("INVARIANT: values of the model can be written");
         if !self.rename(&mut content) {
@@ -65,7 +65,7 @@ impl Erasure {
         Some(erased.expect("INVARIANT: what stands for a name is one, and what goes could have been left out"))
     }
 
-    /// Puts the one in place of the other, and returns whether that was anywhere.
+    /// Replaces the subject with the pseudonym, and returns whether it occurred.
     fn rename(&self, value: &mut Value<'_>) -> bool {
         match value {
             Value::String(text) => match self.in_text(text) {
@@ -84,7 +84,7 @@ impl Erasure {
         }
     }
 
-    /// Renames what is called so and is of the same type, or is looked for by no type.
+    /// Replaces the id in an object or filter whose type is the subject's or is unspecified.
     fn rename_key(&self, data: &mut Data<'_>) -> bool {
         let Data::Struct { fields } = data else { return false };
         let of_type = fields.iter_mut().find(|(name, _)| TYPES.contains(&&**name));
@@ -99,12 +99,12 @@ impl Erasure {
         found
     }
 
-    /// A text in which the name was written, without it.
+    /// Replaces the name in a string, or returns `None` if it does not occur.
     fn in_text(&self, text: &str) -> Option<String> {
         let (name, stand_in) = &self.texts;
         let is_of_type = |last: char| last.is_ascii_alphanumeric() || "_/".contains(last);
         let continues = |next: char| next.is_ascii_alphanumeric() || "/_|-=+@".contains(next);
-        // A sentence may end behind a name, and a name may go on behind a dot.
+        // A dot after the name may end a sentence, or be part of a longer name.
         let goes_on = |behind: &str| behind.trim_start_matches(['.', ':']).starts_with(continues);
         let (mut renamed, mut rest, mut found) = (String::new(), text, false);
         while let Some(at) = rest.find(name.as_str()) {
@@ -119,7 +119,7 @@ impl Erasure {
     }
 }
 
-/// The text that a value is, whatever is around it.
+/// Returns the string inside any options and newtypes.
 fn text_of<'a, 'b>(value: &'a mut Value<'b>) -> Option<&'a mut Cow<'b, str>> {
     match value {
         Value::String(text) => Some(text),
@@ -136,7 +136,7 @@ fn text_of<'a, 'b>(value: &'a mut Value<'b>) -> Option<&'a mut Cow<'b, str>> {
     }
 }
 
-/// Removes what may tell the name otherwise.
+/// Clears the fields that could identify the subject indirectly.
 fn forget(value: &mut Value<'_>) {
     each(value, &mut |field, inner| match inner {
         Value::Option(text) if TEXTS.contains(&field) => *text = None,
@@ -146,7 +146,7 @@ fn forget(value: &mut Value<'_>) {
     });
 }
 
-/// Shows everything that a value directly holds, with the name of its field if it has one.
+/// Visits each direct child of a value, with its field name if it has one.
 fn each(value: &mut Value<'_>, show: &mut dyn FnMut(&str, &mut Value<'_>)) {
     match value {
         Value::Seq(values) | Value::Tuple(values) => values.iter_mut().for_each(|value| show("", value)),
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn names_go_wherever_they_are_and_others_stay() {
+    fn only_exact_names_are_replaced() {
         let (erasure, stand_in) = (erasure("user:al"), format!("user:~{}", "ab".repeat(20)));
         let text = |text: &str| erasure.of(&text.to_owned());
         assert_eq!(text("for user:al, user:al.").unwrap(), format!("for {stand_in}, {stand_in}."));
@@ -202,7 +202,7 @@ mod tests {
         assert_eq!(filter("group:al@user:*"), None);
     }
 
-    /// A machine that also erases somebody from each of its records.
+    /// A machine that also erases a subject from each change record.
     struct Forgetful(Memory, Erasure);
 
     impl Machine for Forgetful {
@@ -228,9 +228,9 @@ mod tests {
         }
     }
 
-    /// Scripts have every command and every refusal.
+    /// The scripts cover every command and every refusal.
     #[test]
-    fn nobody_is_left_in_any_record() {
+    fn the_subject_is_erased_from_every_record() {
         for (name, script) in scripts() {
             let played = play(&script, || Forgetful(Memory::default(), erasure("user:alice")));
             assert!(played.unwrap() == script, "{name} plays differently");

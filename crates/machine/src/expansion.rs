@@ -1,14 +1,15 @@
-//! Whether somebody has given themself more than they had.
+//! Detects callers that expand their own access.
 
 use portcullis_model::{Clock, Grant, GrantFilter, Object, Relationship, Role, RoleId, Subject, TenantId, Verified};
 
 use crate::elevation::{Memberships, Put, memberships};
 use crate::{Change, Effect, Read, State};
 
-/// By what whoever made a change has more than before: `grant:g-1`, `role:editor`, or the group that they are in now. `earlier`
-/// is a role as it was before the change, if that is known, and the state the one behind the change, or a later one.
+/// Returns the object through which the author of a change gained access: `grant:g-1`, `role:editor`, or a group that
+/// they joined. `earlier` returns a role as it was before the change, if known. `state` is the state after the change,
+/// or a later one.
 ///
-/// What comes of a request for access is none of it, and neither is what the cluster does by itself.
+/// Access requests and the cluster's internal commands are ignored.
 pub fn expansion<S: State>(
     state: &S,
     change: &Change,
@@ -38,12 +39,12 @@ pub fn expansion<S: State>(
     Ok(None)
 }
 
-/// Whether a role names anything that it did not.
+/// Returns whether a role gained a permission or an inherited role.
 fn adds(earlier: &Role, role: &Role) -> bool {
     !role.permissions.is_subset(&earlier.permissions) || !role.inherits.is_subset(&earlier.inherits)
 }
 
-/// Whoever made the change.
+/// The author of the change.
 struct Person<'a, S> {
     state: &'a S,
     who: &'a Object,
@@ -69,7 +70,7 @@ impl<S: State> Person<'_, S> {
         Ok(None)
     }
 
-    /// A group by itself gives nothing; one that has a grant does.
+    /// Joining a group gives access only if the group has a grant.
     fn by_group(&self, tenant: &TenantId, relationship: &Relationship) -> Read<Option<Object>> {
         let Relationship { resource, relation, subject } = relationship;
         if !matches!(subject, Subject::Object(subject) if subject == self.who) {
@@ -84,7 +85,7 @@ impl<S: State> Person<'_, S> {
         Ok(!self.state.live_grants(tenant, &filter, 1)?.is_empty())
     }
 
-    /// `None` where these are too many to look at.
+    /// Returns the author's memberships, or `None` if there are too many.
     fn groups(&self, tenant: &TenantId) -> Read<Option<Memberships>> {
         Ok(memberships(self.state, tenant, self.who, self.clock)?.ok())
     }
@@ -105,7 +106,7 @@ mod tests {
     use crate::script::{Machine, play};
     use crate::{Applied, Envelope, Fault};
 
-    /// Notes who has given themself more, and by what.
+    /// Records each self-expansion and its cause.
     struct Noting<'a> {
         memory: Memory,
         noted: &'a RefCell<Vec<String>>,
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn more_for_oneself_is_found_whichever_way_it_comes() {
+    fn self_expansion_is_detected_through_grants_roles_and_groups() {
         let script = "clock 2026-11-01T12:00:00Z 250
 in system
 initialise 00112233445566778899aabbccddeeff 1

@@ -1,9 +1,9 @@
-//! What a command may touch, said by the command itself without reading any state.
+//! Declared write sets: what a command may change, computed without reading any state.
 //!
-//! A reader that meets commands which are not yet applied or not yet visible must know which answers they may
-//! change. It cannot run them, because the state they will meet is not decided; so every command says from its own
-//! content what it may add and what it may remove. Saying too much makes readers wait; saying too little would make
-//! them wrong, so `apply` asserts that the effects of a command lie within its footprint.
+//! A reader must know which decisions a pending command may change. It cannot run the command, because the state that
+//! it will be applied to is not yet known. Each command therefore declares, from its own content, what it may add and
+//! remove. Declaring too much makes readers wait. Declaring too little would make them wrong, so `apply` asserts that
+//! the effects lie within the declared set.
 
 use portcullis_model::{
     Grant, GrantFilter, GrantId, LockId, LockTarget, Object, Relationship, RoleId, Subject, TenantId, TupleFilter,
@@ -11,17 +11,16 @@ use portcullis_model::{
 
 use crate::Effect;
 
-/// What a command may add and what it may remove. Of locks it is the other way round: what is added is what a lock that goes gives
-/// back, and what is removed is what one that comes takes away.
+/// A command's declared write set. Locks are inverted: deleting a lock adds access, and creating one removes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Footprint {
-    /// What may exist afterwards that did not before.
+    /// What the command may add.
     pub may_add: Vec<Touch>,
-    /// What may be gone afterwards.
+    /// What the command may remove.
     pub may_remove: Vec<Touch>,
 }
 
-/// One thing, or all things of a kind, that a command may touch.
+/// An item, or a set of items, that a command may change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Touch {
     /// A whole tenant.
@@ -30,9 +29,9 @@ pub enum Touch {
     Role(TenantId, RoleId),
     /// A grant by its id alone.
     Grant(TenantId, GrantId),
-    /// A grant with all that a check sees of it.
+    /// A grant with all the fields that checks read.
     WholeGrant {
-        /// Whose.
+        /// The tenant.
         tenant: TenantId,
         /// Its id.
         id: GrantId,
@@ -53,21 +52,21 @@ pub enum Touch {
     Schema(TenantId),
     /// A lock by its id alone.
     Lock(TenantId, LockId),
-    /// A lock with all that a check sees of it.
+    /// A lock with all the fields that checks read.
     WholeLock {
-        /// Whose.
+        /// The tenant.
         tenant: TenantId,
         /// Its id.
         id: LockId,
-        /// Whom or what it is on.
+        /// The lock's target.
         target: LockTarget,
     },
-    /// How risky a subject is: every condition that asks for it.
+    /// A subject's risk score: every condition that reads it.
     Risk(TenantId, Object),
 }
 
 impl Touch {
-    /// Whose it is.
+    /// Returns the affected tenant.
     pub fn tenant(&self) -> &TenantId {
         match self {
             Self::Tenant(tenant)
@@ -179,8 +178,8 @@ impl Touch {
     }
 }
 
-/// What was declared, and where the last effect was found: effects come in the order in which they were declared, and a
-/// command may have thousands.
+/// The declared items, with a cursor after the last match. Effects come in declaration order, and a command may have
+/// thousands.
 struct Declared<'a> {
     touches: &'a [Touch],
     next: usize,
@@ -198,12 +197,12 @@ impl Declared<'_> {
 }
 
 impl Footprint {
-    /// Returns whether an effect was declared. Effects that no answer depends on need no declaration.
+    /// Returns whether an effect was declared. Effects that no decision depends on need no declaration.
     pub fn covers(&self, effect: &Effect) -> bool {
         self.first_not_covered(std::slice::from_ref(effect)).is_none()
     }
 
-    /// The first effect that was not declared.
+    /// Returns the first undeclared effect.
     pub fn first_not_covered<'a>(&self, effects: &'a [Effect]) -> Option<&'a Effect> {
         let mut adds = Declared { touches: &self.may_add, next: 0 };
         let mut removes = Declared { touches: &self.may_remove, next: 0 };
@@ -262,7 +261,7 @@ fn is_declared<'a>(effect: &Effect, adds: &mut Declared<'a>, removes: &mut Decla
     }
 }
 
-/// Whether it was declared that a risk score may change, by which conditions may give more or less.
+/// Returns whether a risk score change was declared in both directions, since conditions may then add or remove access.
 fn changes_risk<'a>(tenant: &TenantId, subject: &Object, adds: &mut Declared<'a>, removes: &mut Declared<'a>) -> bool {
     let covers = |declared: &mut Declared<'a>| declared.any(|touch| touch.covers_risk(tenant, subject));
     covers(adds) && covers(removes)

@@ -1,13 +1,11 @@
-//! The replicated state machine: a command and the state it meets go in, an outcome, effects and one change record
-//! come out.
+//! The replicated state machine. It maps a command and the current state to an outcome, effects and one change record.
 //!
-//! Everything here is a pure function of its arguments, because every node runs it on its own copy and all copies
-//! must agree to the byte. Time, randomness and identity reach it inside the [`Envelope`], stamped once by the
-//! leader. What the state is kept in is not known here: it is read through [`State`], and changed by whoever carries
-//! out the [`Effect`]s.
+//! Everything here is a pure function, because every node runs it on its own replica and all replicas must be
+//! byte-identical. Time, randomness and identity arrive in the [`Envelope`], stamped once by the leader. The crate is
+//! independent of storage: it reads through [`State`], and its caller applies the [`Effect`]s.
 //!
-//! INVARIANT: a command touches nothing that its [`Footprint`] did not declare; [`apply`] asserts it in every build,
-//! since readers rely on footprints of commands that are not applied yet.
+//! INVARIANT: a command changes only what its [`Footprint`] declares. [`apply`] asserts this in every build, because
+//! readers rely on the declared write sets of pending commands.
 
 mod administrators;
 mod apply;

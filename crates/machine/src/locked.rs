@@ -1,5 +1,5 @@
-//! What the locks of the tenant `system` cover. It has no schema, so groups have members and scopes lie below each other by the two
-//! relations that need none.
+//! Determines what the locks of the `system` tenant cover. That tenant has no schema, so only `member` and `parent` are
+//! followed.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,10 @@ use portcullis_model::{Lock, Object, Relationship, Subject, SubjectFilter, Tenan
 use crate::command::schemaless::{MEMBER, PARENT};
 use crate::{Read, State};
 
-/// How many groups or scopes are followed. Whoever is in more counts as locked.
+/// Maximum number of groups or scopes to follow. A subject that reaches the limit is treated as locked.
 const REACHED_MAX: usize = 1_000;
 
-/// Some locks of `system`, and relationships that are about to be there.
+/// Locks in `system`, and the relationships that a command is about to add.
 pub(crate) struct Locked<'a, S> {
     pub(crate) state: &'a S,
     pub(crate) locks: Vec<Lock>,
@@ -19,15 +19,15 @@ pub(crate) struct Locked<'a, S> {
 }
 
 impl<S: State> Locked<'_, S> {
-    /// Whether any of the locks covers a subject, or an object on which it has something.
+    /// Returns whether any lock covers the subject or the object.
     pub(crate) fn covers(&self, subject: &Object, object: &Object) -> Read<bool> {
         let subjects = vec![Subject::Object(subject.clone()), Subject::Wildcard(subject.object_type.clone())];
         Ok(self.meets(subjects, groups_of, group)?
             || self.meets(vec![Subject::Object(object.clone())], parents_of, parent)?)
     }
 
-    /// Whether a lock is on one of `reached`, or on what is reached from there over the relationships that `next` selects, each of
-    /// which leads to what `end` says.
+    /// Returns whether a lock targets any node reachable from `reached`. `next` selects a node's relationships, and
+    /// `end` returns the node that each leads to.
     fn meets(
         &self,
         mut reached: Vec<Subject>,

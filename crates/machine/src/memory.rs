@@ -1,5 +1,5 @@
-//! The state in memory, in plain ordered maps: what tests and simulations run on, and what other implementations of
-//! [`State`] are compared with.
+//! An in-memory [`State`] built on ordered maps. Tests and simulations run on it, and it is the reference for other
+//! implementations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,7 +60,7 @@ struct Contents {
 }
 
 impl Memory {
-    /// Carries out the effects of a change.
+    /// Applies the effects of a change.
     pub fn carry_out(&mut self, change: &Change) {
         self.last_stamp = change.at;
         for effect in &change.effects {
@@ -78,7 +78,7 @@ impl Memory {
             Effect::WitnessHead(head) => drop(self.witnessed_heads.insert(head.log.clone(), (**head).clone())),
             Effect::RightsReduced(revision) => self.rights_reduced = *revision,
             Effect::HoldingsReduced(tenant, revision) => self.contents_mut(tenant).holdings_reduced = *revision,
-            // What is kept of the past decides nothing.
+            // No command reads the data that these change.
             Effect::Alert { .. } | Effect::EraseSubject { last: false, .. } | Effect::LeaderPreference(_) => {}
             Effect::PutNotBefore { subject, time } => drop(self.not_before.insert(subject.clone(), *time)),
             Effect::HistoryFloor(floor) => self.history_floor = *floor,
@@ -376,7 +376,7 @@ impl State for Memory {
             return Ok(Vec::new());
         };
         let selected = contents.relationships.iter().filter(|(relationship, _)| filter.matches(relationship));
-        // Which are the first is told by how they are written, as in the keys of a database.
+        // Select the first rows in string order, as the database does by key.
         let mut selected: Vec<_> = selected.collect();
         selected.sort_by_cached_key(|(relationship, _)| {
             let Relationship { resource, relation, subject } = relationship;

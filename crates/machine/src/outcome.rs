@@ -1,64 +1,64 @@
-//! What came of a command that was carried out.
+//! The outcome of a successful command.
 
 use portcullis_lease::Configuration;
 use portcullis_model::{AccessRequest, AccessReview, Entitlement, External, Grant, GrantId, Lock, Role, Tenant};
 use serde::{Deserialize, Serialize};
 
-/// What came of a command that was carried out, as its caller is told.
+/// The outcome of a successful command, as returned to the caller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// Done; there is nothing more to say.
+    /// Success, with no further data.
     Done,
-    /// The tenant as it now is.
+    /// The resulting tenant.
     Tenant(Tenant),
-    /// The role as it now is.
+    /// The resulting role.
     Role(Role),
-    /// The grant as it now is.
+    /// The resulting grant.
     Grant(Box<Grant>),
-    /// Grants were revoked, ended or started. Those that somebody revoked are in the order of their ids; those that began or
-    /// ended by themselves, which may be of many tenants, in the order in which the leader found them due.
+    /// The grants that were revoked, expired or activated. Revoked grants are ordered by id. Expired and activated
+    /// grants may span tenants, and are in the order in which the leader found them due.
     Grants(Vec<GrantId>),
-    /// So many relationships were changed.
+    /// Counts of changed relationships.
     Relationships {
-        /// How many are new.
+        /// The number created.
         created: u64,
-        /// How many are gone.
+        /// The number deleted.
         deleted: u64,
     },
-    /// How leases are granted now.
+    /// The resulting lease configuration.
     Leases(Box<Configuration>),
     /// Relationships were deleted.
     Deleted {
-        /// How many.
+        /// The number deleted.
         deleted: u64,
         /// Whether more match.
         more: bool,
     },
-    /// The request as it now stands.
+    /// The resulting request.
     Request(Box<AccessRequest>),
-    /// The entitlement as it now is.
+    /// The resulting entitlement.
     Entitlement(Box<Entitlement>),
-    /// The lock that was made.
+    /// The created lock.
     Lock(Box<Lock>),
-    /// Events that were given up are told again.
+    /// Dead letters were scheduled for redelivery.
     Redelivered {
-        /// How many.
+        /// The number of events.
         events: u64,
     },
-    /// The role as it now is, which counts only where it was asked for.
+    /// The resulting role, which is elevated-only.
     ElevatedRole {
         /// The role.
         role: Role,
-        /// How many grants give nothing from now on because of it.
+        /// The number of grants that became dormant.
         dormant: u64,
     },
-    /// The external subject as it now is.
+    /// The resulting external subject.
     External {
-        /// It.
+        /// The registration.
         external: Box<External>,
-        /// How many of its grants end sooner than they would have.
+        /// The number of its grants that were shortened or revoked.
         capped: u64,
     },
-    /// The access review as it now stands.
+    /// The resulting access review.
     AccessReview(Box<AccessReview>),
 }

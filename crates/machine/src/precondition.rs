@@ -1,4 +1,4 @@
-//! What a caller may require of the state before a command is carried out.
+//! Preconditions that are checked before a command is applied.
 
 use portcullis_model::{GrantId, RelationshipFilter, Revision, RoleId, TenantId, TupleFilter};
 use serde::{Deserialize, Serialize};
@@ -16,15 +16,15 @@ pub enum Precondition {
     Missing(Target),
     /// The target was last changed at this revision.
     At(Target, Revision),
-    /// The command adds and takes nothing away, so that its writer may be answered before every node shows it.
+    /// The command removes no access, so it may be acknowledged before it is visible on every node.
     OnlyAdds,
-    /// No caller has lost a right behind this revision, as of which the rights of this one were looked at.
+    /// No caller has lost a right after this revision, at which the request was authorized.
     RightsSince(Revision),
-    /// Nobody has lost anything in this tenant behind this revision, as of which what the caller holds there was looked at.
+    /// No subject has lost access in this tenant after this revision, at which the caller's own access was checked.
     HoldingsSince(TenantId, Revision),
 }
 
-/// What a condition is about.
+/// The target of a precondition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Target {
     /// A role.
@@ -33,7 +33,7 @@ pub enum Target {
     Grant(GrantId),
     /// Any relationship that matches. It has no revision: [`Precondition::At`] on it never holds.
     Relationship(RelationshipFilter),
-    /// The same by a filter that can say more.
+    /// Like `Relationship`, with a richer filter.
     Tuples(TupleFilter),
 }
 
@@ -50,7 +50,7 @@ impl Precondition {
             Self::OnlyAdds => return command.check_only_adds(state, tenant),
             Self::RightsSince(looked) => return check_reduced(state.rights_reduced()?, *looked),
             Self::HoldingsSince(of, looked) => {
-                // One that was deleted and made again is another, in which nobody holds what it held.
+                // A tenant that was deleted and recreated has lost all earlier access.
                 let made = state.tenant(of)?.map(|tenant| tenant.created).unwrap_or_default();
                 return check_reduced(state.holdings_reduced(of)?.max(made), *looked);
             }
@@ -77,7 +77,7 @@ fn check_reduced(reduced: Revision, looked: Revision) -> Result<(), Stop> {
 }
 
 impl Target {
-    /// Any relationship that matches, in the form that the oldest nodes can read.
+    /// Returns a target for the filter, using the encoding that the oldest nodes can read where possible.
     pub fn tuples(filter: TupleFilter) -> Self {
         match filter.simple() {
             Some(simple) => Self::Relationship(simple),

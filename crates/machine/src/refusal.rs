@@ -1,4 +1,4 @@
-//! Why a command was not carried out.
+//! Refusals of commands.
 
 use portcullis_lease::ParametersError;
 use portcullis_model::{
@@ -9,15 +9,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Restriction, elevation, witnessed};
 
-/// Why a command was not carried out. Nothing was changed by it. The same command may be given again, with the same
-/// refusal as long as the state stays as it is.
+/// Why a command was refused. A refused command changes nothing, and is refused in the same way as long as the state is
+/// unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// The tenant does not exist.
-    #[error("tenant `{0}` does not exist: create it with `tenant create {0}`, or name another with `--tenant`")]
+    #[error("tenant `{0}` does not exist: create it with `tenant create {0}`, or select another with `--tenant`")]
     TenantMissing(TenantId),
     /// The tenant exists already.
-    #[error("tenant `{0}` exists already")]
+    #[error("tenant `{0}` already exists")]
     TenantExists(TenantId),
     /// The tenant is needed by the cluster itself.
     #[error("tenant `{0}` is built in and cannot be deleted")]
@@ -26,7 +26,7 @@ pub enum Refusal {
     #[error("role `{0}` does not exist: create it first, or see `role list`")]
     RoleMissing(RoleId),
     /// The role exists already.
-    #[error("role `{0}` exists already: update it, or choose another id")]
+    #[error("role `{0}` already exists: update it, or choose another id")]
     RoleExists(RoleId),
     /// Grants of the role are live.
     #[error("role `{role}` is in use by grant `{grant}`: revoke its grants first")]
@@ -45,7 +45,7 @@ pub enum Refusal {
         heir: RoleId,
     },
     /// The role would inherit itself.
-    #[error("role inheritance would be cyclic: {}: remove one of these steps", arrows(.0))]
+    #[error("role inheritance would form a cycle: {}: remove one of these links", arrows(.0))]
     InheritanceCycle(
         /// The cycle, its first role repeated at its end.
         Vec<RoleId>,
@@ -62,10 +62,10 @@ pub enum Refusal {
     #[error("grant `{0}` does not exist: see `grants list`")]
     GrantMissing(GrantId),
     /// The grant exists already.
-    #[error("grant `{0}` exists already: choose another id, or leave it out to have one made")]
+    #[error("grant `{0}` already exists: choose another id, or omit it to generate one")]
     GrantExists(GrantId),
     /// The grant would end before it begins.
-    #[error("the grant would end at {end}, which is not after its start at {start}: give a later end")]
+    #[error("the grant would end at {end}, which is not after its start at {start}: use a later end")]
     EndsBeforeStart {
         /// The start.
         start: Timestamp,
@@ -73,7 +73,7 @@ pub enum Refusal {
         end: Timestamp,
     },
     /// The grant would have ended already.
-    #[error("the grant would end at {end}, which is not after the cluster's time {now}: give a later end")]
+    #[error("the grant would end at {end}, which is not after the cluster's time {now}: use a later end")]
     EndsInThePast {
         /// The end.
         end: Timestamp,
@@ -83,112 +83,114 @@ pub enum Refusal {
     /// The userset can have no members.
     #[error("subject `{0}` can have no members without a schema: use its `member` relation")]
     UsersetNeedsSchema(Subject),
-    /// The relation means nothing without a schema.
-    #[error("relation `{0}` means nothing without a schema: use `member` for groups and `parent` for scopes")]
+    /// The relation requires a schema.
+    #[error("relation `{0}` requires a schema: without one, use `member` for groups and `parent` for scopes")]
     RelationNeedsSchema(RelationName),
-    /// A parent is one object.
-    #[error("`{0}` is not possible: the parent of an object is an object, not a userset or a wildcard")]
+    /// A parent must be a single object.
+    #[error("invalid relationship `{0}`: a parent must be an object, not a userset or a wildcard")]
     ParentNotObject(Box<Relationship>),
     /// The relationship exists already.
-    #[error("relationship `{0}` exists already: use `touch` where that is all right")]
+    #[error("relationship `{0}` already exists: use `touch` to create or replace it")]
     RelationshipExists(Box<Relationship>),
     /// A precondition does not hold.
     #[error("precondition failed: {what} {expected}")]
     PreconditionFailed {
-        /// What it is about.
+        /// A description of the target.
         what: String,
-        /// What was expected of it.
+        /// The expectation that failed.
         expected: Expected,
     },
-    /// Too much for one call.
-    #[error("{what}: {given} given, the most is {most}: split the call")]
+    /// A call exceeds a size limit.
+    #[error("too many {what}: got {given}, the limit is {most}: split the call")]
     TooMany {
-        /// What there is too much of.
+        /// The kind of item.
         what: String,
-        /// How much there is.
+        /// The number given.
         given: u64,
         /// The limit.
         most: u64,
     },
-    /// A filter selects too much for one call.
-    #[error("the filter selects more than {most}: narrow it")]
+    /// A filter matches too many items for one call.
+    #[error("the filter matches more than {most} items: narrow it")]
     FilterTooWide {
         /// The limit.
         most: u64,
     },
     /// The key was used for another request.
-    #[error("idempotency key `{0}` was used for another request: take a new key for a new request")]
+    #[error("idempotency key `{0}` was used for a different request: use a new key for each request")]
     IdempotencyKeyReused(IdempotencyKey),
-    /// What the leader copied into the command is not what is stored.
-    #[error("grant `{0}` is not what the command says: the command is out of date")]
+    /// The leader's copy of the grant differs from the stored one.
+    #[error("grant `{0}` does not match the command: the command is out of date")]
     GrantDiffers(GrantId),
-    /// The cluster has an identity already.
-    #[error("the cluster is initialised already")]
+    /// The cluster is already initialised.
+    #[error("the cluster is already initialised")]
     AlreadyInitialised,
-    /// The cluster has no identity.
+    /// The cluster is not initialised.
     #[error("the cluster is not initialised: run `cluster init` on one node")]
     NotInitialised,
     /// The version is not above the active one.
     #[error("version {asked} is not above the active version {active}")]
     VersionNotAbove {
-        /// The version asked for.
+        /// The requested version.
         asked: u32,
         /// The active version.
         active: u32,
     },
     /// A node has this id already.
     #[error(
-        "a node joined under id {0} before: if it lost its data folder, remove it with `cluster remove-node {0}` and \
-         start it with an id that was never used"
+        "a node already joined with id {0}: if it lost its data folder, remove it with `cluster remove-node \
+         {0}` and start it with an unused id"
     )]
     NodeAdmitted(NodeId),
-    /// The node id is used up.
+    /// The node id is retired.
     #[error("node id {0} was used before and is retired: give the node a new id")]
     NodeRetired(NodeId),
-    /// Leases cannot be granted so.
+    /// The lease parameters are invalid.
     #[error("{0}")]
     LeaseParameters(ParametersError),
-    /// A roster that names nobody.
-    #[error("the roster names no node: name those that may hold leases, or give `all`")]
+    /// The roster is empty.
+    #[error("the roster is empty: list the nodes that may hold leases, or use `all`")]
     RosterEmpty,
-    /// No node was let in under this id.
-    #[error("node {0} cannot be on the roster: no node joined under this id; see `cluster status`")]
+    /// No node joined with this id.
+    #[error("node {0} cannot be on the roster: no node has joined with this id; see `cluster status`")]
     RosterNodeUnknown(NodeId),
     /// The node was removed.
-    #[error("node {0} cannot be on the roster: it was removed; leave it out")]
+    #[error("node {0} cannot be on the roster because it was removed: omit it")]
     RosterNodeRetired(NodeId),
-    /// What was waited for is not what is configured.
+    /// The lease configuration changed while the leader was waiting.
     #[error(
-        "the leases were configured anew at revision {changed_at}, after revision {waited_for} that was waited for"
+        "the lease configuration changed at revision {changed_at}, while the leader was waiting for that of \
+         revision {waited_for}"
     )]
     LeasesChanged {
-        /// The entry that the leader has waited for.
+        /// The log index of the configuration that the leader waited for.
         waited_for: u64,
-        /// The entry that brought what is configured now.
+        /// The log index of the current configuration.
         changed_at: u64,
     },
-    /// The command is about the cluster, and was given for another tenant than the cluster's own.
-    #[error("tenant `{0}` is not `system`: what is about the cluster and its tenants is done there")]
+    /// A cluster management command was issued outside the `system` tenant.
+    #[error("cluster and tenant management commands must run in tenant `system`, not `{0}`")]
     TenantNotSystem(TenantId),
-    /// History cannot begin there.
-    #[error("history cannot begin at revision {asked}: it begins at {floor}, and this command is at {revision}")]
+    /// The new start of history is out of range.
+    #[error("cannot compact history to revision {asked}: it must be after the current start {floor} and before \
+     revision {revision}")]
     HistoryFloorOutOfRange {
-        /// Where it was to begin.
+        /// The requested start.
         asked: Revision,
-        /// Where it begins.
+        /// The current start.
         floor: Revision,
-        /// Where the command stands.
+        /// The command's revision.
         revision: Revision,
     },
-    /// The text is no schema.
-    #[error("the schema is not sound: {0}")]
+    /// The schema is invalid.
+    #[error("invalid schema: {0}")]
     SchemaInvalid(
-        /// Every problem with its place.
+        /// All problems, with their positions.
         String,
     ),
     /// Relationships are stored that the new schema does not allow.
     #[error(
-        "the schema does not allow relationships that are stored: {}{}: delete them first, or allow them",
+        "the schema does not allow these stored relationships: {}{}: delete them first, or allow them",
         listed(in_the_way),
         if *more { " and more" } else { "" }
     )]
@@ -209,9 +211,10 @@ pub enum Refusal {
         /// The relation.
         relation: RelationName,
     },
-    /// Nothing is stored under a permission.
+    /// Relationships cannot be written to a permission.
     #[error(
-        "`{object_type}#{permission}` is a permission, which is computed: write a relation that it is computed from"
+        "`{object_type}#{permission}` is a permission, not a relation: use a relation that it is computed \
+         from"
     )]
     NotARelation {
         /// The type.
@@ -219,30 +222,31 @@ pub enum Refusal {
         /// The permission.
         permission: RelationName,
     },
-    /// The relation does not allow such a subject, or not so.
+    /// The relation does not allow this subject, caveat or expiration.
     #[error("the schema does not allow `{tuple}`: the relation allows {allowed}")]
     SubjectNotAllowed {
-        /// What was to be stored.
+        /// The rejected tuple.
         tuple: Box<Tuple>,
         /// What the relation allows.
         allowed: String,
     },
-    /// What a relationship says for its caveat does not fit the caveat.
-    #[error("the context of `{relationship}` does not fit the caveat `{caveat}`: {problem}")]
+    /// The relationship's context does not match the caveat's parameters.
+    #[error("the context of `{relationship}` is invalid for caveat `{caveat}`: {problem}")]
     CaveatContext {
-        /// What was to be stored.
+        /// The rejected relationship.
         relationship: Box<Relationship>,
         /// The caveat.
         caveat: CaveatName,
-        /// What does not fit.
+        /// The diagnostic.
         problem: String,
     },
-    /// Conditions come with a schema.
-    #[error("`{0}` carries a caveat or an expiration, and these need a schema: write one, or leave them out")]
+    /// Caveats and expirations require a schema.
+    #[error("`{0}` has a caveat or an expiration, which requires a schema: write one, or omit them")]
     QualifierNeedsSchema(Box<Tuple>),
-    /// A write that was to be answered early may take something away.
+    /// A write with early acknowledgement may remove access.
     #[error(
-        "a permission is reduced by `{object_type}#{relation}`, so a relationship added to it can take access away: leave out `ack = quorum`"
+        "a permission excludes `{object_type}#{relation}`, so adding a relationship to it can remove access: \
+         omit `ack = quorum`"
     )]
     MayTakeAway {
         /// The type.
@@ -250,94 +254,102 @@ pub enum Refusal {
         /// The relation.
         relation: RelationName,
     },
-    /// The authority is known.
-    #[error("the authority with fingerprint {0} is trusted already: make another")]
+    /// The certificate authority is already trusted.
+    #[error("the certificate authority with fingerprint {0} is already trusted: create a new one")]
     AuthorityExists(Fingerprint),
-    /// The authority is not known.
-    #[error("no authority with fingerprint {0} is trusted: see `cluster authority list`")]
+    /// The certificate authority is not trusted.
+    #[error("no trusted certificate authority has fingerprint {0}: see `cluster authority list`")]
     AuthorityMissing(Fingerprint),
-    /// It is the one that signs.
+    /// The certificate authority is the current signer.
     #[error(
-        "the authority with fingerprint {0} signs the certificates of nodes: make another with `cluster authority rotate` first"
+        "the certificate authority with fingerprint {0} signs node certificates: replace it with `cluster \
+         authority rotate` first"
     )]
     AuthoritySigns(Fingerprint),
-    /// As many are trusted as can be.
-    #[error("the authority before this one is still trusted: drop it with `cluster authority drop {oldest}` first")]
+    /// The trust bundle is full.
+    #[error("the previous certificate authority is still trusted: drop it with `cluster authority drop {oldest}` \
+     first")]
     AuthoritiesFull {
-        /// The one that was trusted first.
+        /// The oldest trusted authority.
         oldest: Fingerprint,
     },
     /// The id is taken.
-    #[error("join token `{0}` exists already: choose another id, or leave it out to have one made")]
+    #[error("join token `{0}` already exists: choose another id, or omit it to generate one")]
     JoinTokenExists(JoinTokenId),
-    /// There is no such token, or the secret is another.
-    #[error("join token `{0}` is none of this cluster, or was revoked: make one with `cluster join-token create`")]
+    /// The token does not exist, or the secret is wrong.
+    #[error("join token `{0}` is not valid for this cluster, or was revoked: create one with `cluster join-token \
+     create`")]
     JoinTokenMissing(JoinTokenId),
-    /// The token is too old.
-    #[error("join token `{id}` expired at {expires}: make another with `cluster join-token create`")]
+    /// The token has expired.
+    #[error("join token `{id}` expired at {expires}: create another with `cluster join-token create`")]
     JoinTokenExpired {
         /// The token.
         id: JoinTokenId,
-        /// Its end.
+        /// The expiry time.
         expires: Timestamp,
     },
-    /// The token has let somebody in.
+    /// The token was already used.
     #[error(
-        "join token `{id}` has let in node {node}: each lets in one; make another with `cluster join-token create`"
+        "join token `{id}` is single-use and was used by node {node}: create another with `cluster join-token \
+         create`"
     )]
     JoinTokenUsed {
         /// The token.
         id: JoinTokenId,
-        /// Whom.
+        /// The node that used it.
         node: NodeId,
     },
-    /// The token would be good for no time, or for too long.
-    #[error("the join token would expire at {expires}: give a time after {now}, {latest} at the latest")]
+    /// The token's expiry is in the past or too far in the future.
+    #[error("join token expiry {expires} is out of range: use a time after {now} and no later than {latest}")]
     JoinTokenExpiry {
-        /// Its end.
+        /// The expiry time.
         expires: Timestamp,
         /// The leader's time.
         now: Timestamp,
         /// The latest end that is possible now.
         latest: Timestamp,
     },
-    /// As many tokens wait as can.
+    /// There are too many unexpired join tokens.
     #[error(
-        "{most} join tokens wait to be used: revoke some with `cluster join-token revoke`, or wait until they expire"
+        "the limit of {most} join tokens is reached: revoke some with `cluster join-token revoke`, or wait \
+         until they expire"
     )]
     JoinTokensFull {
         /// The limit.
         most: u64,
     },
-    /// Nodes prove who they are, and this one came without a token.
+    /// The cluster authenticates nodes, and this node has no join token.
     #[error(
-        "node {0} needs a join token: make one with `cluster join-token create`, and start the node with \
+        "node {0} needs a join token: create one with `cluster join-token create`, and start the node with \
          `--join-token-file FILE`"
     )]
     JoinTokenRequired(NodeId),
-    /// Somebody has lost a right since those of the caller were looked at.
-    #[error("rights were taken away at revision {0}, after those of the caller were looked at: try again")]
+    /// Rights were reduced after the request was authorized.
+    #[error("rights were revoked at revision {0}, after the request was authorized: retry the request")]
     RightsChanged(
-        /// Where.
+        /// The revision of the reduction.
         Revision,
     ),
-    /// Nobody could administer the cluster any more.
+    /// The cluster would have no administrator.
     #[error(
-        "this would end the last grant of `admin` on `tenant:system` that does not end by itself: grant it to somebody else first"
+        "this would end the last permanent grant of `admin` on `tenant:system`: grant it to another subject \
+         first"
     )]
     LastAdministrator,
-    /// Every cluster has the role.
-    #[error("role `{0}` of tenant `system` is built in and cannot be changed: make another")]
+    /// The role is built in.
+    #[error("role `{0}` of tenant `system` is built in and cannot be changed: create another role")]
     RoleBuiltIn(RoleId),
-    /// Rights are grants, and nothing else gives any.
-    #[error("tenant `system` has no schema: rights over tenants are granted; write the schema to another tenant")]
+    /// `system` cannot have a schema, because rights come only from grants.
+    #[error("tenant `system` cannot have a schema, because rights come only from grants: write the schema to another \
+     tenant")]
     SchemaOfSystem,
-    /// The cluster itself lives in it.
-    #[error("tenant `system` has no quotas, because the cluster itself needs it: limit other tenants")]
+    /// `system` cannot have quotas, because the cluster depends on it.
+    #[error("tenant `system` cannot have quotas, because the cluster depends on it: set quotas on other tenants")]
     QuotaOfSystem,
-    /// It would keep out whoever proves itself anew.
+    /// A future not-before time would reject newly issued credentials.
     #[error(
-        "{time} is not over: it is {now} for the cluster, and what a caller proves itself with from now on has to count; give an earlier time, or none"
+        "not-before time {time} is after the cluster's time {now} and would reject new credentials: use an \
+         earlier time, or omit it"
     )]
     NotBeforeAhead {
         /// The time.
@@ -345,65 +357,67 @@ pub enum Refusal {
         /// The leader's time.
         now: Timestamp,
     },
-    /// A step of elevation.
+    /// An elevation command was refused.
     #[error(transparent)]
     Elevation(Box<elevation::Refusal>),
     /// There is no such lock.
     #[error("lock `{0}` does not exist, or has ended: see `lock list`")]
     LockMissing(LockId),
     /// The id is taken.
-    #[error("lock `{0}` exists already: choose another id, or leave it out to have one made")]
+    #[error("lock `{0}` already exists: choose another id, or omit it to generate one")]
     LockExists(LockId),
-    /// The tenant has as many locks as it can.
+    /// The tenant has the maximum number of locks.
     #[error(
-        "the tenant has {most} locks, and cannot have more: remove some with `lock remove`, or lock a group of subjects at once"
+        "the tenant has reached its limit of {most} locks: remove some with `lock remove`, or lock a group \
+         instead of its members"
     )]
     LocksFull {
         /// The limit.
         most: u64,
     },
     /// The lock would have ended already.
-    #[error("the lock would end at {end}, which is not after the cluster's time {now}: give a later end")]
+    #[error("the lock would end at {end}, which is not after the cluster's time {now}: use a later end")]
     LockEndsInThePast {
         /// The end.
         end: Timestamp,
         /// The leader's time.
         now: Timestamp,
     },
-    /// Nobody could administer the cluster while the locks are there.
+    /// Locks would cover every administrator of the cluster.
     #[error(
-        "this would lock out everybody who holds `admin` on `tenant:system` without an end: grant it to somebody else first, or remove \
-         a lock"
+        "this would lock out every permanent holder of `admin` on `tenant:system`: grant it to another \
+         subject first, or remove a lock"
     )]
     AdministratorsLocked,
-    /// A write that was to be answered early may bring something under a lock.
-    #[error("`{0}` may bring somebody or something under a lock, which takes access away: leave out `ack = quorum`")]
+    /// A write with early acknowledgement may extend what a lock covers.
+    #[error("`{0}` may bring a subject or object under a lock, which removes access: omit `ack = quorum`")]
     MayBeLocked(Box<Relationship>),
-    /// A lock is on something that the new schema does not have.
+    /// A lock targets a userset that the new schema does not define.
     #[error(
-        "lock `{id}` is on `{target}`, which the schema does not have: remove the lock first, or keep the relation"
+        "lock `{id}` targets `{target}`, which the schema does not define: remove the lock first, or keep the \
+         relation"
     )]
     SchemaLocked {
         /// The lock.
         id: LockId,
-        /// Whom or what it is on.
+        /// The lock's target.
         target: LockTarget,
     },
     /// The id is taken.
-    #[error("webhook `{0}` exists already: choose another id, or delete it first")]
+    #[error("webhook `{0}` already exists: choose another id, or delete it first")]
     WebhookExists(WebhookId),
     /// There is no such webhook.
     #[error("webhook `{0}` does not exist: see `webhook list`")]
     WebhookMissing(WebhookId),
-    /// The tenant has as many as it can have.
-    #[error("the tenant has {most} webhooks, which is the most: delete one first")]
+    /// The tenant has the maximum number of webhooks.
+    #[error("the tenant has reached its limit of {most} webhooks: delete one first")]
     WebhooksFull {
         /// The limit.
         most: u64,
     },
-    /// Nothing of this change was given up, or it is kept no more.
+    /// The webhook has no dead letter for this revision.
     #[error(
-        "webhook `{webhook}` keeps no event of revision {revision} that it has given up: see `webhook dead-letters {webhook}`"
+        "webhook `{webhook}` has no dead letter for revision {revision}: see `webhook dead-letters {webhook}`"
     )]
     DeadLetterMissing {
         /// The webhook.
@@ -411,20 +425,20 @@ pub enum Refusal {
         /// The change.
         revision: Revision,
     },
-    /// There were too many keys, and those before stay listed.
-    #[error("heads were signed with {most} keys, and no more are listed: keep the one that signs")]
+    /// The list of signing keys is full. Earlier keys are never removed from it.
+    #[error("the limit of {most} audit signing keys is reached: keep using the current key")]
     SigningKeysFull {
         /// The limit.
         most: u64,
     },
-    /// A head of another change log is not kept.
+    /// The head of another audit log was rejected.
     #[error(transparent)]
     Witnessed(witnessed::Refusal),
-    /// Nobody has said how risky a subject is.
-    #[error("there is no risk score of `{0}`: see `risk list`")]
+    /// The subject has no risk score.
+    #[error("`{0}` has no risk score: see `risk list`")]
     RiskMissing(Object),
     /// The caller would lift or weaken a restriction on itself.
-    #[error("`{who}` cannot lift or weaken {restriction}, which restricts it: ask another administrator")]
+    #[error("`{who}` cannot lift or weaken {restriction}, a restriction on itself: ask another administrator")]
     OwnRestriction {
         /// The caller, or the subject that it acts for.
         who: Object,
@@ -433,7 +447,8 @@ pub enum Refusal {
     },
     /// No administrator of the cluster could authenticate any more.
     #[error(
-        "this would leave no administrator of `tenant:system` with a lasting API key: create another with `key create` first"
+        "this would leave no administrator of `tenant:system` with a non-expiring API key: create another \
+         with `key create` first"
     )]
     LastAdministratorKey,
 }
@@ -462,24 +477,24 @@ pub enum Expected {
         /// The revision at which it was last changed, if it exists.
         actual: Option<Revision>,
     },
-    /// That it was last changed at a revision, though things of its kind have none.
+    /// That it was last changed at a revision, although the target has no revisions.
     Unversioned,
 }
 
-/// What a caller can do about a refusal, in the standard terms.
+/// The category of a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusalKind {
-    /// Something named is not there.
+    /// A named object does not exist.
     NotFound,
-    /// Something is there already.
+    /// An object already exists.
     AlreadyExists,
     /// The state does not allow it now.
     FailedPrecondition,
-    /// The request makes no sense in any state.
+    /// The request is invalid in any state.
     InvalidArgument,
     /// A limit is exceeded.
     ResourceExhausted,
-    /// It is for somebody else to do.
+    /// The caller is not permitted to do this.
     NotAllowed,
 }
 
@@ -568,7 +583,7 @@ impl Refusal {
         }
     }
 
-    /// The reason as programs see it, documented in `docs/errors.md`.
+    /// Returns the machine-readable reason, documented in `docs/errors.md`.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::TenantMissing(_) => "TENANT_NOT_FOUND",

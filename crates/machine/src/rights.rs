@@ -1,5 +1,5 @@
-//! What holds for the rights of callers. They are roles, grants and relationships of the tenant `system`; what is special about
-//! them is here, and where something was last taken away that a node has looked at.
+//! Rules for callers' rights, which are the roles, grants and relationships of the `system` tenant. Also detects
+//! commands that reduce access, which invalidate earlier authorization results.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::elevation::Put;
 use crate::locked::Locked;
 use crate::{Effect, Read, Refusal, State, since};
 
-/// The tenants in which effects take something away that somebody has there, or may. In `system` that is a right.
+/// Returns the tenants in which the effects may reduce access. In `system`, that means callers' rights.
 pub(crate) fn reduced_in<S: State>(state: &S, tenant: &TenantId, effects: &[Effect]) -> Read<BTreeSet<TenantId>> {
     let system = TenantId::system();
     let mut reduced: BTreeSet<&TenantId> = effects.iter().filter_map(|effect| takes_away(effect, &system)).collect();
@@ -22,7 +22,7 @@ pub(crate) fn reduced_in<S: State>(state: &S, tenant: &TenantId, effects: &[Effe
     Ok(reduced.into_iter().cloned().collect())
 }
 
-/// Where an effect takes something away, or may, whatever it meets.
+/// Returns the tenant in which an effect may reduce access, regardless of the state.
 fn takes_away<'a>(effect: &'a Effect, system: &'a TenantId) -> Option<&'a TenantId> {
     match effect {
         Effect::PutGrant { tenant, grant } => (!grant.state.gives()).then_some(tenant),
@@ -31,13 +31,13 @@ fn takes_away<'a>(effect: &'a Effect, system: &'a TenantId) -> Option<&'a Tenant
         | Effect::DeleteRelationship { tenant, .. }
         | Effect::PutSchema { tenant, .. }
         | Effect::PutLock { tenant, .. }
-        // Conditions may hold no more.
+        // Conditions may stop holding.
         | Effect::PutRisk { tenant, .. }
         | Effect::DeleteRisk { tenant, .. }
-        // Grants end with the contract.
+        // The contract caps grants.
         | Effect::Elevation { tenant, put: Put::External(_) } => Some(tenant),
         Effect::PutNotBefore { .. } => Some(system),
-        // Whether what is added takes something away depends on what it meets. What was held in a tenant that is gone ends with it: see
+        // Whether an addition reduces access depends on the state. Access in a deleted tenant ends with it: see
         // `Precondition::HoldingsSince`.
         Effect::PutRelationship { .. }
         | Effect::PutTuple { .. }
@@ -66,8 +66,8 @@ fn takes_away<'a>(effect: &'a Effect, system: &'a TenantId) -> Option<&'a Tenant
     }
 }
 
-/// Whether what effects add to a tenant may take something away there: it brings somebody under a lock, is what a permission excludes,
-/// or holds under less than before.
+/// Returns whether added relationships may reduce access: by extending what a lock covers, by matching a permission's
+/// exclusion, or by narrowing an existing relationship.
 fn adds_against<S: State>(state: &S, tenant: &TenantId, effects: &[Effect]) -> Read<bool> {
     if added(tenant, effects).next().is_none() {
         return Ok(false);
@@ -76,7 +76,7 @@ fn adds_against<S: State>(state: &S, tenant: &TenantId, effects: &[Effect]) -> R
     if added(tenant, effects).any(|relationship| locks.iter().any(|lock| lock.widens_by(&relationship.relation))) {
         return Ok(true);
     }
-    // Without a schema nothing excludes, and everything holds always.
+    // Without a schema there are no exclusions, caveats or expirations.
     let Some(schema) = state.schema(tenant)?.filter(|_| !is_system(tenant)) else { return Ok(false) };
     let is_excluded = |Relationship { resource, relation, .. }: &Relationship| {
         schema.takes_away(&resource.object_type, relation.as_str())
@@ -94,7 +94,7 @@ fn adds_against<S: State>(state: &S, tenant: &TenantId, effects: &[Effect]) -> R
     Ok(false)
 }
 
-/// The relationships that effects add to a tenant.
+/// Returns the relationships that the effects add to a tenant.
 pub(crate) fn added<'a>(tenant: &TenantId, effects: &'a [Effect]) -> impl Iterator<Item = &'a Relationship> {
     effects.iter().filter_map(move |effect| match effect {
         Effect::PutRelationship { tenant: of, relationship } if of == tenant => Some(relationship),
@@ -103,7 +103,7 @@ pub(crate) fn added<'a>(tenant: &TenantId, effects: &'a [Effect]) -> impl Iterat
     })
 }
 
-/// The locks of `system` that there will be.
+/// Returns the existing locks of `system`, and those that the effects add.
 pub(crate) fn locks<S: State>(state: &S, effects: &[Effect]) -> Read<Vec<Lock>> {
     let new = effects.iter().filter_map(|effect| match effect {
         Effect::PutLock { tenant, lock } if is_system(tenant) => Some((**lock).clone()),
@@ -112,13 +112,13 @@ pub(crate) fn locks<S: State>(state: &S, effects: &[Effect]) -> Read<Vec<Lock>> 
     Ok(state.locks(&TenantId::system())?.into_iter().chain(new).collect())
 }
 
-/// Refuses to end the last grant that makes somebody an administrator of the cluster for good, and to lock out all who have one.
+/// Refuses effects that end the last permanent cluster administrator grant, or lock out all holders of one.
 pub(crate) fn check_last_administrator<S: State>(state: &S, effects: &[Effect]) -> Result<(), Stop> {
     let changed = effects.iter().filter_map(|effect| match effect {
         Effect::PutGrant { tenant, grant } if is_system(tenant) => Some(grant),
         _ => None,
     });
-    // One that ends from now on, or with a contract, is not there for good.
+    // A grant that gains an end time, for example from a contract, stops being permanent.
     let ended = changed.filter(|grant| !grant.state.gives() || !is_lasting(grant));
     let ended: BTreeSet<&GrantId> = ended.map(|grant| &grant.id).collect();
     let locks = locks(state, effects)?;
@@ -136,7 +136,7 @@ pub(crate) fn check_last_administrator<S: State>(state: &S, effects: &[Effect]) 
     others.retain(|grant| !ended.contains(&grant.id));
     match (others.is_empty(), others.len() == were) {
         (true, false) => return Err(Refusal::LastAdministrator.into()),
-        // There was none before either: callers prove nothing here.
+        // There was no administrator before either, so this cluster does not authenticate callers.
         (true, true) => return Ok(()),
         (false, _) if locks.is_empty() => return Ok(()),
         (false, _) => {}
@@ -151,7 +151,7 @@ pub(crate) fn check_last_administrator<S: State>(state: &S, effects: &[Effect]) 
     Err(Refusal::AdministratorsLocked.into())
 }
 
-/// Refuses to change a role that every cluster has.
+/// Refuses to change a built-in role.
 pub(crate) fn check_role<S>(context: &Context<'_, S>, role: &RoleId) -> Result<(), Stop> {
     if context.version >= since::CALLERS && is_system(context.tenant) && BuiltInRole::named(role).is_some() {
         return Err(Refusal::RoleBuiltIn(role.clone()).into());
@@ -159,8 +159,8 @@ pub(crate) fn check_role<S>(context: &Context<'_, S>, role: &RoleId) -> Result<(
     Ok(())
 }
 
-/// Whether a grant makes somebody an administrator of the cluster, and does not end by itself. A group may be empty, so it
-/// does not count.
+/// Returns whether a grant makes a subject a permanent cluster administrator. Grants to groups are excluded, because a
+/// group may be empty.
 pub(crate) fn is_lasting(grant: &Grant) -> bool {
     grant.role == BuiltInRole::Admin.id()
         && grant.scope == Right::scope(&TenantId::system())

@@ -1,7 +1,7 @@
-//! Scripts: commands as text, with what came of them written in.
+//! Golden test scripts: commands as text, each followed by its result.
 //!
-//! The same scripts run over every implementation of the state. Playing one writes its answers anew, so a test
-//! compares the result with the script itself, and a script grows by adding commands and copying what was answered.
+//! The same scripts run against every implementation of the state. Running a script regenerates its results, so a test
+//! compares the output with the script itself. To extend a script, add commands and copy in the output.
 //!
 //! ```text
 //! # A comment. The state grows from line to line.
@@ -20,40 +20,42 @@
 //! show live subject group:eng#member -> g1
 //! ```
 //!
-//! **Commands** are named as the variants of [`Command`](crate::Command), in lower case and with hyphens, and take
-//! the revisions from one upwards. `from TIME`, `until TIME` and `for 90s` bound a grant; `write-relationships`
-//! takes `create`, `touch` and `delete`, each with the relationships that follow it; `write-schema` takes a schema in
-//! one line, without `->`, for which `.any(…)` does; `delete-tuples` takes a filter, `most N` and `partly`; `annotated` takes
-//! metadata without spaces and a command; `revoke-by-filter` takes
-//! `subject`, `role` and `scope`; `configure-tenant` a tenant and quotas, each with a number or `none`; `start-grants` takes tenant, id, version, subject, role and scope of each grant,
-//! `expire-grants` the first three, `expire-relationships` tenant, relationship and end of each.
+//! **Commands** are the variants of [`Command`](crate::Command) in kebab case, and get consecutive revisions from 1.
 //!
-//! `create-lock` takes an id, a target, and `until TIME` or `for 90s`; `expire-locks` takes tenant, id and version of each.
+//! - `from TIME`, `until TIME` and `for 90s` bound a grant.
+//! - `write-relationships` takes `create`, `touch` and `delete`, each followed by relationships.
+//! - `write-schema` takes a schema on one line. Use `.any(…)` instead of `->`.
+//! - `delete-tuples` takes a filter, `most N` and `partly`.
+//! - `annotated` takes metadata without spaces, and a command.
+//! - `revoke-by-filter` takes `subject`, `role` and `scope`.
+//! - `configure-tenant` takes a tenant and quotas, each with a number or `none`.
+//! - `start-grants` takes the tenant, id, version, subject, role and scope of each grant; `expire-grants` takes the
+//!   first three.
+//! - `expire-relationships` takes the tenant, relationship and expiry of each.
+//! - `create-lock` takes an id, a target, and `until TIME` or `for 90s`; `expire-locks` takes the tenant, id and
+//!   version of each.
+//! - `create-join-token ID SECRET until TIME` and `admit-by-token NODE ID SECRET` accept any word as the secret.
+//! - `install-authority` and `drop-authority` accept any word as an authority, and `rotate-signing-key` any word as a
+//!   key.
+//! - `erase-subject` takes the subject, and names no storage rows.
+//! - `create-webhook` takes an id, a URL and event kinds; `redeliver-events` takes an id and revisions.
+//! - `note-deliveries` takes a tenant, an id, the webhook's creation revision, `upto` and a position (revision and
+//!   effect index, such as `7.0`), then `told PLACE` or `gave-up PLACE KIND ATTEMPTS` for each relevant event.
+//! - `raise-alert` takes a rule, a subject, a count and an optional related object.
+//! - Elevation commands are documented in the `elevation` submodule.
 //!
-//! `create-join-token ID SECRET until TIME` and `admit-by-token NODE ID SECRET` take any word for the secret, and
-//! `install-authority` and `drop-authority` any word for an authority, and `rotate-signing-key` for a key.
+//! **Settings** persist until they are set again: `in TENANT`, `as [internal|token] SUBJECT [for SUBJECT]`, `because
+//! REASON…` or `because nothing`, `clock TIME ERROR_MS`, `version N`, `effects on` or `off`. Settings for a single
+//! command precede it: `key KEY`, `require role|grant|relationship X exists|missing|at REVISION`, `require only-adds`,
+//! `require rights-since REVISION` and `require holdings-since TENANT REVISION`. Two requests are identical if their
+//! text, preconditions and reason are equal.
 //!
-//! `erase-subject` takes who is erased, and is about none of the rows that only a store has.
+//! **Queries** start with `show`: `tenant`, `quotas`, `entitlement`, `request`, `terms`, `role`, `grant`, `live`,
+//! `lock`, `locks`, `relationships`, `schema`, `node`, `webhooks`, `webhook`, `remembered`, `cluster`, `version`,
+//! `trust`, `rights`, `holdings`, `history` and `stamp`.
 //!
-//! Those of elevation are described with them.
-//!
-//! `create-webhook` takes id, URL and kinds of events, `redeliver-events` an id and revisions. `note-deliveries` takes tenant, id,
-//! where the webhook was made, `upto` and a place, which is a revision and the number of an effect, `7.0`; then `told PLACE` or
-//! `gave-up PLACE KIND ATTEMPTS` for each event that matters.
-//!
-//! `raise-alert` takes a rule, a subject, how often it was seen, and perhaps what with.
-//!
-//! **Settings** hold until they are set again: `in TENANT`, `as [internal|token] SUBJECT [for SUBJECT]`,
-//! `because REASON…` or `because nothing`, `clock TIME ERROR_MS`, `version N`, `effects on` or `off`. Those of one
-//! command come in lines before it: `key KEY`, and `require role|grant|relationship X exists|missing|at REVISION`
-//! or `require only-adds`, `require rights-since REVISION` and `require holdings-since TENANT REVISION`.
-//! The same request is the same text with the same requirements and the same reason.
-//!
-//! **Questions** about the state start with `show`: `tenant`, `quotas`, `entitlement`, `request`, `terms`, `role`, `grant`, `live`, `lock`, `locks`, `relationships`, `schema`, `node`,
-//! `webhooks`, `webhook`, `remembered`, `cluster`, `version`, `trust`, `rights`, `holdings`, `history` and `stamp`.
-//!
-//! **Many at once**: a word `g{1..9}` stands for nine words, and `for 1..9 COMMAND` gives a command nine times with
-//! `{n}` and `{n-1}` replaced, in its own lines of settings too. Equal answers are counted.
+//! **Repetition**: `g{1..9}` expands to nine words, and `for 1..9 COMMAND` runs a command nine times, substituting
+//! `{n}` and `{n-1}` in the command and its own settings. Consecutive equal results are counted.
 
 mod access_review;
 mod alert;
@@ -69,17 +71,17 @@ use crate::memory::Memory;
 use crate::{Applied, Envelope, Fault, Stamp, State, Unreadable, VERSION_SUPPORTED, apply};
 use request::{Own, Request};
 
-/// What separates a command or question from its answer.
+/// Separates a command or query from its result.
 const ARROW: &str = "->";
-/// What begins the further lines of an answer.
+/// Starts each continuation line of a result.
 const INDENT: &str = "\n  ";
 
-/// Something that carries out commands and shows the state that they leave.
+/// Applies commands and exposes the resulting state.
 pub trait Machine {
-    /// What the state is read through.
+    /// The type through which the state is read.
     type State: State;
 
-    /// Carries out the command at `revision`, which is the one after that of the last command that was no fault.
+    /// Applies the command at `revision`, which follows that of the last command that did not fault.
     fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fault>;
 
     /// The state as of the last command.
@@ -100,41 +102,41 @@ impl Machine for Memory {
     }
 }
 
-/// Why a script cannot be played.
+/// Why a script cannot be run.
 #[derive(Debug, thiserror::Error)]
 pub enum PlayError {
-    /// A line is neither setting, command nor question.
+    /// A line is not a setting, command or query.
     #[error("line {line} is nothing that a script can say: `{text}`; see `machine::script` for what it can")]
     Unknown {
-        /// Its number, from one.
+        /// The line number, from 1.
         line: usize,
         /// The line.
         text: String,
     },
-    /// A word of a line is not what belongs there.
+    /// A line contains an invalid word.
     #[error("line {line} has a word that does not belong there: correct it")]
     Word {
-        /// Its number, from one.
+        /// The line number, from 1.
         line: usize,
-        /// What is wrong with it.
+        /// The parse error.
         source: TupleError,
     },
     /// The state of the machine cannot be read.
     #[error("line {line} cannot be played on this machine")]
     Unreadable {
-        /// Its number, from one.
+        /// The line number, from 1.
         line: usize,
-        /// What the machine said.
+        /// The read error.
         source: Unreadable,
     },
 }
 
-/// Plays a script over the machine that `make` makes, and returns it with the answers that were given.
+/// Runs a script on the machine that `make` creates, and returns the script with the actual results.
 pub fn play<M: Machine>(script: &str, make: impl FnOnce() -> M) -> Result<String, PlayError> {
     let mut stage = Stage { machine: make(), next: Revision(1), moment: Moment::default(), own: Vec::new() };
     let mut played = String::new();
     for (line, text) in (1..).zip(script.lines()) {
-        // Indented lines belong to an earlier answer, which is written anew.
+        // Indented lines are part of an earlier result, which is regenerated.
         if text.starts_with("  ") {
             continue;
         }
@@ -151,10 +153,10 @@ pub fn play<M: Machine>(script: &str, make: impl FnOnce() -> M) -> Result<String
     Ok(played)
 }
 
-/// Why a line has no answer.
+/// Why a line could not be run.
 #[derive(Debug)]
 enum Spoilt {
-    /// It is not understood as a whole.
+    /// The line is not recognised.
     Unclear,
     Word(TupleError),
     Unreadable(Unreadable),
@@ -178,16 +180,16 @@ impl From<Unreadable> for Spoilt {
     }
 }
 
-/// What the lines so far have set up.
+/// The state of a running script.
 struct Stage<M> {
     machine: M,
     next: Revision,
     moment: Moment,
-    /// The settings of the next command alone.
+    /// Settings for the next command only.
     own: Vec<String>,
 }
 
-/// What surrounds the commands that follow.
+/// The settings that apply to subsequent commands.
 struct Moment {
     version: u32,
     tenant: TenantId,
@@ -210,7 +212,7 @@ impl Default for Moment {
     }
 }
 
-/// What came of one command, as text.
+/// The result of one command, as text.
 struct Answer {
     /// `None` when the machine stopped.
     revision: Option<Revision>,
@@ -219,7 +221,7 @@ struct Answer {
 }
 
 impl<M: Machine> Stage<M> {
-    /// Takes a line; returns what is to be written after it.
+    /// Runs a line, and returns the text to append to it.
     fn line(&mut self, line: &str) -> Result<String, Spoilt> {
         let words: Vec<&str> = line.split_whitespace().collect();
         match words.as_slice() {
@@ -251,7 +253,7 @@ impl<M: Machine> Stage<M> {
         Ok(lines.join(INDENT))
     }
 
-    /// Gives a command many times, and counts answers that follow each other and are the same.
+    /// Repeats a command, and counts consecutive equal results.
     fn many(&mut self, range: &str, line: &str) -> Result<String, Spoilt> {
         let own = std::mem::take(&mut self.own);
         let command = line.split_once(range).map_or("", |(_, command)| command);
@@ -280,7 +282,7 @@ impl<M: Machine> Stage<M> {
         let envelope = request.envelope(&self.moment);
         let applied = match self.machine.apply(revision, envelope) {
             Ok(applied) => applied,
-            // The machine of an upgraded node would go on here, so the revision is still to come.
+            // An upgraded node would resume here, so the revision is not consumed.
             Err(fault @ Fault::VersionUnsupported { .. }) => {
                 return Ok(Answer { revision: None, said: format!("FAULT {fault}"), effects: Vec::new() });
             }
@@ -297,7 +299,7 @@ impl<M: Machine> Stage<M> {
 }
 
 impl Moment {
-    /// Takes a setting; returns whether the words are one.
+    /// Applies a setting, and returns whether the words were one.
     fn set(&mut self, words: &[&str]) -> Result<bool, Spoilt> {
         match words {
             ["in", tenant] => self.tenant = tenant.parse()?,
@@ -334,7 +336,7 @@ fn number<T: std::str::FromStr>(word: &str) -> Result<T, Spoilt> {
     word.parse().map_err(|_| Spoilt::Unclear)
 }
 
-/// Puts a number into a line that is given many times.
+/// Substitutes the counter into a repeated line.
 fn numbered(line: &str, n: u64) -> String {
     line.replace("{n}", &n.to_string()).replace("{n-1}", &n.saturating_sub(1).to_string())
 }
@@ -356,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_written_anew() {
+    fn results_are_regenerated() {
         let script = format!("# Two nodes.\n{START}admit-node 2 -> 9: REFUSED\n  an effect that is gone\n");
         assert_eq!(played(&script).unwrap(), format!("# Two nodes.\n{START}admit-node 2 -> 2: done\n"));
     }
@@ -371,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_refused() {
+    fn invalid_lines_are_rejected() {
         for bad in ["admit 2", "admit-node", "admit-node two", "show", "show grants", "effects", "clock now"] {
             assert!(matches!(played(bad), Err(PlayError::Unknown { line: 1, text }) if text == bad), "{bad}");
         }

@@ -1,4 +1,4 @@
-//! What commands read.
+//! The interface through which commands read the state.
 
 use portcullis_lease::Configuration;
 use portcullis_model::{
@@ -15,23 +15,23 @@ use crate::elevation::Group;
 /// The result of reading the state.
 pub type Read<T> = Result<T, Unreadable>;
 
-/// The state could not be read: the node's copy is of no use any more, and the node has to stop.
+/// The state could not be read. The replica is unusable, and the node must stop.
 #[derive(Debug, thiserror::Error)]
 #[error("the state cannot be read")]
 pub struct Unreadable(#[source] pub Box<dyn std::error::Error + Send + Sync>);
 
-/// The name of a remembered outcome: idempotency keys are scoped to tenant and caller.
+/// The key of an idempotency record. Idempotency keys are scoped to a tenant and a caller.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MemoryKey {
-    /// The world of the command.
+    /// The command's tenant.
     pub tenant: TenantId,
-    /// Who called.
+    /// The caller.
     pub caller: Subject,
-    /// The caller's name for the call.
+    /// The key that the caller chose.
     pub key: IdempotencyKey,
 }
 
-/// Something that keeps a role from being deleted.
+/// A use of a role that prevents its deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoleUser {
     /// A live grant of it.
@@ -40,7 +40,7 @@ pub enum RoleUser {
     Role(RoleId),
 }
 
-/// The state as of the last applied command, as far as commands need to read it.
+/// Read access to the state as of the last applied command.
 pub trait State {
     /// The version that gates commands, records and rules; 1 before it was ever raised.
     fn active_version(&self) -> Read<u32>;
@@ -48,25 +48,25 @@ pub trait State {
     fn last_stamp(&self) -> Read<Timestamp>;
     /// The identity of the cluster, once it is initialised.
     fn cluster(&self) -> Read<Option<ClusterId>>;
-    /// How leases are granted, and to whom; the default before it was ever configured.
+    /// The lease configuration, or the default if it was never set.
     fn leases(&self) -> Read<Configuration>;
-    /// Who signs certificates of nodes, and who may become one.
+    /// The trusted certificate authorities and the join tokens.
     fn trust(&self) -> Read<Trust>;
-    /// What heads of the change log are signed with.
+    /// The keys that sign audit log heads.
     fn signing_keys(&self) -> Read<SigningKeys>;
-    /// The last heads of other logs that were witnessed, by the names of the logs.
+    /// The latest witnessed head of each other log, ordered by log name.
     fn witnessed_heads(&self) -> Read<Vec<WitnessedHead>>;
-    /// Where a right of a caller was last taken away; 0 where none ever was.
+    /// The last revision at which a caller lost a right, or 0.
     fn rights_reduced(&self) -> Read<Revision>;
-    /// Where something that somebody had in a tenant was last taken away, or may have been; 0 where nothing ever was.
+    /// The last revision at which access in a tenant may have been reduced, or 0.
     fn holdings_reduced(&self, tenant: &TenantId) -> Read<Revision>;
-    /// Before which time what a caller proved itself with counts no more, if there is one.
+    /// The time before which a caller's credentials are invalid, if set.
     fn not_before(&self, subject: &Object) -> Read<Option<Timestamp>>;
     /// The oldest revision that can still be read; 0 before history was ever compacted.
     fn history_floor(&self) -> Read<Revision>;
-    /// Whether a node was let in under this id.
+    /// Whether a node was admitted with this id.
     fn is_admitted(&self, node: NodeId) -> Read<bool>;
-    /// Whether a node id was used up.
+    /// Whether a node id is retired.
     fn is_retired(&self, node: NodeId) -> Read<bool>;
     /// A tenant.
     fn tenant(&self, tenant: &TenantId) -> Read<Option<Tenant>>;
@@ -74,7 +74,7 @@ pub trait State {
     fn has_tenant(&self, tenant: &TenantId) -> Read<bool> {
         Ok(self.tenant(tenant)?.is_some())
     }
-    /// What a tenant may take.
+    /// A tenant's quotas.
     fn quotas(&self, tenant: &TenantId) -> Read<Quotas>;
     /// A role.
     fn role(&self, tenant: &TenantId, role: &RoleId) -> Read<Option<Role>>;
@@ -82,11 +82,11 @@ pub trait State {
     fn has_role(&self, tenant: &TenantId, role: &RoleId) -> Read<bool> {
         Ok(self.role(tenant, role)?.is_some())
     }
-    /// Whether a role counts only where it was asked for.
+    /// Whether a role can be held only through an access request.
     fn is_elevated_only(&self, tenant: &TenantId, role: &RoleId) -> Read<bool>;
     /// The roles that inherit a role directly.
     fn role_heirs(&self, tenant: &TenantId, role: &RoleId) -> Read<Vec<RoleId>>;
-    /// Something that uses a role, if anything does.
+    /// One use of a role, if there is any.
     fn role_user(&self, tenant: &TenantId, role: &RoleId) -> Read<Option<RoleUser>>;
     /// A grant, live or not.
     fn grant(&self, tenant: &TenantId, grant: &GrantId) -> Read<Option<Grant>>;
@@ -96,17 +96,17 @@ pub trait State {
     fn lock(&self, tenant: &TenantId, lock: &LockId) -> Read<Option<Lock>>;
     /// The locks of a tenant, in the order of their ids. There are few.
     fn locks(&self, tenant: &TenantId) -> Read<Vec<Lock>>;
-    /// How risky a subject is held to be, if that is known.
+    /// A subject's risk score, if it has one.
     fn risk(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Risk>>;
     /// The schema of a tenant, if it has one.
     fn schema(&self, tenant: &TenantId) -> Read<Option<Schema>>;
-    /// What a relationship holds under, if it is stored.
+    /// A relationship's caveat and expiration, if the relationship is stored.
     fn qualifier(&self, tenant: &TenantId, relationship: &Relationship) -> Read<Option<Qualifier>>;
     /// Whether a relationship is stored.
     fn has_relationship(&self, tenant: &TenantId, relationship: &Relationship) -> Read<bool> {
         Ok(self.qualifier(tenant, relationship)?.is_some())
     }
-    /// Up to `most` tuples that match and of which `is_wanted` is true, in their order.
+    /// Up to `most` tuples that match both `filter` and `is_wanted`, in order.
     fn tuples_where(
         &self,
         tenant: &TenantId,
@@ -123,17 +123,17 @@ pub trait State {
     fn entitlement(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<Option<Entitlement>>;
     /// A request for access, open or not.
     fn access_request(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<AccessRequest>>;
-    /// What a grant is under beside its window, if anything.
+    /// A grant's constraints other than its window, if it has any.
     fn terms(&self, tenant: &TenantId, grant: &GrantId) -> Read<Option<Terms>>;
     /// Up to `most` live grants of a group, in the order of their ids.
     fn grouped(&self, tenant: &TenantId, group: &Group, most: usize) -> Read<Vec<GrantId>>;
-    /// When a grant by an entitlement last ended that somebody had.
+    /// When the subject's last grant under an entitlement ended.
     fn last_held(&self, tenant: &TenantId, entitlement: &EntitlementId, who: &Object) -> Read<Option<Timestamp>>;
-    /// An emergency access of somebody whose use nobody has judged, if there is one.
+    /// An unreviewed emergency access of the subject, if there is one.
     fn use_to_judge(&self, tenant: &TenantId, who: &Object) -> Read<Option<RequestId>>;
-    /// What is registered of an external subject.
+    /// The registration of an external subject.
     fn external(&self, tenant: &TenantId, subject: &Object) -> Read<Option<External>>;
-    /// Whether somebody answers for an external subject.
+    /// Whether `who` sponsors an external subject.
     fn is_sponsor(&self, tenant: &TenantId, who: &Object) -> Read<bool>;
     /// The separations of duty of a tenant, in the order of their ids.
     fn separations(&self, tenant: &TenantId) -> Read<Vec<Separation>>;
@@ -141,27 +141,27 @@ pub trait State {
     fn access_review(&self, tenant: &TenantId, review: &AccessReviewId) -> Read<Option<AccessReview>>;
     /// How many access reviews of a tenant are open.
     fn open_access_reviews(&self, tenant: &TenantId) -> Read<usize>;
-    /// What an access review says of a grant, if it is about it.
+    /// An access review's entry for a grant, if it includes the grant.
     fn reviewed_grant(
         &self,
         tenant: &TenantId,
         review: &AccessReviewId,
         grant: &GrantId,
     ) -> Read<Option<ReviewedGrant>>;
-    /// The grants that an access review is about, in the order of their ids.
+    /// The grants in an access review, in the order of their ids.
     fn reviewed_grants(&self, tenant: &TenantId, review: &AccessReviewId) -> Read<Vec<ReviewedGrant>>;
     /// A webhook.
     fn webhook(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<Option<Webhook>>;
     /// The webhooks of a tenant, in the order of their ids.
     fn webhooks(&self, tenant: &TenantId) -> Read<Vec<Webhook>>;
-    /// How far a webhook has come, if it exists.
+    /// A webhook's delivery progress, if it exists.
     fn webhook_progress(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<Option<WebhookProgress>>;
-    /// The events that a webhook has given up, in the order of the log.
+    /// A webhook's dead letters, in log order.
     fn dead_letters(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<Vec<DeadLetter>>;
-    /// The outcome remembered under a key.
+    /// The idempotency record for a key.
     fn remembered(&self, key: &MemoryKey) -> Read<Option<Remembered>>;
-    /// How many outcomes are remembered for a tenant.
+    /// The number of idempotency records in a tenant.
     fn remembered_count(&self, tenant: &TenantId) -> Read<u64>;
-    /// The outcomes of a tenant that were remembered first, oldest first, at most `most`.
+    /// Up to `most` idempotency records of a tenant, oldest first.
     fn oldest_remembered(&self, tenant: &TenantId, most: usize) -> Read<Vec<(MemoryKey, Remembered)>>;
 }

@@ -1,4 +1,4 @@
-//! Cases that scripts and histories made at random do not reach.
+//! Cases that scripts and random histories do not reach.
 
 mod coverage;
 mod diagnostics;
@@ -55,9 +55,9 @@ fn state(effects: Vec<Effect>) -> Memory {
     state
 }
 
-/// As many grants as this are too many to make one by one.
+/// The grants are inserted directly, because creating this many with commands is too slow.
 #[test]
-fn a_filter_revokes_so_many_grants_and_no_more() {
+fn revocation_by_filter_is_limited() {
     let tenant = TenantId::default_tenant;
     let mut effects = vec![Effect::PutTenant(Tenant { id: tenant(), created: Revision(1) })];
     effects.extend((0..=limit::ENDED_BY_FILTER_MAX).map(|n| {

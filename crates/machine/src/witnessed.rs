@@ -1,36 +1,36 @@
-//! Why a head of another change log is not kept.
+//! Refusals to witness the head of another audit log.
 
 use serde::{Deserialize, Serialize};
 
 use crate::RefusalKind;
 
-/// Why a head of another change log is not kept. The one before it stays.
+/// Why the head of another audit log was rejected. The stored head is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// The log does not go on from what was witnessed.
+    /// The log conflicts with the witnessed head.
     #[error(
         "`{log}` shows another head of {size} leaves than the one that was witnessed: it was written anew, or forked"
     )]
     Forked {
         /// The log.
         log: String,
-        /// The size of which there are two heads.
+        /// The size at which two heads differ.
         size: u64,
     },
-    /// The head was not proved from the one that is kept.
+    /// The consistency proof does not start at the stored head.
     #[error("the last head of `{log}` that was witnessed has {size} leaves: prove that the log has only grown since")]
     Moved {
         /// The log.
         log: String,
-        /// The size of the head that is kept.
+        /// The size of the stored head.
         size: u64,
     },
-    /// Another key has signed than before.
+    /// The key that signed the stored head was not provided.
     #[error(
         "the last head of `{0}` that was witnessed is signed by a key that is not given: if the key was rotated, give those before, too"
     )]
     KeyMissing(String),
-    /// Heads of too many logs are kept.
+    /// Too many logs are witnessed.
     #[error(
         "heads of {most} other logs are witnessed here, the most that there may be: have another cluster witness this one"
     )]

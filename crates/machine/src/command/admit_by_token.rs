@@ -4,17 +4,17 @@ use serde::{Deserialize, Serialize};
 use super::{AdmitNode, Context, Decided, Stop};
 use crate::{Effect, Footprint, Refusal, State};
 
-/// Lets a node in, once, that knows the secret of a join token. The token is used up by it.
+/// Admits a node that knows the secret of a join token, and consumes the token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdmitByToken {
     /// The id of the node.
     pub node: NodeId,
     /// The id of the token.
     pub token: JoinTokenId,
-    /// SHA-256 of the secret that the node gave.
+    /// SHA-256 of the secret that the node presented.
     pub proof: [u8; 32],
-    /// SHA-256 of the public key that the node is given a certificate for. It is part of the request, so that nobody else is
-    /// given one who repeats the request.
+    /// SHA-256 of the public key to certify. It is part of the request, so that replaying the request cannot obtain a
+    /// certificate for another key.
     pub applicant: [u8; 32],
 }
 
@@ -26,7 +26,7 @@ impl AdmitByToken {
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let mut trust = context.state.trust()?;
-        // Who does not know the secret is not told whether there is such a token.
+        // A caller without the secret must not learn whether the token exists.
         let known = trust.join_tokens.get_mut(&self.token).filter(|token| token.proof == self.proof);
         let token = known.ok_or_else(|| Refusal::JoinTokenMissing(self.token.clone()))?;
         if let Some(node) = token.used_by {

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State};
 
-/// Lets a node in, once. A node that lost its disk has forgotten its votes, so it never comes back under the same id.
-/// Only where nodes prove nothing to each other: else see [`AdmitByToken`](super::AdmitByToken).
+/// Admits a node id, once. A node that lost its disk has lost its votes, so it must not rejoin under the same id. Only
+/// for clusters without node authentication; otherwise see [`AdmitByToken`](super::AdmitByToken).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdmitNode {
     /// The id.

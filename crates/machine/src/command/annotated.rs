@@ -4,12 +4,12 @@ use serde::{Deserialize, Serialize};
 use super::{Command, Context, Decided, Stop};
 use crate::{Footprint, State};
 
-/// A command with what its caller wants those who watch to be told. It does what the command does.
+/// Wraps a command with metadata for watchers, without changing its behaviour.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Annotated {
-    /// What they are told.
+    /// The metadata that watchers receive.
     pub metadata: Metadata,
-    /// What to do.
+    /// The wrapped command.
     pub command: Box<Command>,
 }
 

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State};
 
-/// Lets go of history: what was replaced at `floor` or before can no longer be read. Proposed by the leader, for the tenant
-/// `system`.
+/// Compacts history: versions replaced at or before `floor` become unreadable. Proposed by the leader in the `system`
+/// tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompactHistory {
     /// The oldest revision that can still be read.

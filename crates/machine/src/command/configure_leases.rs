@@ -7,18 +7,18 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State};
 
-/// Changes how leases are granted, and to whom. What is left out stays as it is.
+/// Changes the lease parameters and roster. Omitted fields are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigureLeases {
     /// How long a lease lasts.
     pub length: Option<Duration>,
-    /// How often a holder asks for another.
+    /// How often a holder renews its lease.
     pub renewal: Option<Duration>,
     /// How long a holder may leave an entry unacknowledged.
     pub lag: Option<Duration>,
     /// How far clocks may drift apart, in parts per million.
     pub drift_ppm: Option<u32>,
-    /// Who may hold leases.
+    /// The nodes that may hold leases.
     pub roster: Option<Roster>,
 }
 
@@ -42,9 +42,9 @@ impl ConfigureLeases {
         Ok((Outcome::Leases(after.clone()), vec![Effect::Leases(after)]))
     }
 
-    /// What a leader has to reckon with that does not know whether the command was carried out.
+    /// Widens `outlook` for a leader that does not know whether this command was applied.
     pub fn widen(&self, outlook: Outlook) -> Outlook {
-        // What is out of range is refused.
+        // An out-of-range value can be ignored, because the command is then refused.
         outlook.with_change(self.length, self.drift_ppm.and_then(|ppm| Drift::from_ppm(ppm).ok()))
     }
 
@@ -55,7 +55,7 @@ impl ConfigureLeases {
     }
 }
 
-/// Only nodes that were let in can hold leases.
+/// Checks that the roster names only admitted nodes.
 fn check<S: State>(roster: &Roster, context: &Context<'_, S>) -> Result<(), Stop> {
     let Roster::Only(nodes) = roster else { return Ok(()) };
     if nodes.is_empty() {

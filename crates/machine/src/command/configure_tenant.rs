@@ -6,17 +6,18 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State};
 
-/// Changes what a tenant may take. Given for the tenant `system`.
+/// Changes a tenant's quotas. Runs in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigureTenant {
-    /// Its id.
+    /// The tenant.
     pub id: TenantId,
-    /// The limits that change; `None` lifts one. Those that are left out stay as they are.
+    /// The quotas to change; `None` removes one. Omitted quotas are unchanged.
     pub quotas: BTreeMap<Quota, Option<u64>>,
 }
 
 impl ConfigureTenant {
-    /// No answer depends on it: what a tenant has stays, and only what it would add is refused, by whoever takes it.
+    /// Empty, because quotas affect no decision: existing data stays, and additions are refused before they are
+    /// proposed.
     #[expect(clippy::unused_self, reason = "every command has this method")]
     pub(super) fn footprint(&self, _tenant: &TenantId) -> Footprint {
         Footprint::default()

@@ -4,14 +4,14 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State};
 
-/// Makes a token that lets one node in. Those that let nobody in any more are cleared away.
+/// Creates a single-use join token, and removes expired tokens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateJoinToken {
     /// Its id.
     pub id: JoinTokenId,
     /// SHA-256 of its secret.
     pub proof: [u8; 32],
-    /// From when on it lets nobody in.
+    /// The expiry time.
     pub expires: Timestamp,
 }
 
@@ -31,7 +31,7 @@ impl CreateJoinToken {
         if trust.join_tokens.contains_key(&self.id) {
             return Err(Refusal::JoinTokenExists(self.id.clone()).into());
         }
-        // A used one is told apart from one that never was for as long as it would have counted.
+        // A used token is kept until it expires, to distinguish it from an unknown one.
         trust.join_tokens.retain(|_, token| token.expires > now);
         if trust.join_tokens.len() >= limit::JOIN_TOKENS_MAX {
             return Err(Refusal::JoinTokensFull { most: limit::JOIN_TOKENS_MAX as u64 }.into());

@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop, inheritance};
 use crate::{Effect, Footprint, Outcome, Refusal, State, Touch, elevation};
 
-/// Makes a role.
+/// Creates a role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateRole {
     /// Its id.
     pub id: RoleId,
-    /// The permissions that it names.
+    /// The role's own permissions.
     pub permissions: BTreeSet<PermissionPattern>,
     /// The roles that it inherits.
     pub inherits: BTreeSet<RoleId>,
@@ -27,7 +27,7 @@ impl CreateRole {
         self.make(context)
     }
 
-    /// Makes the role, whichever way it is to be had.
+    /// Creates the role, whether or not it is elevated-only.
     pub(crate) fn make<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let Self { id, permissions, inherits } = self;
         if context.state.role(context.tenant, id)?.is_some() {

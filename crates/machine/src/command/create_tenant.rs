@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State, Touch};
 
-/// Makes a tenant. Given for the tenant `system`.
+/// Creates a tenant. Runs in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateTenant {
     /// Its id.

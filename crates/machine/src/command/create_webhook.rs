@@ -8,18 +8,18 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State, WebhookEffect};
 
-/// Has somebody told over HTTP what changes in the tenant from here on.
+/// Creates a webhook that delivers the tenant's subsequent changes over HTTP.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateWebhook {
     /// Its id.
     pub id: WebhookId,
-    /// Where.
+    /// The endpoint.
     pub url: WebhookUrl,
-    /// Which events; all if there is none.
+    /// The event kinds to deliver; empty means all.
     pub events: BTreeSet<EventKind>,
-    /// Whether a grant can be used there only once it has taken the event of it.
+    /// Whether a grant is usable at the endpoint only after the endpoint has accepted its event.
     pub confirms: bool,
-    /// What its events are signed with, sealed by whoever took the call.
+    /// The signing secret, encrypted by the node that received the call.
     pub sealed_secret: Vec<u8>,
 }
 

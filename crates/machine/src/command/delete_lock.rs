@@ -4,10 +4,10 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State, Touch};
 
-/// Deletes a lock, and so gives back what it denied.
+/// Deletes a lock, which restores the access that it denied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteLock {
-    /// Which.
+    /// The lock to delete.
     pub id: LockId,
 }
 

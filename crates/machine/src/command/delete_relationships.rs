@@ -4,10 +4,10 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State, Touch};
 
-/// Deletes every relationship that matches, as a whole.
+/// Atomically deletes all relationships that match a filter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteRelationships {
-    /// Which.
+    /// Selects the relationships.
     pub filter: RelationshipFilter,
 }
 

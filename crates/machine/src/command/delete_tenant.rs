@@ -5,7 +5,8 @@ use super::revoke_grants::revoke;
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State, Touch, WebhookEffect, since};
 
-/// Deletes a tenant and everything in it but its change records, and revokes the rights that were granted over it. Given for the tenant `system`.
+/// Deletes a tenant and all its data except change records, and revokes the rights granted over it. Runs in the
+/// `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteTenant {
     /// Its id.
@@ -18,7 +19,7 @@ impl DeleteTenant {
         Footprint { may_add: Vec::new(), may_remove: vec![Touch::Tenant(self.id.clone()), rights] }
     }
 
-    /// Grants that give rights over the tenant. Whoever gets its name next has nothing to do with them.
+    /// Selects the grants of rights over the tenant. A later tenant with the same name must not inherit them.
     fn rights(&self) -> GrantFilter {
         GrantFilter { scope: Some(Right::scope(&self.id)), ..GrantFilter::default() }
     }

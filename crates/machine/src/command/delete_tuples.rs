@@ -4,14 +4,14 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State, Touch};
 
-/// Deletes relationships that match.
+/// Deletes relationships that match a filter, up to a limit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteTuples {
-    /// Which.
+    /// Selects the relationships.
     pub filter: TupleFilter,
-    /// How many at most; no more than [`limit::ENDED_BY_FILTER_MAX`].
+    /// The maximum number to delete, capped at [`limit::ENDED_BY_FILTER_MAX`].
     pub most: u64,
-    /// What happens where more match: the first of them are deleted, or it is refused.
+    /// If more match: whether to delete the first `most` instead of refusing the command.
     pub partly: bool,
 }
 

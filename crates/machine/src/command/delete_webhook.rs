@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State, WebhookEffect};
 
-/// Has a webhook told of nothing more. What it had given up goes with it.
+/// Deletes a webhook and its dead letters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteWebhook {
     /// Its id.

@@ -4,10 +4,10 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State};
 
-/// Has the signatures of an authority count no more.
+/// Removes a certificate authority from the trust bundle.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DropAuthority {
-    /// Which.
+    /// The authority to remove.
     pub fingerprint: Fingerprint,
 }
 
@@ -22,7 +22,7 @@ impl DropAuthority {
         let is_meant = |authority: &portcullis_model::Authority| authority.fingerprint == self.fingerprint;
         match trust.authorities.iter().position(is_meant) {
             None => return Err(Refusal::AuthorityMissing(self.fingerprint).into()),
-            // Without it nobody could be given a certificate that counts.
+            // The newest authority signs certificates, so it cannot be removed.
             Some(nth) if nth + 1 == trust.authorities.len() => {
                 return Err(Refusal::AuthoritySigns(self.fingerprint).into());
             }

@@ -4,22 +4,22 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State, Touch};
 
-/// Takes somebody out of what is kept of the past, some rows at a time. Given for the tenant `system`.
+/// Erases a subject from stored history, one batch of rows at a time. Runs in the `system` tenant.
 ///
-/// Whoever proposes it has found the rows, and has looked whether the subject still has anything: finding them takes a walk over all
-/// that is stored, for which no command may hold up the others. What is alive is left as it is.
+/// The proposer finds the rows and checks whether the subject is still in use, because that requires a full scan, which
+/// would block other commands. Live data is not changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EraseSubject {
-    /// Who.
+    /// The subject to erase.
     pub subject: Object,
-    /// The keys of the rows that have the name, as the store has them.
+    /// The storage keys of the rows that contain the subject's name.
     pub rows: Vec<Vec<u8>>,
-    /// Whether none is left, so that what tells whom the change log means goes as well.
+    /// Whether this is the last batch, which also deletes the data that identifies the subject in the audit log.
     pub last: bool,
 }
 
 impl EraseSubject {
-    /// What it proved itself with before some time may count again.
+    /// The last batch removes the subject's not-before time, so older credentials may become valid again.
     pub(super) fn footprint(&self, tenant: &TenantId) -> Footprint {
         let may_add = self.last.then(|| Touch::Tenant(tenant.clone()));
         Footprint { may_add: may_add.into_iter().collect(), may_remove: Vec::new() }

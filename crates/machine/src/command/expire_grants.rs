@@ -4,21 +4,21 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, State, Touch};
 
-/// Ends grants whose end may have come. Proposed by the leader, for the tenant `system`.
+/// Expires grants whose end time may have passed. Proposed by the leader in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireGrants {
-    /// Which.
+    /// The grants to expire.
     pub due: Vec<DueEnd>,
 }
 
-/// A grant that ends.
+/// A grant that is due to expire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DueEnd {
-    /// Whose.
+    /// The grant's tenant.
     pub tenant: TenantId,
     /// Its id.
     pub id: GrantId,
-    /// Where it was last changed when the leader looked; one that was changed since is left alone.
+    /// The grant's modification revision as the leader read it. A grant modified since is skipped.
     pub version: Revision,
 }
 
@@ -39,7 +39,7 @@ impl ExpireGrants {
                 continue;
             }
             let at = context.clock.reading;
-            // It would have lasted longer, had its holder given a sign of life.
+            // A grant that ends before its approved end has lapsed for lack of a heartbeat.
             let agreed = context.state.terms(&due.tenant, &due.id)?.and_then(|terms| terms.agreed_end);
             let is_lapsed = agreed.is_some_and(|agreed| grant.window.end < Some(agreed));
             let state = if is_lapsed { GrantState::Lapsed { at } } else { GrantState::Ended { at } };

@@ -4,21 +4,21 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, State, Touch};
 
-/// Deletes locks whose end has certainly come. Proposed by the leader, for the tenant `system`.
+/// Deletes locks that have certainly expired. Proposed by the leader in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireLocks {
-    /// Which.
+    /// The locks to delete.
     pub due: Vec<DueLock>,
 }
 
-/// A lock that ends.
+/// A lock that is due to expire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DueLock {
-    /// Whose.
+    /// The lock's tenant.
     pub tenant: TenantId,
     /// Its id.
     pub id: LockId,
-    /// Where it was made; another one of the same id is left alone.
+    /// The lock's creation revision. A newer lock with the same id is skipped.
     pub version: Revision,
 }
 
@@ -28,7 +28,7 @@ impl ExpireLocks {
         Footprint { may_add: self.due.iter().map(touch).collect(), may_remove: Vec::new() }
     }
 
-    /// The end of a lock gives access, so it must not come early: one whose end may still lie ahead is left alone.
+    /// Skips locks that may not have expired yet: expiry restores access, so it must never be early.
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let mut effects = Vec::new();
         for DueLock { tenant, id, version } in &self.due {

@@ -6,21 +6,21 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, State, Touch};
 
-/// Deletes relationships whose end may have come. Proposed by the leader, for the tenant `system`.
+/// Deletes relationships that may have expired. Proposed by the leader in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireRelationships {
-    /// Which.
+    /// The relationships to delete.
     pub due: Vec<DueRelationship>,
 }
 
-/// A relationship that ends.
+/// A relationship that is due to expire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DueRelationship {
-    /// Whose.
+    /// The relationship's tenant.
     pub tenant: TenantId,
-    /// Which.
+    /// The relationship.
     pub relationship: Relationship,
-    /// When, as the leader read it; one that was given another end since is left alone.
+    /// The expiry as the leader read it. A relationship whose expiry has changed since is skipped.
     pub expires: Timestamp,
 }
 
@@ -30,10 +30,10 @@ impl ExpireRelationships {
         Footprint { may_add: Vec::new(), may_remove: self.due.iter().map(touch).collect() }
     }
 
-    /// Says how many are gone. They go in the order in which they are named.
+    /// Deletes the relationships in the order given, and reports how many were deleted.
     ///
-    /// What adds ends a little early rather than late. What may take something away must not end early, since its end gives
-    /// access: it is left alone until its end has certainly come.
+    /// A relationship that grants access expires slightly early rather than late. One that may deny access is skipped
+    /// until it has certainly expired, because its expiry grants access.
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let mut effects = Vec::new();
         let mut locks: BTreeMap<&TenantId, Vec<Lock>> = BTreeMap::new();

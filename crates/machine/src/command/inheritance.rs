@@ -1,5 +1,5 @@
-//! What holds of the roles that a role names: not too many, they exist, no role inherits itself, and no chain of them is
-//! too long, wherever in it the role stands.
+//! Validates role inheritance: the number of entries is limited, inherited roles exist, there is no cycle, and no chain
+//! through the role is too long.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,21 +33,20 @@ pub(super) fn check<S: State>(
     if context.version >= since::INHERITANCE_UPWARDS { check_heirs(context, role, inherits, longest) } else { Ok(()) }
 }
 
-/// Checks the roles that inherit `role`: what they inherit grows with it. `longest` is how many roles follow each other
-/// below it.
+/// Checks the chain length of the roles that inherit `role`. `longest` is the length of the longest chain below `role`.
 fn check_heirs<S: State>(
     context: &Context<'_, S>,
     role: &RoleId,
     inherits: &BTreeSet<RoleId>,
     longest: usize,
 ) -> Result<(), Stop> {
-    // One that names no role anew lengthens no chain, and most roles at the bottom are inherited by many.
+    // Without a new parent no chain gets longer. Skip the walk, since base roles often have many heirs.
     let old = context.state.role(context.tenant, role)?;
     if old.is_none_or(|old| inherits.is_subset(&old.inherits)) {
         return Ok(());
     }
     let mut level = BTreeSet::from([role.clone()]);
-    // With the role itself.
+    // The length includes the role itself.
     for length in longest + 1.. {
         let mut above = BTreeSet::new();
         for inherited in &level {
@@ -62,9 +61,9 @@ fn check_heirs<S: State>(
     Ok(())
 }
 
-/// Walks all roles that `parent` inherits, and returns how many follow each other on the longest way down from it,
-/// itself included. `path` is how it was reached; `finished` holds the roles that were walked before. They lead
-/// nowhere new, but this time the way to them may be longer.
+/// Walks the roles that `parent` inherits, and returns the length of the longest chain, including `parent`. `path`
+/// leads to `parent`. `finished` caches the lengths of visited roles, which must be checked again because this path may
+/// be longer.
 fn descend<S: State>(
     context: &Context<'_, S>,
     role: &RoleId,

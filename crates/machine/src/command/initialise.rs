@@ -4,12 +4,12 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State, Touch};
 
-/// Gives the cluster its identity and makes its built-in tenants.
+/// Sets the cluster id and creates the built-in tenants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Initialise {
-    /// The identity, made at random by the node that initialises.
+    /// The cluster id, generated at random by the initialising node.
     pub cluster: ClusterId,
-    /// That node, which is let in by this.
+    /// The initialising node, which this command admits.
     pub node: NodeId,
 }
 

@@ -104,26 +104,26 @@ pub use witness_head::WitnessHead;
 pub use write_relationships::{Update, WriteRelationships};
 pub use write_schema::WriteSchema;
 
-/// Something to do to the state.
+/// A command of the state machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 pub enum Command {
-    /// Gives the cluster its identity and makes its built-in tenants.
+    /// Sets the cluster id and creates the built-in tenants.
     Initialise(Initialise),
     /// Raises the active version.
     RaiseVersion(RaiseVersion),
-    /// Lets a node in, once.
+    /// Admits a node id, once.
     AdmitNode(AdmitNode),
-    /// Uses up a node id.
+    /// Permanently retires a node id.
     RetireNode(RetireNode),
-    /// Makes a tenant.
+    /// Creates a tenant.
     CreateTenant(CreateTenant),
-    /// Deletes a tenant and what is in it.
+    /// Deletes a tenant and its data.
     DeleteTenant(DeleteTenant),
-    /// Makes a role.
+    /// Creates a role.
     CreateRole(CreateRole),
-    /// Changes a role, and with it every grant of it.
+    /// Updates a role, which affects all its grants.
     UpdateRole(UpdateRole),
-    /// Deletes a role that nothing uses.
+    /// Deletes an unused role.
     DeleteRole(DeleteRole),
     /// Grants a role to a subject on a scope.
     CreateGrant(Box<CreateGrant>),
@@ -131,67 +131,67 @@ pub enum Command {
     RevokeGrants(RevokeGrants),
     /// Revokes every live grant that matches.
     RevokeByFilter(RevokeByFilter),
-    /// Lets grants begin whose start has come.
+    /// Activates scheduled grants that are due.
     StartGrants(StartGrants),
-    /// Ends grants whose end has come.
+    /// Expires grants that are due.
     ExpireGrants(ExpireGrants),
     /// Creates, touches and deletes relationships.
     WriteRelationships(WriteRelationships),
     /// Deletes every relationship that matches.
     DeleteRelationships(DeleteRelationships),
-    /// Changes how leases are granted, and to whom.
+    /// Changes the lease parameters and roster.
     ConfigureLeases(ConfigureLeases),
-    /// Says that no lease is left of what was configured before.
+    /// Records that all leases of the previous configuration have expired.
     SettleLeases(SettleLeases),
-    /// Lets go of history that is too old.
+    /// Compacts old history.
     CompactHistory(CompactHistory),
-    /// Gives a tenant a schema.
+    /// Writes a tenant's schema.
     WriteSchema(WriteSchema),
-    /// Deletes relationships whose end has come.
+    /// Deletes expired relationships.
     ExpireRelationships(ExpireRelationships),
-    /// Deletes relationships that match, all or some.
+    /// Deletes matching relationships, up to a limit.
     DeleteTuples(DeleteTuples),
-    /// Does what another command does, and says something besides.
+    /// Wraps another command with metadata for watchers.
     Annotated(Annotated),
-    /// Has another authority sign the certificates of nodes.
+    /// Installs a new certificate authority to sign node certificates.
     InstallAuthority(InstallAuthority),
-    /// Has the signatures of an authority count no more.
+    /// Removes a certificate authority from the trust bundle.
     DropAuthority(DropAuthority),
-    /// Makes a token that lets one node in.
+    /// Creates a single-use join token.
     CreateJoinToken(CreateJoinToken),
-    /// Has a token let nobody in any more.
+    /// Revokes a join token.
     RevokeJoinToken(RevokeJoinToken),
-    /// Lets a node in, once, by a token.
+    /// Admits a node with a join token.
     AdmitByToken(AdmitByToken),
-    /// Changes what a tenant may take.
+    /// Changes a tenant's quotas.
     ConfigureTenant(ConfigureTenant),
-    /// Has what a caller proved itself with before a time count no more.
+    /// Invalidates a caller's credentials issued before a given time.
     SetNotBefore(SetNotBefore),
-    /// Has a role asked for, agreed to, given, or given back.
+    /// Performs an elevation step, such as requesting, approving or relinquishing a role.
     Elevate(Elevation),
     /// Locks a subject or an object.
     CreateLock(CreateLock),
     /// Deletes a lock.
     DeleteLock(DeleteLock),
-    /// Deletes locks whose end has come.
+    /// Deletes expired locks.
     ExpireLocks(ExpireLocks),
-    /// Has somebody told over HTTP what changes.
+    /// Creates a webhook.
     CreateWebhook(Box<CreateWebhook>),
-    /// Has a webhook told of nothing more.
+    /// Deletes a webhook.
     DeleteWebhook(DeleteWebhook),
-    /// Has a webhook tell again what it has given up.
+    /// Redelivers a webhook's dead letters.
     RedeliverEvents(RedeliverEvents),
-    /// Says how far webhooks have come.
+    /// Records the delivery progress of webhooks.
     NoteDeliveries(NoteDeliveries),
-    /// Has another key sign the heads of the change log.
+    /// Rotates the key that signs audit log heads.
     RotateSigningKey(RotateSigningKey),
-    /// Takes somebody out of what is kept of the past.
+    /// Erases a subject from stored history.
     EraseSubject(EraseSubject),
-    /// Says that a rule has seen something.
+    /// Records an alert from a detection rule.
     RaiseAlert(RaiseAlert),
-    /// Keeps the head of another change log.
+    /// Stores the head of another audit log.
     WitnessHead(WitnessHead),
-    /// Says how risky a subject is.
+    /// Sets a subject's risk score.
     SetRisk(SetRisk),
     /// Sets the regions in which the leader should be.
     SetLeaderPreference(SetLeaderPreference),
@@ -199,10 +199,10 @@ pub enum Command {
     ResetTime(ResetTime),
 }
 
-/// What a command decides with.
+/// The inputs for deciding a command.
 pub(crate) struct Context<'a, S> {
     pub(crate) state: &'a S,
-    /// Of the command: which rules it meets.
+    /// The command's cluster version, which selects the rules that apply.
     pub(crate) version: u32,
     pub(crate) tenant: &'a TenantId,
     pub(crate) actor: &'a Actor,
@@ -218,10 +218,10 @@ impl<S> Context<'_, S> {
     }
 }
 
-/// What a command decided.
+/// The outcome and effects of a successful command.
 pub(crate) type Decided = (Outcome, Vec<Effect>);
 
-/// Why a command decided nothing.
+/// Why a command produced no outcome.
 #[derive(Debug)]
 pub(crate) enum Stop {
     Refused(Refusal),
@@ -300,7 +300,7 @@ macro_rules! each {
 }
 
 impl Command {
-    /// What the command may touch when it is carried out for `tenant`, whatever state it meets.
+    /// Returns the command's declared write set in `tenant`, which holds for any state.
     pub fn footprint(&self, tenant: &TenantId) -> Footprint {
         each!(self, command => command.footprint(tenant))
     }
@@ -309,7 +309,7 @@ impl Command {
         each!(self, command => command.decide(context))
     }
 
-    /// Whether the command is about the cluster and its tenants, or given by the cluster itself.
+    /// Returns whether the command manages the cluster or its tenants, or is issued by the cluster itself.
     pub(crate) fn is_of_system(&self) -> bool {
         match self {
             Self::Initialise(_)
@@ -360,7 +360,7 @@ impl Command {
         }
     }
 
-    /// Refuses what may take something away by adding to it. What takes away as such is not asked about.
+    /// Refuses additions that may remove access. Explicit removals are not checked here.
     pub(crate) fn check_only_adds<S: State>(&self, state: &S, tenant: &TenantId) -> Result<(), Stop> {
         match self {
             Self::WriteRelationships(command) => command.check_only_adds(state, tenant),
@@ -369,7 +369,7 @@ impl Command {
         }
     }
 
-    /// What it is called in evidence. A name never changes.
+    /// Returns the command's name in the audit log. Names must never change.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Annotated(annotated) => annotated.command.name(),
@@ -378,7 +378,7 @@ impl Command {
         }
     }
 
-    /// Whether the command itself makes the tenant that it is given for.
+    /// Returns whether the command creates the tenant that it runs in.
     pub(crate) fn creates_its_tenant(&self) -> bool {
         matches!(self, Self::Initialise(_))
     }

@@ -6,21 +6,21 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, State, WebhookEffect};
 
-/// Says how far webhooks have come. Proposed by the leader, for the tenant `system`.
+/// Records the delivery progress of webhooks. Proposed by the leader in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NoteDeliveries {
-    /// Which.
+    /// The progress of each webhook.
     pub webhooks: BTreeMap<(TenantId, WebhookId), Deliveries>,
 }
 
-/// What a webhook has done since that was last said.
+/// A webhook's progress since it was last recorded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deliveries {
-    /// Where the webhook was made that did it: one of the same name that was made since has nothing to do with it.
+    /// The webhook's creation revision, which distinguishes it from a later webhook with the same id.
     pub created: Revision,
-    /// Every event up to here, and at it, was told or given up.
+    /// All events up to and including this position were delivered or dead-lettered.
     pub upto: EventPlace,
-    /// Events that were given up; `None` for those that were told after all.
+    /// Dead-lettered events; `None` for those that were redelivered successfully.
     pub letters: BTreeMap<EventPlace, Option<DeadLetter>>,
 }
 
@@ -56,7 +56,7 @@ impl NoteDeliveries {
 }
 
 impl Deliveries {
-    /// What changes of a webhook that had come so far, and keeps the events of these places.
+    /// Returns the effects on a webhook with progress `before` and dead letters at the positions in `kept`.
     fn change(&self, before: WebhookProgress, kept: &BTreeSet<EventPlace>) -> Vec<WebhookEffect> {
         let mut letters = kept.clone();
         for (place, letter) in &self.letters {
@@ -69,7 +69,7 @@ impl Deliveries {
         let too_many = letters.len().saturating_sub(limit::DEAD_LETTERS_MAX);
         let letters: BTreeSet<EventPlace> = letters.into_iter().skip(too_many).collect();
         let progress = WebhookProgress {
-            // Another leader may have come farther.
+            // Another leader may have recorded later progress.
             upto: self.upto.max(before.upto),
             forgotten: before.forgotten + too_many as u64,
         };

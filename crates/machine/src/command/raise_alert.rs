@@ -4,11 +4,11 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, State};
 
-/// Says that a rule has seen something, for the tenant that it is about. Nodes propose it by themselves, under an idempotency key
-/// that is the same wherever the same is seen, so it is said once.
+/// Records an alert from a detection rule in the affected tenant. Nodes propose it on their own. They derive the same
+/// idempotency key for the same finding, so it is recorded once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaiseAlert {
-    /// What was seen.
+    /// The alert.
     pub alert: Alert,
 }
 

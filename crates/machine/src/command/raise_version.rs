@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State};
 
-/// Raises the active version, once every member of the cluster reports that it can.
+/// Raises the active version, once every member reports that it supports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaiseVersion {
     /// The version that gates commands from here on.

@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State, WebhookEffect};
 
-/// Has a webhook try again, once, to tell events that it has given up.
+/// Schedules one more delivery attempt for a webhook's dead letters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RedeliverEvents {
-    /// Which webhook.
+    /// The webhook.
     pub id: WebhookId,
-    /// The changes that the events are of; all that were given up if there is none.
+    /// The revisions of the events to redeliver; empty means all dead letters.
     pub revisions: BTreeSet<Revision>,
 }
 
@@ -35,7 +35,7 @@ impl RedeliverEvents {
         let mut effects: Vec<WebhookEffect> = due.map(|letter| WebhookEffect::PutLetter(Box::new(letter))).collect();
         let events = effects.len() as u64;
         if events > 0 {
-            // By this the leader sees that there is something to do.
+            // Updating `redelivered` notifies the leader's delivery task.
             effects.push(WebhookEffect::Put(Box::new(Webhook { redelivered: *revision, ..webhook })));
         }
         let effects = effects.into_iter().map(|effect| Effect::webhook(tenant, &self.id, effect));

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State};
 
-/// Uses up a node id: a node that was removed or lost its disk never comes back under it.
+/// Permanently retires a node id, so that a node that was removed or lost its disk cannot rejoin under it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetireNode {
     /// The id.

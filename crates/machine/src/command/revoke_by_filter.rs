@@ -5,10 +5,10 @@ use super::revoke_grants::revoke;
 use super::{Context, Decided, Stop};
 use crate::{Footprint, Refusal, State, Touch};
 
-/// Revokes every live grant that matches, as a whole.
+/// Atomically revokes all live grants that match a filter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeByFilter {
-    /// Which.
+    /// Selects the grants.
     pub filter: GrantFilter,
 }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State, Touch};
 
-/// Revokes grants by their ids. One that has ended already is left as it is; one that never existed refuses the whole.
+/// Revokes grants by id. Grants that have already ended are skipped; an unknown id refuses the whole command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeGrants {
     /// Their ids.
@@ -36,7 +36,7 @@ impl RevokeGrants {
     }
 }
 
-/// Revokes `live` grants for the reason of the command.
+/// Revokes the `live` grants, recording the command's reason.
 pub(crate) fn revoke<S: State>(context: &Context<'_, S>, live: Vec<Grant>) -> Decided {
     let ids = live.iter().map(|grant| grant.id.clone()).collect();
     let end = |grant: Grant| {

@@ -4,10 +4,10 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State};
 
-/// Has a token let nobody in any more. A node that it has let in stays.
+/// Revokes a join token. A node that already joined with it is unaffected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeJoinToken {
-    /// Which.
+    /// The token to revoke.
     pub id: JoinTokenId,
 }
 

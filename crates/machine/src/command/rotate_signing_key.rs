@@ -4,14 +4,14 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State};
 
-/// Has another key sign the heads of the change log. Given for the tenant `system`.
+/// Rotates the key that signs audit log heads. Runs in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RotateSigningKey {
-    /// The public half of the key that a cluster begins with, which stands nowhere before the first rotation.
+    /// The cluster's initial public key, which is not stored until the first rotation.
     pub first: [u8; 32],
-    /// The public half of the new one.
+    /// The new public key.
     pub public: [u8; 32],
-    /// Its private half, sealed.
+    /// The new private key, encrypted.
     pub sealed: Vec<u8>,
 }
 

@@ -1,12 +1,12 @@
-//! What relations mean in a tenant without a schema: `member` makes groups, `parent` makes scopes, nothing else.
+//! Relations in a tenant without a schema: only `member`, for groups, and `parent`, for scopes.
 
 use portcullis_model::{Subject, Tuple, TupleFilter};
 
 use crate::Refusal;
 
-/// The relation by which groups have members.
+/// The group membership relation.
 pub(crate) const MEMBER: &str = "member";
-/// The relation by which an object lies below another.
+/// The relation from an object to its parent.
 pub(crate) const PARENT: &str = "parent";
 
 /// Refuses a subject that could never have a member.
@@ -19,7 +19,7 @@ pub(super) fn check_subject(subject: &Subject) -> Result<(), Refusal> {
     }
 }
 
-/// Refuses a tuple that would mean nothing.
+/// Refuses a tuple that has no meaning without a schema.
 pub(super) fn check_tuple(tuple: &Tuple) -> Result<(), Refusal> {
     if !tuple.qualifier.is_none() {
         return Err(Refusal::QualifierNeedsSchema(Box::new(tuple.clone())));

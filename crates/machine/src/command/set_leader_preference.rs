@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State};
 
-/// How many regions a preference may name.
+/// Maximum number of preferred regions.
 const REGIONS_MAX: usize = 16;
 
 /// Sets the regions in which the leader should be.

@@ -4,17 +4,18 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State, Touch};
 
-/// Has certificates and tokens of a caller count no more that were issued before a time. Given for the tenant `system`.
+/// Invalidates a caller's certificates and tokens issued before a given time. Runs in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetNotBefore {
-    /// Whose.
+    /// The caller.
     pub subject: Object,
-    /// The time; `None` is the leader's, at this moment.
+    /// The not-before time; `None` means the leader's current time.
     pub time: Option<Timestamp>,
 }
 
 impl SetNotBefore {
-    /// Whoever calls meanwhile waits until it is visible, whatever gives it its rights.
+    /// Covers the whole tenant, so every concurrent caller waits until the command is visible, whatever the source of
+    /// its rights.
     #[expect(clippy::unused_self, reason = "every command has this method")]
     pub(super) fn footprint(&self, tenant: &TenantId) -> Footprint {
         Footprint { may_add: Vec::new(), may_remove: vec![Touch::Tenant(tenant.clone())] }
@@ -23,7 +24,7 @@ impl SetNotBefore {
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let now = context.clock.latest();
         let time = self.time.unwrap_or(now);
-        // It would keep out whoever proves itself anew, until then.
+        // A future time would also reject newly issued credentials.
         if time > now {
             return Err(Refusal::NotBeforeAhead { time, now }.into());
         }

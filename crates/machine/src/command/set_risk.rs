@@ -4,17 +4,17 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State, Touch};
 
-/// Says how risky a subject is, in place of what was said before.
+/// Sets or clears a subject's risk score.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetRisk {
-    /// Whose.
+    /// The subject.
     pub subject: Object,
-    /// How much; `None` is that nothing is known any more.
+    /// The score; `None` clears it.
     pub score: Option<RiskScore>,
 }
 
 impl SetRisk {
-    /// Conditions may give more by it, or less.
+    /// A score can both add and remove access through conditions.
     pub(super) fn footprint(&self, tenant: &TenantId) -> Footprint {
         let touch = Touch::Risk(tenant.clone(), self.subject.clone());
         Footprint { may_add: vec![touch.clone()], may_remove: vec![touch] }

@@ -4,11 +4,11 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State};
 
-/// Says that no lease is left of what was configured before. The leader proposes it once it has waited for as long as
-/// they last.
+/// Records that all leases of the previous configuration have expired. The leader proposes it after waiting for their
+/// duration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettleLeases {
-    /// The entry that brought the configuration which it waited for: another may have come meanwhile.
+    /// The log index of the configuration that the leader waited for, which may have been replaced since.
     pub changed_at: u64,
 }
 

@@ -4,21 +4,22 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State, Touch};
 
-/// Lets grants begin whose start has certainly come. Proposed by the leader, for the tenant `system`.
+/// Activates grants whose start time has certainly passed. Proposed by the leader in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartGrants {
-    /// Which.
+    /// The grants to activate.
     pub due: Vec<DueStart>,
 }
 
-/// A grant that begins. It carries all that a check will see of it, so that readers know what the command may add.
+/// A grant that is due to start. It includes every field that checks read, so that readers know what the command may
+/// add.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DueStart {
-    /// Whose.
+    /// The grant's tenant.
     pub tenant: TenantId,
     /// Its id.
     pub id: GrantId,
-    /// Where it was last changed when the leader looked.
+    /// The grant's modification revision as the leader read it.
     pub version: Revision,
     /// Its subject.
     pub subject: Subject,

@@ -1,4 +1,4 @@
-//! What may be stored under a schema.
+//! Validates relationships against a schema.
 
 use portcullis_model::{Qualifier, RelationName, Relationship, Subject, Tuple, TupleFilter, TypeName};
 use portcullis_schema::{AllowedSubject, Edition, Member, Relation, Schema, SubjectKind};
@@ -6,7 +6,7 @@ use portcullis_schema::{AllowedSubject, Edition, Member, Relation, Schema, Subje
 use super::schemaless;
 use crate::Refusal;
 
-/// Refuses a tuple that the schema does not allow: its relation, its subject, or what it holds under.
+/// Refuses a tuple whose relation, subject, caveat or expiration the schema does not allow.
 pub fn check_tuple(schema: &Schema, tuple: &Tuple) -> Result<(), Refusal> {
     check_tuple_in(Edition::LATEST, schema, tuple)
 }

@@ -6,14 +6,14 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop, inheritance};
 use crate::{Effect, Footprint, Outcome, Refusal, State, Touch, elevation, rights, since};
 
-/// Replaces what a role names and inherits; every grant of it changes with it.
+/// Replaces a role's permissions and inherited roles, which affects all its grants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateRole {
     /// Its id.
     pub id: RoleId,
-    /// The permissions that it names from now on.
+    /// The new permissions.
     pub permissions: BTreeSet<PermissionPattern>,
-    /// The roles that it inherits from now on.
+    /// The new inherited roles.
     pub inherits: BTreeSet<RoleId>,
 }
 
@@ -27,7 +27,7 @@ impl UpdateRole {
         elevation::kept(context, self)
     }
 
-    /// Changes the role, whichever way it is to be had.
+    /// Updates the role, whether or not it is elevated-only.
     pub(crate) fn change<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let Self { id, permissions, inherits } = self;
         rights::check_role(context, id)?;

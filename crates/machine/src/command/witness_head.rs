@@ -5,10 +5,10 @@ use super::{Context, Decided, Stop};
 use crate::witnessed::Refusal;
 use crate::{Effect, Footprint, Outcome, State};
 
-/// Keeps the last head of another change log. Given for the tenant `system`.
+/// Stores the latest head of another audit log. Runs in the `system` tenant.
 ///
-/// INVARIANT: whoever proposes it has verified that the heads are signed, and that the log has only grown from the one to the other.
-/// Proofs are no part of the log, so they are not verified again.
+/// INVARIANT: the proposer has verified the signatures of both heads and the consistency proof between them. Proofs are
+/// not replicated, so they are not verified again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WitnessHead {
     /// The name of the log.
@@ -17,16 +17,16 @@ pub struct WitnessHead {
     pub key: [u8; 32],
     /// All keys that may have signed for the log, this one included.
     pub keys: Vec<[u8; 32]>,
-    /// Size and root of the head that the log was proved to go on from.
+    /// Size and root of the earlier head in the consistency proof.
     pub before: Option<(u64, [u8; 32])>,
-    /// How many leaves the log has.
+    /// The number of leaves.
     pub size: u64,
-    /// The root of their tree.
+    /// The Merkle root.
     pub root: [u8; 32],
 }
 
 impl WitnessHead {
-    /// Whether the head says more than the one that is kept of the log; or why it does not follow it.
+    /// Returns whether this head extends the stored one, or a refusal if it does not follow from it.
     pub fn follows(&self, kept: &WitnessedHead) -> Result<bool, Refusal> {
         let (log, size) = (self.log.clone(), kept.size);
         if !self.keys.contains(&kept.key) {

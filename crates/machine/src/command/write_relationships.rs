@@ -7,32 +7,32 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Decided, Stop, schemaless, typed};
 use crate::{Effect, Footprint, Outcome, Refusal, State, Touch};
 
-/// Creates, touches and deletes relationships, all or none.
+/// Atomically creates, touches and deletes relationships.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteRelationships {
-    /// What to do, in order.
+    /// The updates, applied in order.
     pub updates: Vec<Update>,
 }
 
 /// One update of a relationship.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Update {
-    /// It must not exist, and does afterwards.
+    /// Creates the relationship, which must not exist.
     Create(Relationship),
-    /// It exists afterwards, and holds always.
+    /// Creates or replaces the relationship, without a caveat or expiration.
     Touch(Relationship),
-    /// It does not exist afterwards.
+    /// Deletes the relationship if it exists.
     Delete(Relationship),
-    /// It must not exist, and does afterwards, under what the tuple says.
+    /// Like `Create`, with the tuple's caveat and expiration.
     CreateQualified(Box<Tuple>),
-    /// It exists afterwards, under what the tuple says.
+    /// Like `Touch`, with the tuple's caveat and expiration.
     TouchQualified(Box<Tuple>),
     /// Creates it unless it exists. An existing relationship keeps its caveat and expiration.
     CreateIfAbsent(Box<Tuple>),
 }
 
 impl Update {
-    /// It must not exist, and does afterwards.
+    /// Returns an update that creates the tuple, which must not exist.
     pub fn create(tuple: Tuple) -> Self {
         if tuple.qualifier.is_none() {
             Self::Create(tuple.relationship)
@@ -41,12 +41,12 @@ impl Update {
         }
     }
 
-    /// It exists afterwards, as the tuple says.
+    /// Returns an update that creates or replaces the tuple.
     pub fn touch(tuple: Tuple) -> Self {
         if tuple.qualifier.is_none() { Self::Touch(tuple.relationship) } else { Self::TouchQualified(Box::new(tuple)) }
     }
 
-    /// The relationship that it is about.
+    /// Returns the updated relationship.
     pub fn relationship(&self) -> &Relationship {
         match self {
             Self::Create(relationship) | Self::Touch(relationship) | Self::Delete(relationship) => relationship,
@@ -56,7 +56,7 @@ impl Update {
         }
     }
 
-    /// What it leaves of it.
+    /// Returns the relationship's qualifier after the update, or `None` for a deletion.
     fn leaves(&self) -> Option<Qualifier> {
         match self {
             Self::Create(_) | Self::Touch(_) => Some(Qualifier::default()),
@@ -84,7 +84,7 @@ impl WriteRelationships {
                 Update::Create(_) | Update::Touch(_) | Update::CreateQualified(_) | Update::CreateIfAbsent(_) => {
                     footprint.may_add.push(touch)
                 }
-                // What held always, or under something else, may hold less from then on.
+                // A new caveat or expiration can narrow an existing relationship.
                 Update::TouchQualified(_) => {
                     footprint.may_add.push(touch.clone());
                     footprint.may_remove.push(touch);
@@ -143,7 +143,7 @@ impl WriteRelationships {
         Ok((Outcome::Relationships { created, deleted }, effects))
     }
 
-    /// Refuses what may take something away although it adds.
+    /// Refuses additions that may remove access.
     pub(crate) fn check_only_adds<S: State>(&self, state: &S, tenant: &TenantId) -> Result<(), Stop> {
         let (schema, locks) = (state.schema(tenant)?, state.locks(tenant)?);
         for update in &self.updates {

@@ -6,10 +6,10 @@ use super::typed::{check_subject, check_tuple};
 use super::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, Refusal, State, StoredSchema, Touch, since};
 
-/// How many relationships that are in the way of a schema are named at most.
+/// Maximum number of conflicting relationships listed in a refusal.
 const NAMED_MAX: usize = 10;
 
-/// Gives a tenant a schema, in place of an earlier one.
+/// Writes a tenant's schema, replacing any earlier one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteSchema {
     /// Its text.
@@ -35,7 +35,7 @@ impl WriteSchema {
         if old.as_ref() == Some(&schema) {
             return Ok((Outcome::Done, Vec::new()));
         }
-        // It would cover nobody any more.
+        // A lock on a userset that the new schema lacks would cover no subject.
         for lock in state.locks(tenant)? {
             if check_subject(&schema, lock.target.as_subject()).is_err() {
                 return Err(Refusal::SchemaLocked { id: lock.id, target: lock.target }.into());
@@ -60,7 +60,7 @@ impl WriteSchema {
     }
 }
 
-/// The relationships that the new schema may not allow any more: where there was none, all of them may be.
+/// Returns filters for the relationships that the new schema may disallow. Without an old schema, that is all of them.
 fn narrowed(old: Option<&Schema>, new: &Schema) -> Vec<TupleFilter> {
     let Some(old) = old else { return vec![TupleFilter::default()] };
     let mut filters = Vec::new();
@@ -80,7 +80,7 @@ fn narrowed(old: Option<&Schema>, new: &Schema) -> Vec<TupleFilter> {
     filters
 }
 
-/// Whether what a relation allows is allowed as before, its caveats included.
+/// Returns whether the new relation allows everything that the old one did, with the same caveat parameters.
 fn is_same(old: &Relation, new: &Relation, old_schema: &Schema, new_schema: &Schema) -> bool {
     old.subjects.iter().all(|allowed| {
         let parameters = |schema: &Schema| {

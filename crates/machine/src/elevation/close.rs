@@ -7,12 +7,12 @@ use super::review::open;
 use crate::command::{Context, Decided, Stop};
 use crate::{Footprint, State};
 
-/// Ends a request that nobody has decided.
+/// Withdraws or cancels a pending request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CloseRequest {
-    /// Which.
+    /// The request.
     pub request: RequestId,
-    /// Who ends it.
+    /// Whether it is withdrawn or cancelled.
     pub how: Close,
 }
 

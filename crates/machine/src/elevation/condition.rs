@@ -1,4 +1,4 @@
-//! Conditions of entitlements, in CEL, over a request and what its caller proved to be so.
+//! Entitlement conditions: CEL expressions over a request and the caller's verified claims.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,8 @@ use portcullis_model::{AccessRequest, Context, Policy, RiskScore, SUBJECT_RISK, 
 use super::Refusal;
 use crate::{Read, State, since};
 
-/// What a condition may ask about. What the caller did not prove is missing, and then the condition does not hold.
+/// Returns the parameters available to conditions. A claim that the caller did not present is missing, so a condition
+/// that needs it does not hold.
 fn parameters(version: u32) -> Vec<(String, Type)> {
     let text = || Type::String;
     let named = [
@@ -31,7 +32,7 @@ fn parameters(version: u32) -> Vec<(String, Type)> {
     named.into_iter().chain(risk).map(|(name, kind)| (name.to_owned(), kind)).collect()
 }
 
-/// Whether a condition holds, and why that is not known.
+/// The result of a condition, with the cause if it is indeterminate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     Holds,
@@ -39,7 +40,7 @@ pub(super) enum Answer {
     Unclear(String),
 }
 
-/// Refuses an entitlement with a condition that is none.
+/// Refuses an entitlement with an invalid condition.
 pub(super) fn check_all(policy: &Policy, version: u32) -> Result<(), Refusal> {
     let conditions = [("approve-if", &policy.approve_if), ("deny-if", &policy.deny_if), ("require", &policy.require)];
     for (name, condition) in conditions {
@@ -54,7 +55,7 @@ pub(super) fn check_all(policy: &Policy, version: u32) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Evaluates a condition on a request, as things are.
+/// Evaluates a condition on a request against the current state.
 pub(super) fn ask<S: State>(context: &super::Context<'_, S>, condition: &str, request: &AccessRequest) -> Read<Answer> {
     let risk = context.state.risk(context.tenant, &request.beneficiary)?;
     Ok(answer(context.version, condition, request, context.clock.reading, risk.map(|risk| risk.score)))
@@ -78,7 +79,7 @@ fn answer(version: u32, condition: &str, request: &AccessRequest, now: Timestamp
     }
 }
 
-/// Whether a ticket matches a pattern as a whole; an error says what is wrong with the pattern.
+/// Returns whether the whole ticket matches the pattern, or an error describing an invalid pattern.
 pub(super) fn ticket_matches(edition: Edition, pattern: &str, ticket: &str) -> Result<bool, String> {
     let text = Value::Text(format!("^(?:{pattern})$").into()).to_string();
     let program = compile_in(edition, &[("ticket".to_owned(), Type::String)], &format!("ticket.matches({text})"))

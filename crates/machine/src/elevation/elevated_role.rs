@@ -1,9 +1,10 @@
-//! Roles that count only where they were asked for: nobody has them all the time.
+//! Elevated-only roles, which can be held only through an access request.
 //!
-//! A grant of such a role that did not come by a request is dormant. It is kept, so that what it gave can be seen and comes back with a
-//! change of mind, and it is no grant to any check.
+//! Any other grant of such a role is dormant: checks ignore it. It is kept so that it can be inspected, and so that it
+//! applies again if the role is unmarked.
 //!
-//! INVARIANT: whatever inherits such a role is one, too. Otherwise its permissions could be had without asking by way of its heirs.
+//! INVARIANT: a role that inherits an elevated-only role is also elevated-only. Otherwise it would give the same
+//! permissions without a request.
 
 use std::collections::BTreeSet;
 
@@ -14,21 +15,21 @@ use super::{Put, Refusal};
 use crate::command::{Context, CreateRole, Decided, Stop, UpdateRole};
 use crate::{Effect, Footprint, Outcome, State, Touch};
 
-/// Makes or changes a role, and says how it is to be had.
+/// Creates or updates a role, and sets whether it is elevated-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteRole {
-    /// What it is made of.
+    /// The role's definition.
     pub role: RoleContents,
-    /// Whether only those have it who asked for it.
+    /// Whether the role can be held only through an access request.
     pub elevated_only: bool,
 }
 
-/// What a role is made of.
+/// The definition of a role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RoleContents {
-    /// Of a new one.
+    /// Creates a role.
     New(CreateRole),
-    /// Of one that there is.
+    /// Updates an existing role.
     Changed(UpdateRole),
 }
 
@@ -73,7 +74,7 @@ impl WriteRole {
         Ok((outcome, effects))
     }
 
-    /// The grants of the role that nobody asked for: they give nothing from now on, or what they gave before.
+    /// Returns the effects that make the role's standing grants dormant, or reactivate them.
     fn turned<S: State>(&self, context: &Context<'_, S>, role: &RoleId) -> Result<Vec<Effect>, Stop> {
         let Context { state, tenant, .. } = context;
         let (filter, most) =
@@ -95,13 +96,13 @@ impl WriteRole {
     }
 }
 
-/// Where a grant stands by its window alone.
+/// Returns the state that a grant's window implies.
 fn awake(grant: &Grant, clock: Clock) -> GrantState {
     let waits = grant.window.start.is_some_and(|start| clock.earliest() < start);
     if waits { GrantState::Scheduled } else { GrantState::Active }
 }
 
-/// The change of a role that is to be had in the same way as before.
+/// Updates a role without changing whether it is elevated-only.
 pub(crate) fn kept<S: State>(context: &Context<'_, S>, role: &UpdateRole) -> Result<Decided, Stop> {
     let changed = role.change(context)?;
     let is_marked = context.state.is_elevated_only(context.tenant, &role.id)?;
@@ -109,7 +110,8 @@ pub(crate) fn kept<S: State>(context: &Context<'_, S>, role: &UpdateRole) -> Res
     Ok(if is_marked { marked(context, changed, 0) } else { changed })
 }
 
-/// What was decided of a role that only those have who asked for it. Every change of it says so, for those who see that change alone.
+/// Marks the result of a role write as elevated-only. Every write repeats the mark, for readers that see only that
+/// change.
 fn marked<S>(context: &Context<'_, S>, (outcome, mut effects): Decided, dormant: u64) -> Decided {
     let Outcome::Role(role) = outcome else { return (outcome, effects) };
     let put = Put::ElevatedOnly(role.id.clone());
@@ -117,14 +119,14 @@ fn marked<S>(context: &Context<'_, S>, (outcome, mut effects): Decided, dormant:
     (Outcome::ElevatedRole { role, dormant }, effects)
 }
 
-/// Whether the effects of a change say of a role which they write that only those have it who asked for it.
+/// Returns whether a change's effects mark the role as elevated-only.
 pub fn is_elevated_only(effects: &[Effect], role: &RoleId) -> bool {
     let says_so =
         |effect: &Effect| matches!(effect, Effect::Elevation { put: Put::ElevatedOnly(of), .. } if of == role);
     effects.iter().any(says_so)
 }
 
-/// Refuses a grant that nobody asked for, of a role that is to be had by asking only.
+/// Refuses a direct grant of an elevated-only role.
 pub(crate) fn check_plain<S: State>(context: &Context<'_, S>, role: &RoleId) -> Result<(), Stop> {
     if context.state.is_elevated_only(context.tenant, role)? {
         return Err(Refusal::ElevatedOnly(role.clone()).into());
@@ -132,7 +134,7 @@ pub(crate) fn check_plain<S: State>(context: &Context<'_, S>, role: &RoleId) -> 
     Ok(())
 }
 
-/// Refuses a role by which another, that is to be had by asking only, would be had without.
+/// Refuses a write after which an ordinary role would inherit an elevated-only one.
 pub(crate) fn check_family<S: State>(
     context: &Context<'_, S>,
     role: &RoleId,

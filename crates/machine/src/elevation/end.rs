@@ -6,23 +6,23 @@ use super::{Put, Refusal, locked};
 use crate::command::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, State, Touch};
 
-/// Gives a grant back, or uses it once.
+/// Relinquishes a grant, or consumes one use of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndGrant {
-    /// Which.
+    /// The grant.
     pub grant: GrantId,
-    /// How.
+    /// Whether to relinquish or consume it.
     pub how: Ending,
-    /// Whether the caller may do it for others.
+    /// Whether the caller may do this for other subjects.
     pub by_right: bool,
 }
 
-/// How a grant ends by those that it concerns.
+/// How a party to a grant ends it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ending {
-    /// Its holder does not need it any more, or whoever asked for it or agreed to it thinks better of it.
+    /// The holder gives it up, or its requester or an approver revokes it.
     Relinquish,
-    /// It is used once. The last use ends it.
+    /// Consumes one use. The last use ends the grant.
     Consume,
 }
 
@@ -70,11 +70,11 @@ impl EndGrant {
     }
 }
 
-/// A live grant, and what it is under.
+/// Returns a live grant and its constraints.
 pub(super) fn live<S: State>(context: &Context<'_, S>, id: &GrantId) -> Result<(Grant, Option<Terms>), Stop> {
     let grant = context.state.grant(context.tenant, id)?;
     let grant = grant.ok_or_else(|| crate::Refusal::GrantMissing(id.clone()))?;
-    // What has ended by the clock does not come back because nobody has noted it yet.
+    // A grant past its end time has ended, even if its expiry is not recorded yet.
     let is_over = grant.window.end.is_some_and(|end| context.clock.latest() >= end);
     if !grant.state.is_live() || is_over {
         return Err(Refusal::GrantOver(id.clone()).into());
@@ -82,7 +82,7 @@ pub(super) fn live<S: State>(context: &Context<'_, S>, id: &GrantId) -> Result<(
     Ok((grant, context.state.terms(context.tenant, id)?))
 }
 
-/// Refuses whoever does not have the grant, unless it may do so for others.
+/// Refuses a caller that neither holds the grant nor may act for others.
 pub(super) fn may<S>(context: &Context<'_, S>, grant: &Grant, by_right: bool) -> Result<(), Stop> {
     let who = context.actor.person();
     if by_right || is_holder(grant, who) {
@@ -91,7 +91,7 @@ pub(super) fn may<S>(context: &Context<'_, S>, grant: &Grant, by_right: bool) ->
     Err(Refusal::NotHolder { who: who.clone(), grant: grant.id.clone() }.into())
 }
 
-/// Whether the caller has asked for the grant, or agreed to it.
+/// Returns whether the caller requested or approved the grant.
 fn is_party<S: State>(context: &Context<'_, S>, grant: &Grant) -> Result<bool, Stop> {
     let who = context.actor.person();
     let request = context.state.access_request(context.tenant, &grant.id)?;

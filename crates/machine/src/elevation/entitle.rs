@@ -10,26 +10,26 @@ use super::{Group, Put, Refusal, condition};
 use crate::command::{Context, Decided, Stop, check_subject, revoke};
 use crate::{Effect, Footprint, Outcome, State, Touch};
 
-/// Says who may ask for a role, and how.
+/// Creates or updates an entitlement, which defines who may request a role and how.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutEntitlement {
     /// Its id.
     pub id: EntitlementId,
-    /// What may be asked for, and how.
+    /// What may be requested, and under which rules.
     pub policy: Policy,
-    /// Whether it replaces one that there is.
+    /// Whether this updates an existing entitlement.
     pub replaces: bool,
 }
 
-/// Has nobody ask for a role by it any more.
+/// Deletes an entitlement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteEntitlement {
     /// Its id.
     pub id: EntitlementId,
 }
 
-/// Live grants that came by an entitlement may end by its change, or end sooner. Which they are is known only where it is
-/// carried out.
+/// Covers all grants of the tenant. Changing an entitlement may end or shorten its grants, which are known only at
+/// apply time.
 fn any_grant(tenant: &TenantId) -> Vec<Touch> {
     vec![Touch::Grants(tenant.clone(), GrantFilter::default())]
 }
@@ -80,7 +80,7 @@ impl DeleteEntitlement {
     }
 }
 
-/// Refuses what contradicts itself, or names what does not exist.
+/// Refuses a policy that is inconsistent or refers to something that does not exist.
 fn check<S: State>(context: &Context<'_, S>, policy: &Policy) -> Result<(), Stop> {
     let Context { state, tenant, .. } = context;
     let wrong = |problem: &str| Err(Refusal::EntitlementInvalid(problem.to_owned()).into());
@@ -128,7 +128,7 @@ fn check<S: State>(context: &Context<'_, S>, policy: &Policy) -> Result<(), Stop
     Ok(())
 }
 
-/// Who may ask, or is asked, is found out by relations alone.
+/// Refuses a userset of a permission: requesters and reviewers are resolved through relations only.
 pub(super) fn check_is_relation<S: State>(context: &Context<'_, S>, subject: &Subject) -> Result<(), Stop> {
     let Subject::Userset { object, relation } = subject else { return Ok(()) };
     let schema = context.state.schema(context.tenant)?;
@@ -142,7 +142,7 @@ pub(super) fn check_is_relation<S: State>(context: &Context<'_, S>, subject: &Su
     }
 }
 
-/// What becomes of live grants that the entitlement, as it now is, does not cover.
+/// Applies the narrowing policy to live grants that the updated entitlement does not cover.
 fn narrow<S: State>(context: &Context<'_, S>, entitlement: &Entitlement) -> Result<Vec<Effect>, Stop> {
     let policy = &entitlement.policy;
     if policy.narrowed == Narrowed::Keep {
@@ -179,7 +179,7 @@ fn is_covered<S: State>(context: &Context<'_, S>, policy: &Policy, grant: &Grant
         && lies_within(*state, tenant, (&grant.scope, &policy.scope), *clock)?)
 }
 
-/// The live grants that came by an entitlement.
+/// Returns the live grants made under an entitlement.
 fn holders<S: State>(context: &Context<'_, S>, id: &EntitlementId) -> Result<Vec<Grant>, Stop> {
     let most = limit::ENDED_BY_FILTER_MAX;
     let ids = context.state.grouped(context.tenant, &Group::Entitlement(id.clone()), most + 1)?;

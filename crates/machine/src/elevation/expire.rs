@@ -5,22 +5,22 @@ use super::Put;
 use crate::command::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, State};
 
-/// Notes that requests have waited for too long. Proposed by the leader, for the tenant `system`. A review that comes too late
-/// is refused by its own clock, whether this was noted or not.
+/// Expires pending requests. Proposed by the leader in the `system` tenant. A late review is refused based on its own
+/// timestamp, even before this command is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireRequests {
-    /// Which.
+    /// The requests to expire.
     pub due: Vec<DueRequest>,
 }
 
-/// A request for which it is too late.
+/// A request that is due to expire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DueRequest {
-    /// Whose.
+    /// The tenant.
     pub tenant: TenantId,
     /// Its id.
     pub id: RequestId,
-    /// Where it was last changed when the leader looked.
+    /// The request's modification revision as the leader read it.
     pub version: Revision,
 }
 

@@ -8,27 +8,27 @@ use super::{Put, Refusal, Sight, locked};
 use crate::command::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, State};
 
-/// Has a grant that was asked for last longer. It never ends sooner by this.
+/// Extends a grant that came from an access request. Never shortens it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExtendGrant {
-    /// Which.
+    /// The grant.
     pub grant: GrantId,
-    /// What a check sees of it.
+    /// The grant's subject, role and scope.
     pub sight: Sight,
-    /// How.
+    /// The kind of extension.
     pub how: Extension,
-    /// What the caller has proved to be so, beside who it is.
+    /// The caller's verified claims.
     pub identity: Identity,
-    /// Whether the caller may do it for others.
+    /// Whether the caller may do this for other subjects.
     pub by_right: bool,
 }
 
-/// How a grant lasts longer.
+/// How a grant is extended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Extension {
-    /// For so many milliseconds from now; `None` is as long as may be at a time.
+    /// Renews it for this many milliseconds from now; `None` means the maximum for one renewal.
     Renew(Option<u64>),
-    /// Its holder is still there.
+    /// A heartbeat from the holder.
     KeepAlive,
 }
 
@@ -71,7 +71,7 @@ impl ExtendGrant {
         Ok((Outcome::Grant(grant), effects))
     }
 
-    /// Until when the grant lasts now: by the rules that it was given by.
+    /// Returns the renewed end time, within the limits of the grant and its entitlement.
     fn renewed<S: State>(
         &self,
         context: &Context<'_, S>,
@@ -88,7 +88,7 @@ impl ExtendGrant {
         let request = state.access_request(tenant, &grant.id)?;
         let mut request = request.ok_or_else(|| Refusal::RequestMissing(grant.id.clone()))?;
         request.identity = self.identity.clone();
-        // It is held already, and from now on.
+        // The grant is already held, so the rules are checked for the current time.
         request.start = None;
         Case { context, entitlement: &found, request: &request }.check(&Case::WHEN_RENEWED)?;
         if let Some(condition) = &found.policy.deny_if
@@ -114,7 +114,7 @@ fn lacks(grant: &Grant, what: &str) -> Stop {
     Refusal::NoSuchTerm { grant: grant.id.clone(), what: what.to_owned() }.into()
 }
 
-/// Whether somebody is the one that a grant was given to.
+/// Returns whether `who` is the grant's subject.
 pub(super) fn is_holder(grant: &Grant, who: &Subject) -> bool {
     grant.subject == *who
 }

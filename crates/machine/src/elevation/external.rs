@@ -1,7 +1,7 @@
-//! Subjects from outside: somebody answers for them, and the end of their contract caps every grant.
+//! External subjects: each has a sponsor, and a contract whose end caps all its grants.
 //!
-//! INVARIANT: no live grant of such a subject lasts longer than its contract. What it has by way of a group is the group's, and lasts as
-//! long as it is in there.
+//! INVARIANT: no live grant to an external subject outlasts its contract. Access through a group belongs to the group,
+//! and lasts as long as the membership.
 
 use portcullis_model::{External, Grant, GrantFilter, Object, Subject, TenantId, Timestamp, Window, limit};
 use serde::{Deserialize, Serialize};
@@ -13,33 +13,33 @@ use crate::{Effect, Footprint, Outcome, State, Touch};
 /// Registers a subject as external.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisterExternal {
-    /// Who.
+    /// The subject.
     pub subject: Object,
-    /// Who answers for it.
+    /// The sponsor, who is responsible for the subject.
     pub sponsor: Object,
-    /// When its contract ends.
+    /// The end of the contract.
     pub until: Timestamp,
 }
 
-/// Has the contract of an external subject end at another time, or somebody else answer for it.
+/// Changes the contract end or the sponsor of an external subject.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeContract {
-    /// Whose.
+    /// The subject.
     pub subject: Object,
-    /// Who answers for it, if that changes.
+    /// The new sponsor, if it changes.
     pub sponsor: Option<Object>,
-    /// When it ends, if that changes.
+    /// The new contract end, if it changes.
     pub until: Option<Timestamp>,
 }
 
-/// Has a subject be external no more. Its grants stay as they are.
+/// Unregisters an external subject. Its grants are unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveExternal {
-    /// Who.
+    /// The subject.
     pub subject: Object,
 }
 
-/// The grants of a subject itself. Which of them end sooner is known only where it is carried out.
+/// Selects the subject's direct grants. Which of them are shortened is known only at apply time.
 fn of(subject: &Object) -> GrantFilter {
     GrantFilter { subject: Some(Subject::Object(subject.clone())), ..GrantFilter::default() }
 }
@@ -97,7 +97,7 @@ impl ChangeContract {
 }
 
 impl RemoveExternal {
-    /// What anybody may do stays as it is.
+    /// Empty, because no access changes.
     #[expect(clippy::unused_self, reason = "every step has a footprint")]
     pub(super) fn footprint(&self, _: &TenantId) -> Footprint {
         Footprint::default()
@@ -126,7 +126,7 @@ fn check_sponsor<S: State>(context: &Context<'_, S>, subject: &Object, sponsor: 
     Err(Refusal::SponsorInvalid { who: sponsor.clone(), what: what.to_owned() }.into())
 }
 
-/// The contract as it now is, with every live grant of the subject within it.
+/// Stores the contract, and caps the subject's live grants at its end.
 fn capped<S: State>(context: &Context<'_, S>, external: External) -> Result<Decided, Stop> {
     let (tenant, until, now) = (context.tenant, external.until, context.clock.reading);
     if until <= now {
@@ -159,13 +159,13 @@ fn capped<S: State>(context: &Context<'_, S>, external: External) -> Result<Deci
     Ok((Outcome::External { external: Box::new(external), capped: count }, effects))
 }
 
-/// Whether signs of life would have a grant last beyond a time.
+/// Returns whether heartbeats could extend a grant beyond `until`.
 fn may_last<S: State>(context: &Context<'_, S>, grant: &Grant, until: Timestamp) -> Result<bool, Stop> {
     let terms = context.state.terms(context.tenant, &grant.id)?;
     Ok(terms.and_then(|terms| terms.agreed_end).is_some_and(|agreed| agreed > until))
 }
 
-/// When the contract of a subject ends, if it is external. Once that may have come nothing more is given to it.
+/// Returns the end of the subject's contract, if it is external. Refuses the command if the contract may have ended.
 pub(crate) fn contract_end<S: State>(context: &Context<'_, S>, who: &Subject) -> Result<Option<Timestamp>, Stop> {
     let Subject::Object(who) = who else { return Ok(None) };
     let Some(External { until, .. }) = context.state.external(context.tenant, who)? else { return Ok(None) };
@@ -175,7 +175,7 @@ pub(crate) fn contract_end<S: State>(context: &Context<'_, S>, who: &Subject) ->
     Ok(Some(until))
 }
 
-/// The part of a window that lies within the contract of whoever is to have a grant.
+/// Caps a window at the end of the grantee's contract.
 pub(crate) fn within_contract<S: State>(
     context: &Context<'_, S>,
     who: &Subject,
@@ -190,7 +190,7 @@ pub(crate) fn within_contract<S: State>(
     Ok(Window { end: Some(window.end.map_or(until, |end| end.min(until))), ..window })
 }
 
-/// How much of a duration, in milliseconds from `begins` on, lies within the contract of whoever is to have a role.
+/// Caps a duration, in milliseconds from `begins`, at the end of the beneficiary's contract.
 pub(super) fn remaining_ms<S: State>(
     context: &Context<'_, S>,
     who: &Object,

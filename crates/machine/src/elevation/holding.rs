@@ -1,4 +1,4 @@
-//! The grant that comes of a request.
+//! Creates the grant for an access request.
 
 use std::num::NonZeroU64;
 
@@ -9,7 +9,7 @@ use super::rules::Case;
 use crate::command::{Context, CreateGrant, End, Stop};
 use crate::{Effect, Outcome, State};
 
-/// Makes the grant of a request that was agreed to, by the one who has agreed last.
+/// Creates the grant for an approved request. The last approver is recorded as the grantor.
 pub(super) fn grant<S: State>(
     context: &Context<'_, S>,
     entitlement: &Entitlement,
@@ -31,7 +31,7 @@ pub(super) fn grant<S: State>(
 
     let begins = request.start.unwrap_or(context.clock.earliest()).max(context.clock.earliest());
     let closes = policy.schedule.as_ref().and_then(|schedule| schedule.open_until(begins.max(context.clock.reading)));
-    // As long as was agreed to, or as the contract of whoever has it.
+    // The approved duration, capped by the holder's contract and the schedule.
     let within = grant.window.end.unwrap_or(Timestamp::MAX);
     let agreed = begins.plus_ms(request.duration_ms).min(within).min(closes.unwrap_or(Timestamp::MAX));
     let keep_alive_ms = policy.keep_alive_ms.and_then(NonZeroU64::new);

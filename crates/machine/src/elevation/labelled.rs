@@ -1,4 +1,4 @@
-//! Grants of a session or under tags, and their end.
+//! Creates and revokes grants that have a session or tags.
 
 use std::collections::BTreeSet;
 
@@ -9,25 +9,25 @@ use super::{Group, Put, Refusal};
 use crate::command::{Context, CreateGrant, Decided, Stop, revoke};
 use crate::{Effect, Footprint, Outcome, State, Touch};
 
-/// Grants a role as [`CreateGrant`] does, to a session or under tags.
+/// Grants a role as [`CreateGrant`] does, with a session or tags.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantLabelled {
-    /// What is granted.
+    /// The grant.
     pub grant: CreateGrant,
     /// The session that it belongs to.
     pub session: Option<Label>,
-    /// What else it is grouped by.
+    /// The grant's tags.
     pub tags: BTreeSet<Label>,
 }
 
-/// Revokes every live grant that matches, as a whole.
+/// Atomically revokes all live grants that match.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeLabelled {
-    /// By what a check sees of them.
+    /// Selects grants by subject, role and scope.
     pub filter: GrantFilter,
-    /// Of which session.
+    /// Selects grants by session.
     pub session: Option<Label>,
-    /// Under which tag.
+    /// Selects grants by tag.
     pub tag: Option<Label>,
 }
 

@@ -1,5 +1,5 @@
-//! Locks, as far as elevation goes: what they cover is neither given nor kept, and whom they cover asks for nothing and agrees to
-//! nothing. To give something back is always possible.
+//! Locks in elevation. Locked access cannot be granted or extended, and a locked subject cannot request or approve.
+//! Relinquishing is always allowed.
 
 use portcullis_model::{Lock, Object, Subject};
 
@@ -8,12 +8,12 @@ use super::membership::{Memberships, above};
 use crate::State;
 use crate::command::{Context, Stop};
 
-/// Refuses to go on for somebody whom a lock covers.
+/// Refuses the command if a lock covers `who`.
 pub(super) fn check_person<S: State>(context: &Context<'_, S>, who: &Subject) -> Result<(), Stop> {
     check(context, &context.state.locks(context.tenant)?, who)
 }
 
-/// Refuses to give or to keep what a lock suspends, by who has it or by what it is on.
+/// Refuses to grant or extend access if a lock covers its holder or scope.
 pub(super) fn check_held<S: State>(context: &Context<'_, S>, holder: &Subject, scope: &Object) -> Result<(), Stop> {
     let Context { state, tenant, clock, .. } = context;
     let locks = state.locks(tenant)?;

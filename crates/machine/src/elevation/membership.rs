@@ -1,8 +1,8 @@
-//! What somebody is in, as far as requests and reviews ask: groups by their relations.
+//! Resolves group memberships for requests and reviews, through relations only.
 //!
-//! The machine has no evaluator, since one may stop early where another node's does not. It goes through all that there is, in
-//! the order of the rows, and only by what holds always: members under a caveat do not count, and a permission of the schema
-//! has no members here.
+//! The state machine does not use the evaluator, which may stop early on one node and not on another. It traverses all
+//! relationships in row order and follows only unconditional ones: members with a caveat are ignored, and schema
+//! permissions have no members here.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -12,17 +12,17 @@ use super::Refusal;
 use crate::command::Stop;
 use crate::{Read, State};
 
-/// By which an object lies below another.
+/// The relation from an object to its parent.
 const PARENT: &str = "parent";
-/// By which groups have members where there is no schema.
+/// The group membership relation in a tenant without a schema.
 const MEMBER: &str = "member";
 
-/// Somebody, the wildcard of its type, and every group that it is in.
+/// A subject, the wildcard of its type, and all its groups.
 #[derive(Clone, Debug)]
 pub struct Memberships(BTreeSet<Subject>);
 
 impl Memberships {
-    /// Finds out what somebody is in at a moment.
+    /// Resolves the memberships of `who` at the given time.
     pub(crate) fn of<S: State>(state: &S, tenant: &TenantId, who: &Object, clock: Clock) -> Result<Self, Stop> {
         let has_schema = state.schema(tenant)?.is_some();
         let is_group =
@@ -48,23 +48,23 @@ impl Memberships {
         Ok(Self(known))
     }
 
-    /// Whether it is one of some, or in one of them.
+    /// Returns whether the subject is in `some`, directly or through a group.
     pub fn is_among(&self, some: &BTreeSet<Subject>) -> bool {
         !self.0.is_disjoint(some)
     }
 
-    /// Whether it is somebody or some group, or in it.
+    /// Returns whether the subject is `one` or a member of it.
     pub(crate) fn has(&self, one: &Subject) -> bool {
         self.0.contains(one)
     }
 
-    /// All of them, in order.
+    /// Iterates over the memberships in order.
     pub fn iter(&self) -> impl Iterator<Item = &Subject> {
         self.0.iter()
     }
 }
 
-/// Finds out what somebody is in, for lists; a refusal where that is too much.
+/// Resolves a subject's memberships for list calls. Returns a refusal if there are too many.
 pub fn memberships<S: State>(
     state: &S,
     tenant: &TenantId,
@@ -78,7 +78,7 @@ pub fn memberships<S: State>(
     }
 }
 
-/// Whether an object is another, or lies below it.
+/// Returns whether `inner` is `outer` or one of its descendants.
 pub(crate) fn lies_within<S: State>(
     state: &S,
     tenant: &TenantId,
@@ -88,7 +88,7 @@ pub(crate) fn lies_within<S: State>(
     Ok(inner == outer || above(state, tenant, inner, clock)?.contains(outer))
 }
 
-/// An object, and everything that it lies below.
+/// Returns an object and all its ancestors.
 pub(super) fn above<S: State>(
     state: &S,
     tenant: &TenantId,
@@ -119,7 +119,7 @@ pub(super) fn above<S: State>(
     Ok(known)
 }
 
-/// Whether a relationship holds for certain.
+/// Returns whether a relationship has no caveat and has certainly not expired.
 fn holds(tuple: &Tuple, clock: Clock) -> bool {
     let qualifier = &tuple.qualifier;
     qualifier.caveat.is_none() && qualifier.expires.is_none_or(|expires| clock.latest() < expires)

@@ -1,10 +1,11 @@
-//! Elevation: a role is asked for, agreed to and given in one state machine, so that there is nothing to keep in step.
+//! Elevation: roles are requested, approved and granted in one state machine, so there is no second system to keep in
+//! sync.
 //!
-//! Each step is one command. The commit that brings the last approval makes the grant, too; whichever of two steps that
-//! contradict each other commits first has won, and the other is refused by name. Nothing here waits for a timer: what time
-//! decides is decided by the clock of the command that meets it, and the leader's own commands only record it.
+//! Each step is one command. The commit of the last approval also creates the grant. Of two conflicting steps, the
+//! first to commit wins and the other gets a specific refusal. Nothing depends on a timer: each command checks
+//! deadlines against its own timestamp, and the leader's expiry commands only record them.
 //!
-//! INVARIANT: a grant is never wider than the entitlement that it came by, at the moment at which it was made.
+//! INVARIANT: when a grant is created, it is no wider than its entitlement.
 
 pub mod access_review;
 mod close;
@@ -56,112 +57,113 @@ pub use standing::asked;
 use crate::command::{Context, Decided, Stop};
 use crate::{Footprint, State, Touch};
 
-/// A step of elevation. In evidence each has the name of the call that it comes from.
+/// An elevation command. In the audit log, each is named after its API call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 pub enum Elevation {
-    /// Says who may ask for a role.
+    /// Creates or updates an entitlement.
     PutEntitlement(Box<PutEntitlement>),
-    /// Has nobody ask for it any more.
+    /// Deletes an entitlement.
     DeleteEntitlement(DeleteEntitlement),
-    /// Asks for a role.
+    /// Requests a role.
     #[strum(serialize = "CreateAccessRequest")]
     Request(Box<RequestAccess>),
-    /// Agrees, or refuses.
+    /// Approves or denies a request.
     #[strum(serialize = "ReviewAccessRequest")]
     Review(ReviewRequest),
     /// Ends a request without a decision.
     #[strum(serialize = "CloseAccessRequest")]
     Close(CloseRequest),
-    /// Notes that nobody decided in time.
+    /// Expires requests that were not decided in time.
     #[strum(serialize = "ExpireAccessRequests")]
     ExpireRequests(ExpireRequests),
-    /// Has a grant last longer.
+    /// Extends a grant.
     #[strum(serialize = "ExtendGrant")]
     Extend(Box<ExtendGrant>),
-    /// Gives a grant back, or uses it up.
+    /// Relinquishes a grant, or consumes one use of it.
     #[strum(serialize = "EndGrant")]
     End(EndGrant),
-    /// Grants a role to a session, or under tags.
+    /// Grants a role with a session or tags.
     #[strum(serialize = "CreateGrant")]
     Grant(Box<GrantLabelled>),
-    /// Revokes grants by session or tag, too.
+    /// Revokes grants by filter, session or tag.
     #[strum(serialize = "RevokeGrants")]
     Revoke(RevokeLabelled),
-    /// Separates roles.
+    /// Creates a separation-of-duty constraint.
     #[strum(serialize = "CreateSeparation")]
     Separate(CreateSeparation),
-    /// Has them no longer separated.
+    /// Deletes a separation-of-duty constraint.
     #[strum(serialize = "DeleteSeparation")]
     Join(DeleteSeparation),
-    /// Makes or changes a role, and says whether it counts only where it was asked for.
+    /// Creates or updates a role, and sets whether it is elevated-only.
     WriteRole(WriteRole),
     /// Registers a subject as external.
     #[strum(serialize = "CreateExternalSubject")]
     RegisterExternal(RegisterExternal),
-    /// Has a contract end at another time.
+    /// Changes an external subject's contract end or sponsor.
     #[strum(serialize = "UpdateExternalSubject")]
     ChangeContract(ChangeContract),
-    /// Has a subject be external no more.
+    /// Unregisters an external subject.
     #[strum(serialize = "DeleteExternalSubject")]
     RemoveExternal(RemoveExternal),
-    /// Has reviewers say which grants stay.
+    /// Creates an access review.
     #[strum(serialize = "CreateAccessReview")]
     CreateReview(Box<CreateReview>),
-    /// Says so of some.
+    /// Certifies or revokes grants in an access review.
     #[strum(serialize = "DecideAccessReview")]
     DecideReview(DecideReview),
     /// Ends an access review before it is due.
     #[strum(serialize = "EndAccessReview")]
     EndReview(EndReview),
-    /// Completes one that is due.
+    /// Completes an access review that is due.
     #[strum(serialize = "CompleteAccessReview")]
     CompleteReview(CompleteReview),
 }
 
-/// What elevation stores.
+/// A change to elevation state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Put {
-    /// An entitlement exists, or is another.
+    /// Creates or replaces an entitlement.
     Entitlement(Box<Entitlement>),
-    /// An entitlement is gone.
+    /// Deletes an entitlement.
     NoEntitlement(EntitlementId),
-    /// A request exists, or stands elsewhere.
+    /// Creates or updates a request.
     Request(Box<AccessRequest>),
-    /// A grant is under terms, or under others.
+    /// Sets a grant's constraints.
     Terms(Box<Terms>),
-    /// Roles are separated.
+    /// Creates a separation-of-duty constraint.
     Separation(Box<Separation>),
-    /// They no longer are.
+    /// Deletes a separation-of-duty constraint.
     NoSeparation(SeparationId),
-    /// A role counts only where it was asked for.
+    /// Marks a role as elevated-only.
     ElevatedOnly(RoleId),
-    /// It no longer does, or is gone.
+    /// Removes the elevated-only mark from an updated or deleted role.
     NotElevatedOnly(RoleId),
-    /// A subject is external, or its contract is another.
+    /// Creates or updates an external subject.
     External(Box<External>),
-    /// It no longer is.
+    /// Unregisters an external subject.
     NoExternal(Object),
-    /// An access review exists, or stands elsewhere.
+    /// Creates or updates an access review.
     AccessReview(Box<AccessReview>),
-    /// A grant is part of an access review, or was decided on.
+    /// Adds a grant to an access review, or records the decision on it.
     ReviewedGrant(Box<ReviewedGrant>),
 }
 
-/// What a check will see of a grant. Commands that make one carry it, so that readers know what they may add.
+/// The fields of a grant that checks read. Commands that create a grant include them, so that readers know what may be
+/// added.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sight {
-    /// Who.
+    /// The subject.
     pub subject: Subject,
     /// The role.
     pub role: RoleId,
-    /// On what.
+    /// The scope.
     pub scope: Object,
 }
 
-/// What grants are found by, beside what a check sees of them.
+/// A secondary index key of grants.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Group {
-    /// The entitlement that they came by.
+    /// The entitlement that they were made under.
     Entitlement(EntitlementId),
     /// Their session.
     Session(Label),
@@ -206,14 +208,14 @@ impl Elevation {
         each!(self, step => step.decide(context))
     }
 
-    /// Whether the leader gives it by itself, for all tenants at once.
+    /// Returns whether the leader issues this command itself, across tenants.
     pub(crate) fn is_of_system(&self) -> bool {
         matches!(self, Self::ExpireRequests(_) | Self::CompleteReview(_))
     }
 }
 
 impl Elevation {
-    /// The same step with an id that the leader made for what it makes, where its caller gave none.
+    /// Sets the id of the object that this step creates. The leader calls it if the caller gave no id.
     #[must_use]
     pub fn named(mut self, id: GrantId) -> Self {
         match &mut self {
@@ -245,7 +247,7 @@ impl Elevation {
 }
 
 impl Group {
-    /// The groups that a grant is in by its terms.
+    /// Returns the index keys for a grant with these constraints.
     pub fn of(terms: &Terms) -> impl Iterator<Item = Self> + use<'_> {
         let entitlement = terms.entitlement.iter().cloned().map(Self::Entitlement);
         let session = terms.session.iter().cloned().map(Self::Session);
@@ -254,7 +256,7 @@ impl Group {
 }
 
 impl Sight {
-    /// The grant of an id that looks so.
+    /// Returns the write-set entry for the grant with this id and these fields.
     fn touch(&self, tenant: &TenantId, id: &GrantId) -> Touch {
         let Self { subject, role, scope } = self.clone();
         Touch::WholeGrant { tenant: tenant.clone(), id: id.clone(), subject, role, scope }

@@ -1,4 +1,4 @@
-//! Why a step of elevation was not carried out.
+//! Refusals of elevation commands.
 
 use portcullis_model::{
     EntitlementId, GrantId, Label, LockId, LockTarget, Object, RequestId, RoleId, Schedule, SeparationId, Subject,
@@ -9,72 +9,73 @@ use serde::{Deserialize, Serialize};
 use super::access_review;
 use crate::RefusalKind;
 
-/// Why a step of elevation was not carried out. Nothing was changed by it but its change record.
+/// Why an elevation command was refused. Only its change record is written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// There is no such entitlement.
     #[error("entitlement `{0}` does not exist: see `entitlement list`")]
     EntitlementMissing(EntitlementId),
-    /// There is one already.
-    #[error("entitlement `{0}` exists already: update it, or choose another id")]
+    /// The id is taken.
+    #[error("entitlement `{0}` already exists: update it, or choose another id")]
     EntitlementExists(EntitlementId),
-    /// What a request was made under is no more.
-    #[error("entitlement `{0}` has changed since the request was made: make another request")]
+    /// The entitlement was changed or deleted after the request was made.
+    #[error("entitlement `{0}` has changed since the request was made: create a new request")]
     EntitlementChanged(EntitlementId),
-    /// An entitlement contradicts itself.
-    #[error("the entitlement cannot be as it is given: {0}")]
+    /// The entitlement is inconsistent.
+    #[error("invalid entitlement: {0}")]
     EntitlementInvalid(String),
-    /// A condition is none.
-    #[error("the condition `{name}` cannot be used: {problem}")]
+    /// A condition is invalid.
+    #[error("invalid `{name}` condition: {problem}")]
     ConditionInvalid {
-        /// Of what.
+        /// The name of the condition.
         name: String,
-        /// What is wrong.
+        /// The diagnostic.
         problem: String,
     },
-    /// Somebody may not ask, or not for this one.
-    #[error("`{who}` is not among those who may have entitlement `{entitlement}`: see `entitlement list --for {who}`")]
+    /// The requester or the beneficiary is not eligible.
+    #[error("`{who}` is not eligible for entitlement `{entitlement}`: see `entitlement list --for {who}`")]
     NotEntitled {
-        /// Who.
+        /// The subject.
         who: Subject,
-        /// What.
+        /// The entitlement.
         entitlement: EntitlementId,
     },
-    /// Only what lies below may be asked for.
-    #[error("`{asked}` does not lie below `{entitled}`: ask for that, or for something below it")]
+    /// The requested scope is outside the entitlement's scope.
+    #[error("`{asked}` is outside the entitlement's scope `{entitled}`: request that scope or one of its descendants")]
     ScopeTooWide {
-        /// What was asked for.
+        /// The requested scope.
         asked: Object,
-        /// What may be.
+        /// The entitlement's scope.
         entitled: Object,
     },
-    /// It is too short or too long.
-    #[error("{} is not possible: give at least {} and at most {}", time(*asked_ms), time(*least_ms), time(*most_ms))]
+    /// The duration is too short or too long.
+    #[error("duration {} is out of range: use at least {} and at most {}", time(*asked_ms), time(*least_ms), time(*most_ms))]
     DurationOutOfRange {
-        /// What was asked for, in milliseconds.
+        /// The requested duration, in milliseconds.
         asked_ms: u64,
-        /// The least.
+        /// The minimum, in milliseconds.
         least_ms: u64,
-        /// The most.
+        /// The maximum, in milliseconds.
         most_ms: u64,
     },
-    /// It would begin in the past, or in a distant future.
-    #[error("the grant would begin at {start}: give a time after {now}, {latest} at the latest, or none for at once")]
+    /// The start is in the past or too far in the future.
+    #[error("start time {start} is out of range: use a time after {now} and no later than {latest}, or omit it to \
+     start now")]
     StartOutOfRange {
-        /// When.
+        /// The requested start.
         start: Timestamp,
         /// The leader's time.
         now: Timestamp,
-        /// The latest that is possible.
+        /// The latest allowed time.
         latest: Timestamp,
     },
-    /// It does not say why.
-    #[error("entitlement `{0}` asks for a reason: say why, with `--reason`")]
+    /// The request has no reason.
+    #[error("entitlement `{0}` requires a reason: provide one with `--reason`")]
     ReasonRequired(EntitlementId),
-    /// It has no ticket of the kind.
-    #[error("entitlement `{entitlement}` asks for a ticket that matches `{pattern}`: give one with `--ticket`")]
+    /// The request has no matching ticket.
+    #[error("entitlement `{entitlement}` requires a ticket that matches `{pattern}`: provide one with `--ticket`")]
     TicketRequired {
-        /// What.
+        /// The entitlement.
         entitlement: EntitlementId,
         /// The pattern.
         pattern: String,
@@ -82,58 +83,59 @@ pub enum Refusal {
     /// A condition does not hold.
     #[error("the condition of entitlement `{entitlement}` is not met: {condition}{}", because(problem))]
     RequirementNotMet {
-        /// What.
+        /// The entitlement.
         entitlement: EntitlementId,
         /// The condition.
         condition: String,
-        /// Why that is not known, if it is not.
+        /// Why the result is indeterminate; empty if the condition is false.
         problem: String,
     },
-    /// It was held a moment ago.
-    #[error("`{who}` has had entitlement `{entitlement}` a moment ago: ask again after {until}")]
+    /// The cool-down period has not ended.
+    #[error("`{who}` is in the cool-down period of entitlement `{entitlement}`: request it again after {until}")]
     CoolingDown {
-        /// Who.
+        /// The subject.
         who: Object,
-        /// What.
+        /// The entitlement.
         entitlement: EntitlementId,
-        /// Until when.
+        /// The end of the cool-down period.
         until: Timestamp,
     },
-    /// As many hold it as may.
-    #[error("{most} hold entitlement `{entitlement}`, and that is the most: wait until one has ended")]
+    /// The entitlement has its maximum number of holders.
+    #[error("entitlement `{entitlement}` has reached its limit of {most} holders: wait until a grant ends")]
     HoldersFull {
-        /// What.
+        /// The entitlement.
         entitlement: EntitlementId,
         /// The limit.
         most: u64,
     },
-    /// It is not the time.
+    /// The time is outside the entitlement's schedule.
     #[error(
-        "entitlement `{entitlement}` can be held at times of `{schedule}` only, and {at} is none: ask for another time"
+        "entitlement `{entitlement}` is available only during `{schedule}`, which excludes {at}: request \
+         another time"
     )]
     ScheduleClosed {
-        /// What.
+        /// The entitlement.
         entitlement: EntitlementId,
-        /// When it can.
+        /// The schedule.
         schedule: Schedule,
-        /// When it was to be.
+        /// The requested time.
         at: Timestamp,
     },
-    /// An emergency has to be looked at first.
-    #[error("the emergency access `{request}` of `{who}` was not reviewed yet: have it reviewed first")]
+    /// An earlier emergency access must be reviewed first.
+    #[error("emergency access `{request}` by `{who}` has not been reviewed yet: have it reviewed first")]
     UseToJudge {
-        /// Who.
+        /// The subject.
         who: Object,
-        /// Which.
+        /// The request.
         request: RequestId,
     },
-    /// Nobody could be asked.
-    #[error("entitlement `{0}` has no reviewers, and its condition for going without does not hold")]
+    /// The request needs approval, but there are no reviewers.
+    #[error("entitlement `{0}` has no reviewers, and its automatic approval condition is not met")]
     NobodyToAsk(EntitlementId),
-    /// Somebody is in too much.
-    #[error("`{who}` is in more than {most} groups: fewer would help")]
+    /// The subject is in too many groups.
+    #[error("`{who}` is in more than {most} groups: reduce its memberships")]
     TooManyGroups {
-        /// Who.
+        /// The subject.
         who: Object,
         /// The limit.
         most: u64,
@@ -141,167 +143,173 @@ pub enum Refusal {
     /// There is no such request.
     #[error("request `{0}` does not exist: see `request list`")]
     RequestMissing(RequestId),
-    /// There is one already, or a grant of that id.
-    #[error("a request or a grant `{0}` exists already: choose another id, or leave it out to have one made")]
+    /// A request or a grant has this id.
+    #[error("a request or grant with id `{0}` already exists: choose another id, or omit it to generate one")]
     RequestExists(RequestId),
-    /// It was decided.
-    #[error("request `{request}` is {state} already")]
+    /// The request is closed.
+    #[error("request `{request}` is already {state}")]
     RequestClosed {
-        /// Which.
+        /// The request.
         request: RequestId,
-        /// What it is.
+        /// The current state.
         state: String,
     },
-    /// It is too late.
-    #[error("request `{request}` has expired at {expires}: make another")]
+    /// The request has expired.
+    #[error("request `{request}` expired at {expires}: create a new request")]
     RequestExpired {
-        /// Which.
+        /// The request.
         request: RequestId,
-        /// When.
+        /// The expiry time.
         expires: Timestamp,
     },
-    /// What the command says of the request is not what is stored.
-    #[error("request `{0}` is not what the command says: the command is out of date")]
+    /// The command's copy of the request differs from the stored one.
+    #[error("request `{0}` does not match the command: the command is out of date")]
     RequestDiffers(RequestId),
-    /// Nobody reviews itself.
-    #[error("`{who}` has made request `{request}` or is to have the role, and cannot review it: somebody else has to")]
+    /// Self-review is not allowed.
+    #[error("`{who}` is the requester or beneficiary of request `{request}` and cannot review it: ask another \
+     reviewer")]
     OwnRequest {
-        /// Who.
+        /// The subject.
         who: Subject,
-        /// Which.
+        /// The request.
         request: RequestId,
     },
-    /// Everybody speaks once.
-    #[error("`{who}` has reviewed request `{request}` already")]
+    /// Each reviewer reviews a request once.
+    #[error("`{who}` has already reviewed request `{request}`")]
     ReviewedAlready {
-        /// Who.
+        /// The subject.
         who: Subject,
-        /// Which.
+        /// The request.
         request: RequestId,
     },
-    /// Somebody else is asked.
-    #[error("`{who}` is not asked about request `{request}`: {asked} can review it now")]
+    /// The caller is not a reviewer of the current step.
+    #[error("`{who}` cannot review request `{request}` at its current step, which needs {asked}")]
     NotReviewer {
-        /// Who.
+        /// The subject.
         who: Subject,
-        /// Which.
+        /// The request.
         request: RequestId,
-        /// Who has to agree.
+        /// The approval rule of the current step.
         asked: String,
     },
-    /// It is not the one's own.
+    /// The request belongs to another subject.
     #[error(
-        "request `{request}` is not of `{who}`: whoever made it can withdraw it, and an administrator can cancel it"
+        "request `{request}` does not belong to `{who}`: its requester can withdraw it, or an administrator \
+         can cancel it"
     )]
     NotRequester {
-        /// Who.
+        /// The subject.
         who: Subject,
-        /// Which.
+        /// The request.
         request: RequestId,
     },
     /// The grant has ended.
-    #[error("grant `{0}` has ended, and does not come back: make another request")]
+    #[error("grant `{0}` has ended and cannot be restored: create a new request")]
     GrantOver(GrantId),
-    /// It is somebody else's.
-    #[error("grant `{grant}` is not of `{who}`: only who has it can do this")]
+    /// The grant belongs to another subject.
+    #[error("grant `{grant}` does not belong to `{who}`: only its holder can do this")]
     NotHolder {
-        /// Who.
+        /// The subject.
         who: Subject,
-        /// Which.
+        /// The grant.
         grant: GrantId,
     },
-    /// It lasts as long as it can.
-    #[error("grant `{grant}` ends at {latest} at the latest, and cannot be renewed beyond that: make another request")]
+    /// The grant has reached its maximum lifetime.
+    #[error("grant `{grant}` cannot be renewed beyond {latest}: create a new request")]
     RenewedOut {
-        /// Which.
+        /// The grant.
         grant: GrantId,
-        /// When it ends.
+        /// The latest possible end.
         latest: Timestamp,
     },
-    /// It is under no such terms.
+    /// The grant's constraints do not permit the operation.
     #[error("grant `{grant}` {what}")]
     NoSuchTerm {
-        /// Which.
+        /// The grant.
         grant: GrantId,
-        /// What it is not under.
+        /// The explanation.
         what: String,
     },
     /// A filter selects everything.
-    #[error("it selects every grant: give a subject, a role, a scope, a session or a tag")]
+    #[error("the filter selects every grant: specify a subject, role, scope, session or tag")]
     EveryGrant,
     /// Too many tags.
-    #[error("{given} tags given, the most is {most}: `{first}` and others")]
+    #[error("too many tags: got {given}, the limit is {most} (the first is `{first}`)")]
     TooManyTags {
-        /// How many.
+        /// The number given.
         given: u64,
         /// The limit.
         most: u64,
-        /// One of them.
+        /// The first tag.
         first: Label,
     },
     /// There is no such separation.
     #[error("separation `{0}` does not exist: see `sod list`")]
     SeparationMissing(SeparationId),
-    /// There is one already.
-    #[error("separation `{0}` exists already: delete it first, or choose another id")]
+    /// The id is taken.
+    #[error("separation `{0}` already exists: delete it first, or choose another id")]
     SeparationExists(SeparationId),
-    /// A separation allows nothing, or everything.
+    /// The separation's limit or number of roles is out of range.
     #[error(
-        "{most} of {roles} roles separates nothing: give 2 to 100 roles, and at least 1 and fewer than there are to have"
+        "invalid separation of {most} out of {roles} roles: use 2 to 100 roles, and a limit of at least 1 and \
+         below the number of roles"
     )]
     SeparationInvalid {
-        /// How many roles.
+        /// The number of roles.
         roles: u64,
-        /// How many of them one could have.
+        /// The number of them that one subject may hold.
         most: u64,
     },
-    /// Somebody would have too many roles.
-    #[error("`{who}` would have {}, and separation `{set}` allows {most} of them: revoke another first", listed(roles))]
+    /// A subject would hold too many of the separated roles.
+    #[error("`{who}` would hold {}, but separation `{set}` allows only {most} of them: revoke one first", listed(roles))]
     Separated {
-        /// By which.
+        /// The separation.
         set: SeparationId,
-        /// Who.
+        /// The subject.
         who: Subject,
-        /// Which roles.
+        /// The separated roles that the subject would hold.
         roles: Vec<RoleId>,
-        /// How many are allowed.
+        /// The limit.
         most: u64,
     },
-    /// Who is in a group changes without a grant.
-    #[error("`{role}` is under separation `{set}`, so `{who}` cannot have it: grant it to one subject at a time")]
+    /// Separated roles cannot be granted to groups, because membership changes without a grant.
+    #[error("role `{role}` is subject to separation `{set}` and cannot be granted to `{who}`: grant it to individual \
+     subjects")]
     SeparatedFromGroups {
-        /// By which.
+        /// The separation.
         set: SeparationId,
         /// The role.
         role: RoleId,
-        /// Who.
+        /// The subject.
         who: Subject,
     },
-    /// A role would come to include another while it is held.
+    /// A role with live grants would inherit a separated role.
     #[error(
-        "`{role}` would include a role of separation `{set}` while grant `{grant}` gives it: revoke its grants first"
+        "role `{role}` would inherit a role in separation `{set}` while grant `{grant}` uses it: revoke its \
+         grants first"
     )]
     SeparatedRoleHeld {
-        /// By which.
+        /// The separation.
         set: SeparationId,
         /// The role.
         role: RoleId,
         /// One of its grants.
         grant: GrantId,
     },
-    /// A lock denies it.
-    #[error("lock `{lock}` on `{target}` denies it: this is possible again once the lock is gone")]
+    /// A lock denies the operation.
+    #[error("denied by lock `{lock}` on `{target}`: retry after the lock is removed or expires")]
     Locked {
-        /// Which.
+        /// The lock.
         lock: LockId,
-        /// Whom or what it is on.
+        /// The lock's target.
         target: LockTarget,
     },
-    /// Nobody has the role without asking for it.
-    #[error("role `{0}` counts only where it was asked for: make an entitlement for it, with `entitlement create`")]
+    /// The role cannot be granted directly.
+    #[error("role `{0}` is elevated-only and cannot be granted directly: create an entitlement for it with \
+     `entitlement create`")]
     ElevatedOnly(RoleId),
-    /// What it gives would be had without asking, by way of another.
-    #[error("`{heir}` inherits `{role}`, which is to be had by asking only: mark `{heir}` with `--elevated-only`, too")]
+    /// An ordinary role would inherit an elevated-only role.
+    #[error("role `{heir}` inherits the elevated-only role `{role}`: mark `{heir}` with `--elevated-only` too")]
     HeirNotElevatedOnly {
         /// The role that is inherited.
         role: RoleId,
@@ -311,46 +319,47 @@ pub enum Refusal {
     /// The subject is not registered.
     #[error("`{0}` is not registered as external: see `external list`")]
     ExternalMissing(Object),
-    /// It is already.
-    #[error("`{0}` is registered as external already: see `external extend`")]
+    /// The subject is already registered.
+    #[error("`{0}` is already registered as external: see `external extend`")]
     ExternalExists(Object),
-    /// Somebody cannot answer for another, or not any more.
-    #[error("`{who}` cannot be registered so: {what}")]
+    /// The sponsorship is invalid.
+    #[error("invalid sponsorship for `{who}`: {what}")]
     SponsorInvalid {
-        /// Who.
+        /// The subject.
         who: Object,
-        /// Why.
+        /// The explanation.
         what: String,
     },
     /// A contract would have ended already.
     #[error(
-        "the contract would end at {until}, which is not after the cluster's time {now}: give a later end, or revoke"
+        "contract end {until} is not after the cluster's time {now}: use a later end, or revoke the grants"
     )]
     ContractInThePast {
-        /// When.
+        /// The end of the contract.
         until: Timestamp,
         /// The leader's time.
         now: Timestamp,
     },
-    /// Nothing is given beyond the end of a contract.
+    /// Access cannot be granted beyond the end of a contract.
     #[error(
-        "the contract of `{who}` ends at {until}, and nothing is given beyond that: extend it first, with `external extend`"
+        "the contract of `{who}` ends at {until}, and no access can be granted beyond that: extend it first \
+         with `external extend`"
     )]
     ContractOver {
-        /// Whose.
+        /// The subject.
         who: Object,
-        /// When.
+        /// The end of the contract.
         until: Timestamp,
     },
     /// A role or a subject has too many grants for one call.
-    #[error("`{of}` has more than {most} grants, which is too much to change at once: revoke some of them first")]
+    #[error("`{of}` has more than {most} grants, too many to change at once: revoke some of them first")]
     TooManyGrants {
-        /// Which role, or who.
+        /// The role or subject.
         of: String,
         /// The limit.
         most: u64,
     },
-    /// It is about an access review.
+    /// An access review command was refused.
     #[error(transparent)]
     AccessReview(#[from] access_review::Refusal),
 }
@@ -359,7 +368,7 @@ fn listed(roles: &[RoleId]) -> String {
     roles.iter().map(|role| format!("`{role}`")).collect::<Vec<_>>().join(", ")
 }
 
-/// A time in words.
+/// Formats a duration for display.
 fn time(ms: u64) -> String {
     humantime::format_duration(std::time::Duration::from_millis(ms)).to_string()
 }
@@ -424,7 +433,7 @@ impl Refusal {
         }
     }
 
-    /// The reason as programs see it, documented in `docs/errors.md`.
+    /// Returns the machine-readable reason, documented in `docs/errors.md`.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Self::EntitlementMissing(_) => "ENTITLEMENT_NOT_FOUND",

@@ -13,21 +13,21 @@ use crate::{Effect, Footprint, State, Touch, restriction};
 /// The permission, granted in `system` on `entitlement:TENANT/ID`, that makes a caller a trusted relay for an entitlement.
 const RELAY: &str = "entitlement#relay";
 
-/// Agrees to a request, or refuses it. The last approval makes the grant in the same commit. Of emergency access, which is
-/// given at once, the use is judged.
+/// Approves or denies a request. The last approval creates the grant in the same commit. Emergency access is granted
+/// immediately, so its use is reviewed afterwards.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReviewRequest {
-    /// Which.
+    /// The request.
     pub request: RequestId,
-    /// Who is to have the role, as the request has it.
+    /// The beneficiary, copied from the request.
     pub beneficiary: Object,
-    /// The role, as the request has it.
+    /// The role, copied from the request.
     pub role: RoleId,
-    /// On what, as the request has it.
+    /// The scope, copied from the request.
     pub scope: Object,
-    /// What the reviewer says.
+    /// The reviewer's verdict.
     pub verdict: Verdict,
-    /// For how long at the most, in milliseconds, if for less than was asked.
+    /// A shorter duration than requested, in milliseconds.
     pub shorter_ms: Option<u64>,
 }
 
@@ -86,8 +86,8 @@ impl ReviewRequest {
         Ok(decided(context, request, effects))
     }
 
-    /// What the request is judged by: what it was made under, or nothing at all. The use of an emergency is judged whatever has
-    /// become of that.
+    /// Returns the request's entitlement, which must be unchanged. Emergency access is reviewed even if its entitlement
+    /// was changed or deleted.
     fn entitlement<S: State>(context: &Context<'_, S>, request: &AccessRequest) -> Result<Option<Entitlement>, Stop> {
         let found = context.state.entitlement(context.tenant, &request.entitlement)?;
         if request.awaits_judgement() {
@@ -99,7 +99,8 @@ impl ReviewRequest {
         }
     }
 
-    /// Where the request stands with this review. Whoever may review judges a use of which nobody is left to ask.
+    /// Returns the request's approval status after this review. With no steps left for an emergency access, any
+    /// permitted review decides it.
     fn standing(&self, steps: &[Step], request: &AccessRequest) -> Standing {
         match self.verdict {
             Verdict::Approve if steps.is_empty() => Standing::Agreed,
@@ -108,7 +109,7 @@ impl ReviewRequest {
         }
     }
 
-    /// What the reviewer says, if it is asked now and has not spoken yet.
+    /// Builds the review, if the caller is a reviewer of the current step and has not reviewed the request yet.
     fn review<S: State>(
         &self,
         context: &Context<'_, S>,
@@ -120,7 +121,7 @@ impl ReviewRequest {
         let id = || request.id.clone();
         let asked_by = &request.requested_by;
         let beneficiary = Subject::Object(request.beneficiary.clone());
-        // Neither as oneself nor in the name of somebody else, whichever of the two made the request.
+        // Self-review is refused whether the request or the review is made directly or on behalf of another subject.
         let is_own = [&beneficiary, asked_by.person()].into_iter().any(|own| *own == who || *own == actor.caller)
             || asked_by.caller == who;
         if is_own {
@@ -164,7 +165,7 @@ impl ReviewRequest {
         })
     }
 
-    /// Takes back what was given in an emergency, if it still holds.
+    /// Revokes the emergency grant if it is still live.
     fn revoke<S: State>(&self, context: &Context<'_, S>) -> Result<Vec<Effect>, Stop> {
         let grant = context.state.grant(context.tenant, &self.request)?;
         let live = grant.into_iter().filter(|grant| grant.state.is_live()).collect();
@@ -191,7 +192,7 @@ fn is_relay<S: State>(context: &Context<'_, S>, request: &AccessRequest) -> Resu
     Ok(false)
 }
 
-/// A request that waits for reviews, of itself or of its use.
+/// Returns a request that awaits approval, or a review of its emergency use.
 pub(super) fn open<S: State>(context: &Context<'_, S>, id: &RequestId) -> Result<AccessRequest, Stop> {
     let request = context.state.access_request(context.tenant, id)?;
     let request = request.ok_or_else(|| Refusal::RequestMissing(id.clone()))?;

@@ -1,4 +1,4 @@
-//! What speaks against a request: one small function for each rule.
+//! The rules that a request must satisfy, one function each.
 
 use portcullis_model::{AccessRequest, Actor, Clock, Entitlement, Justification, Revision, Subject, TenantId, limit};
 
@@ -8,25 +8,25 @@ use super::{Group, Refusal, RequestAccess, locked};
 use crate::command::{Context, Stop};
 use crate::{Read, State};
 
-/// A request before the entitlement that it was made under.
+/// A request with its entitlement.
 pub(super) struct Case<'a, 'b, S> {
     pub(super) context: &'a Context<'b, S>,
     pub(super) entitlement: &'a Entitlement,
     pub(super) request: &'a AccessRequest,
 }
 
-/// What a request would come to.
+/// The result of a dry run of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Preview {
-    /// Everything that speaks against it. It would be refused for the first of these.
+    /// All violated rules. The request would be refused with the first.
     pub objections: Vec<crate::Refusal>,
-    /// The request as it would stand; `None` if it would be refused.
+    /// The resulting request; `None` if it would be refused.
     pub request: Option<AccessRequest>,
-    /// Who would be asked first.
+    /// The reviewers of the first step.
     pub reviewers: Vec<Subject>,
 }
 
-/// Says what a request would come to now, and changes nothing.
+/// Evaluates a request without changing the state.
 pub fn preview<S: State>(
     state: &S,
     tenant: &TenantId,
@@ -53,7 +53,7 @@ pub fn preview<S: State>(
     Ok(preview)
 }
 
-/// What was decided, or nothing once the refusal is noted.
+/// Moves a refusal into `refusals`, and passes other results through.
 fn refusal_of<T>(decided: Result<T, Stop>, refusals: &mut Vec<crate::Refusal>) -> Read<Result<T, ()>> {
     match decided {
         Ok(decided) => Ok(Ok(decided)),
@@ -68,7 +68,7 @@ fn refusal_of<T>(decided: Result<T, Stop>, refusals: &mut Vec<crate::Refusal>) -
 type Rule<'a, 'b, S> = fn(&Case<'a, 'b, S>) -> Result<(), Stop>;
 
 impl<'a, 'b, S: State> Case<'a, 'b, S> {
-    /// What has to hold when a request is made.
+    /// The rules checked when a request is created.
     pub(super) const WHEN_ASKED: [Rule<'a, 'b, S>; 10] = [
         Self::are_entitled,
         Self::is_not_locked,
@@ -82,7 +82,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         Self::is_in_time,
     ];
 
-    /// What has to hold when its grant is made: time has passed since.
+    /// The rules checked again when the grant is created, since time has passed.
     pub(super) const WHEN_GRANTED: [Rule<'a, 'b, S>; 6] = [
         Self::are_entitled,
         Self::is_not_locked,
@@ -92,7 +92,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         Self::is_in_time,
     ];
 
-    /// What has to hold when its grant is to last longer.
+    /// The rules checked when the grant is renewed.
     pub(super) const WHEN_RENEWED: [Rule<'a, 'b, S>; 4] =
         [Self::are_entitled, Self::is_narrow, Self::meets_requirement, Self::is_in_time];
 
@@ -100,7 +100,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         rules.iter().try_for_each(|rule| rule(self))
     }
 
-    /// Who is asked at the first step.
+    /// Returns the reviewers of the first step.
     fn first_reviewers(&self) -> Vec<Subject> {
         let first = self.entitlement.policy.steps.first();
         let reviewers = first.into_iter().flat_map(|step| &step.alternatives).flat_map(|one| &one.reviewers);
@@ -110,7 +110,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         reviewers
     }
 
-    /// Both who asks and who is to have the role are among those that may.
+    /// Checks that both the requester and the beneficiary are eligible.
     fn are_entitled(&self) -> Result<(), Stop> {
         let Context { state, tenant, clock, .. } = self.context;
         let beneficiary = Subject::Object(self.request.beneficiary.clone());
@@ -130,7 +130,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         Ok(())
     }
 
-    /// Neither who asks or agrees, nor who is to have the role, nor what it is on.
+    /// Checks that no lock covers the requester or approver, the beneficiary or the scope.
     fn is_not_locked(&self) -> Result<(), Stop> {
         locked::check_person(self.context, self.context.actor.person())?;
         locked::check_held(self.context, &Subject::Object(self.request.beneficiary.clone()), &self.request.scope)
@@ -219,7 +219,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         Err(Refusal::HoldersFull { entitlement: self.entitlement.id.clone(), most: most as u64 }.into())
     }
 
-    /// Nobody has emergency access again before somebody has looked at the last time.
+    /// Refuses emergency access until the beneficiary's previous one has been reviewed.
     fn is_judged(&self) -> Result<(), Stop> {
         let who = &self.request.beneficiary;
         if !self.entitlement.policy.emergency {

@@ -1,7 +1,8 @@
-//! Separation of duty: nobody has more roles of a set than it allows (ANSI INCITS 359, static and dynamic).
+//! Separation of duty: no subject holds more roles of a set than the set allows (ANSI INCITS 359, static and dynamic).
 //!
-//! INVARIANT: at every revision each set holds for everybody. Whatever gives roles is checked where it is applied, so two writers
-//! cannot break a set together. Roles of a set are granted to single subjects only: who is in a group changes without a grant.
+//! INVARIANT: every constraint holds for every subject at every revision. Commands that grant roles are checked at
+//! apply time, so concurrent writers cannot jointly violate one. Separated roles are granted only to individual
+//! subjects, because group membership changes without a grant.
 
 use std::collections::BTreeSet;
 
@@ -15,28 +16,28 @@ use super::{Put, Refusal};
 use crate::command::{Context, Decided, Stop};
 use crate::{Effect, Footprint, Outcome, State};
 
-/// Separates roles from now on. It is refused while somebody has too many of them.
+/// Creates a separation-of-duty constraint. Refused if a subject already violates it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateSeparation {
     /// Its id.
     pub id: SeparationId,
     /// The roles.
     pub roles: BTreeSet<RoleId>,
-    /// How many of them one may have.
+    /// The number of these roles that one subject may hold.
     pub most: u32,
-    /// What counts as having them.
+    /// Whether the constraint is static or dynamic.
     pub kind: SeparationKind,
 }
 
-/// Has roles no longer separated.
+/// Deletes a separation-of-duty constraint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteSeparation {
-    /// Which.
+    /// The separation.
     pub id: SeparationId,
 }
 
 impl CreateSeparation {
-    /// What anybody may do stays as it is.
+    /// Empty, because no access changes.
     #[expect(clippy::unused_self, reason = "every step has a footprint")]
     pub(super) fn footprint(&self, _: &TenantId) -> Footprint {
         Footprint::default()
@@ -72,7 +73,7 @@ impl CreateSeparation {
 }
 
 impl DeleteSeparation {
-    /// What anybody may do stays as it is.
+    /// Empty, because no access changes.
     #[expect(clippy::unused_self, reason = "every step has a footprint")]
     pub(super) fn footprint(&self, _: &TenantId) -> Footprint {
         Footprint::default()
@@ -90,12 +91,12 @@ fn effect<S>(context: &Context<'_, S>, put: Put) -> Effect {
     Effect::Elevation { tenant: context.tenant.clone(), put }
 }
 
-/// Refuses a grant by which somebody would have too many roles of a set.
+/// Refuses a grant that would violate a separation.
 pub(crate) fn check_grant<S: State>(context: &Context<'_, S>, grant: &Grant) -> Result<(), Stop> {
     keep(context, &context.state.separations(context.tenant)?, grant)
 }
 
-/// Refuses a role that would come to include roles of a set while somebody has it.
+/// Refuses a role that would inherit a separated role while it has live grants.
 pub(crate) fn check_role<S: State>(context: &Context<'_, S>, role: &Role) -> Result<(), Stop> {
     let sets = context.state.separations(context.tenant)?;
     if sets.is_empty() {
@@ -156,7 +157,7 @@ fn keep<S: State>(context: &Context<'_, S>, sets: &[Separation], grant: &Grant) 
     Ok(())
 }
 
-/// Grants that match and that time has not ended.
+/// Returns the matching live grants that have not expired.
 fn granted<S: State>(context: &Context<'_, S>, filter: &GrantFilter) -> Result<Vec<Grant>, Stop> {
     let most = limit::ENDED_BY_FILTER_MAX;
     let mut found = context.state.live_grants(context.tenant, filter, most + 1)?;
@@ -179,12 +180,13 @@ fn holds_at(grant: &Grant, moment: Timestamp) -> bool {
     begin(grant) <= moment && grant.window.end.is_none_or(|end| moment < end)
 }
 
-/// Whether a grant begins while another holds. Of all that hold at the same time the last to begin does, for each of the others.
+/// Returns whether `grant` starts while `other` is valid. In any set of overlapping grants, the last to start does so
+/// for all the others.
 fn begins_with(grant: &Grant, other: &Grant) -> bool {
     holds_at(other, begin(grant))
 }
 
-/// Some roles, and all that they inherit.
+/// Returns the roles and all roles that they inherit.
 fn included<S: State>(
     context: &Context<'_, S>,
     roles: impl IntoIterator<Item = RoleId>,
@@ -194,7 +196,7 @@ fn included<S: State>(
     })
 }
 
-/// Some roles, and all that inherit them.
+/// Returns the roles and all roles that inherit them.
 fn with_heirs<S: State>(
     context: &Context<'_, S>,
     roles: impl IntoIterator<Item = RoleId>,

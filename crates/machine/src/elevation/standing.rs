@@ -1,20 +1,20 @@
-//! What the reviews of a request come to.
+//! Computes a request's approval status from its reviews.
 
 use portcullis_model::{AccessRequest, Entitlement, Review, Step, Subject, Verdict};
 
-/// Where a request stands by its reviews.
+/// The approval status of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// It waits at this step, from 0.
+    /// Waiting at this zero-based step.
     Waits(usize),
-    /// All steps have agreed.
+    /// Every step is approved.
     Agreed,
-    /// Enough have refused.
+    /// A denial threshold was reached.
     Refused,
 }
 
-/// Goes through the steps, one after the other. A review counts for the step at which it was given and for no other, and one
-/// denial too many at any of the alternatives denies the request, whatever the others say.
+/// Evaluates the steps in order. A review applies only to the step at which it was given. Reaching the denial threshold
+/// of any approval rule denies the request, regardless of the other rules.
 pub(super) fn standing(steps: &[Step], reviews: &[Review]) -> Standing {
     for (nth, step) in steps.iter().enumerate() {
         let count = |alternative: usize, verdict: Verdict| {
@@ -36,8 +36,8 @@ pub(super) fn standing(steps: &[Step], reviews: &[Review]) -> Standing {
     Standing::Agreed
 }
 
-/// Who is asked about a request by its entitlement as it is now: the reviewers of the step at which it waits. Nobody, if it has to be
-/// made again because the entitlement has changed; the use of emergency access is judged whatever has become of that.
+/// Returns the reviewers of the request's current step. There are none if the entitlement has changed since the request
+/// was made, except for emergency access, which is reviewed regardless.
 pub fn asked<'a>(request: &AccessRequest, entitlement: &'a Entitlement) -> impl Iterator<Item = &'a Subject> + use<'a> {
     let is_same = request.awaits_judgement() || entitlement.modified == request.entitlement_version;
     let steps = &entitlement.policy.steps;
@@ -54,7 +54,7 @@ mod tests {
 
     use super::*;
 
-    /// `a0:0,1` is an approval at step 0 that counts for its first two alternatives, `d` a denial.
+    /// Parses reviews: `a0:0,1` is an approval at step 0 that matches its first two rules, and `d` is a denial.
     fn reviews(text: &str) -> Vec<Review> {
         let review = |word: &str| {
             let (verdict, rest) = word.split_at(1);
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_follow_each_other_and_denials_count_first() {
+    fn steps_run_in_order_and_denials_take_precedence() {
         let steps =
             ["2 of group:a#member or 1 of user:b", "1 of group:c#member deny 2"].map(|step| step.parse().unwrap());
         for (said, expected) in [

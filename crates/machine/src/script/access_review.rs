@@ -1,8 +1,8 @@
-//! Access reviews as scripts write them.
+//! Script syntax for access reviews.
 //!
-//! `create-review ID REVIEWER,… keep|revoke at TIME|in DURATION` takes a filter as `live` does, and what becomes of the unanswered before
-//! that; `certify` and `reject` take a review and grants, `complete-review` and `cancel-review` a review, and `review-due` its tenant, id,
-//! version and filter. `access-review ID` shows one.
+//! `create-review ID REVIEWER,… keep|revoke at TIME|in DURATION` takes a filter as `live` does; `keep|revoke` is the
+//! outcome for undecided grants. `certify` and `reject` take a review and grants, `complete-review` and `cancel-review`
+//! take a review, and `review-due` takes its tenant, id, version and filter. `access-review ID` shows a review.
 
 use portcullis_model::{AccessReview, Fate, ReviewedGrant, Revision, TenantId};
 
@@ -13,7 +13,7 @@ use crate::State;
 use crate::elevation::Elevation;
 use crate::elevation::access_review::{CompleteReview, CreateReview, DecideReview, Due, EndReview, ReviewEnd};
 
-/// A step of an access review, if the words are one.
+/// Parses an access review command, if the words are one.
 pub(super) fn step(words: &[&str]) -> Result<Option<Elevation>, Spoilt> {
     Ok(Some(match words {
         ["create-review", id, reviewers, unanswered @ ("keep" | "revoke"), how @ ("at" | "in"), due, filter @ ..] => {
@@ -46,7 +46,7 @@ pub(super) fn step(words: &[&str]) -> Result<Option<Elevation>, Spoilt> {
     }))
 }
 
-/// Where a review stands.
+/// Formats the status of a review.
 pub(super) fn stands(review: &AccessReview) -> String {
     let AccessReview { grants, kept, revoked, due, .. } = review;
     format!("{} until {due}, {grants} grants, {kept} kept, {revoked} revoked", review.state.name())
@@ -63,7 +63,7 @@ pub(super) fn reviewed(item: &ReviewedGrant) -> String {
     format!("{} {decision}", item.grant)
 }
 
-/// A review with the grants that it is about, if there is one.
+/// Formats a review and its grants, if it exists.
 pub(super) fn shown<S: State>(state: &S, tenant: &TenantId, id: &str) -> Result<Option<String>, Spoilt> {
     let id = id.parse()?;
     let items = state.reviewed_grants(tenant, &id)?;

@@ -1,4 +1,4 @@
-//! Alerts as scripts write them.
+//! Script syntax for alerts.
 
 use portcullis_model::{Alert, AlertRule};
 

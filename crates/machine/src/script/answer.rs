@@ -1,4 +1,4 @@
-//! What came of commands, and what they left, as scripts write it.
+//! Formats results, effects and state for scripts.
 
 use std::fmt::Display;
 
@@ -10,10 +10,10 @@ use portcullis_model::{
 use super::elevation;
 use crate::{Applied, Effect, Outcome, Refusal};
 
-/// Longer lists are written by their ends.
+/// Longer lists are abbreviated to their first and last items.
 const LISTED_MAX: usize = 20;
 
-/// The answer to a command. What was written is in its effects, and in the state.
+/// Formats a command's result. The written data appears in its effects and in the state.
 pub(super) fn applied(applied: &Applied) -> String {
     let repeats = match applied.change.repeats {
         Some(repeats) => format!("repeats {repeats}, "),
@@ -26,7 +26,7 @@ pub(super) fn applied(applied: &Applied) -> String {
     assert_eq!(replied, stored, "INVARIANT: the record and the reply differ in diagnostic text only");
     match &applied.result {
         Ok(outcome) => format!("{repeats}{}", self::outcome(outcome)),
-        // Those that show a schema have several lines.
+        // Schema diagnostics span several lines.
         Err(refusal) => {
             format!("{repeats}REFUSED {}: {}", refusal.reason(), refusal.to_string().replace('\n', super::INDENT))
         }
@@ -93,7 +93,7 @@ pub(super) fn effect(effect: &Effect) -> String {
     }
 }
 
-/// Fingerprints by their first digits.
+/// Formats the trust state, with abbreviated fingerprints.
 pub(super) fn trust(trust: &Trust) -> String {
     let authorities = trust.authorities.iter().map(|authority| authority.fingerprint.to_string()[..8].to_owned());
     let tokens = trust.join_tokens.iter().map(|(id, token)| {
@@ -210,7 +210,7 @@ fn because(reason: Option<&Reason>) -> String {
     reason.map(|reason| format!(" because {reason}")).unwrap_or_default()
 }
 
-/// Names one after the other; `nothing` where there are none, and the ends of a long list.
+/// Joins names with `separator`. An empty list is `nothing`, and a long one is abbreviated.
 pub(super) fn listed<T: Display>(names: impl IntoIterator<Item = T>, separator: &str) -> String {
     let names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
     match names.as_slice() {

@@ -1,13 +1,20 @@
-//! Steps of elevation as scripts write them, and what they leave.
+//! Script syntax for elevation commands and their effects.
 //!
-//! `create-entitlement ID ROLE SCOPE WHO` takes `least`, `usual`, `most`, `total`, `ttl`, `cool-down` and `keep-alive` with a
-//! duration, `holders` and `uses` with a number, `step` and `schedule` with a text that has `_` for its spaces,
-//! `approve-if`, `deny-if` and `require` with one that has none, `justify`, `narrowed keep|clamp|revoke` and `emergency`; `update-entitlement` takes the same.
-//! `request ID ENTITLEMENT BENEFICIARY ROLE SCOPE` takes `for`, `from`, `ticket`, `identity` and `session`. `approve REQUEST` and
-//! `deny REQUEST` take beneficiary, role and scope, and `for`; `renew GRANT` and `keep-alive GRANT` subject, role and scope.
-//! `withdraw`, `cancel`, `relinquish` and `consume` take an id, the last two `by-right`; `expire-requests` tenant, id and version of
-//! each; `register-external SUBJECT SPONSOR TIME`, `change-contract SUBJECT` with `until` and `sponsor`, and `remove-external SUBJECT`
-//! are about subjects from outside; `elevated-only yes|no` takes a role as `create-role` and `update-role` do; `separate ID static|dynamic MOST ROLE,…` and `join ID` are about separation of duty; `grant-labelled SESSION TAGS` takes a grant as `create-grant` does, and `revoke-labelled` `session`, `tag` and a filter.
+//! - `create-entitlement ID ROLE SCOPE WHO` and `update-entitlement` take `least`, `usual`, `most`, `total`, `ttl`,
+//!   `cool-down` and `keep-alive` with a duration; `holders` and `uses` with a number; `step` and `schedule` with text
+//!   that has `_` for spaces; `approve-if`, `deny-if` and `require` with text without spaces; `justify`, `narrowed
+//!   keep|clamp|revoke` and `emergency`.
+//! - `request ID ENTITLEMENT BENEFICIARY ROLE SCOPE` takes `for`, `from`, `ticket`, `identity` and `session`.
+//! - `approve REQUEST` and `deny REQUEST` take the beneficiary, role and scope, and `for`.
+//! - `renew GRANT` and `keep-alive GRANT` take the subject, role and scope.
+//! - `withdraw`, `cancel`, `relinquish` and `consume` take an id; the last two also accept `by-right`.
+//! - `expire-requests` takes the tenant, id and version of each request.
+//! - `register-external SUBJECT SPONSOR TIME`, `change-contract SUBJECT` with `until` and `sponsor`, and
+//!   `remove-external SUBJECT` manage external subjects.
+//! - `elevated-only yes|no` precedes a `create-role` or `update-role` command.
+//! - `separate ID static|dynamic MOST ROLE,…` and `join ID` create and delete a separation of duty.
+//! - `grant-labelled SESSION TAGS` takes a grant as `create-grant` does; `revoke-labelled` takes `session`, `tag` and a
+//!   filter.
 
 use std::collections::BTreeSet;
 
@@ -25,11 +32,11 @@ use crate::elevation::{
     RemoveExternal, RequestAccess, ReviewRequest, RevokeLabelled, RoleContents, Sight, WriteRole,
 };
 
-/// What stands for nothing.
+/// The placeholder for an absent value.
 const NOTHING: &str = "-";
 const HOUR_MS: u64 = 3_600_000;
 
-/// A step, if the words are one.
+/// Parses an elevation command, if the words are one.
 pub(super) fn step(words: &[&str]) -> Result<Option<Elevation>, Spoilt> {
     Ok(Some(match words {
         [verb @ ("create-entitlement" | "update-entitlement"), id, role, scope, who, rest @ ..] => {
@@ -96,7 +103,7 @@ pub(super) fn step(words: &[&str]) -> Result<Option<Elevation>, Spoilt> {
     }))
 }
 
-/// A step about what is had without asking, or by whom for how long, if the words are one.
+/// Parses a command about standing access or external subjects, if the words are one.
 fn standing(words: &[&str]) -> Result<Option<Elevation>, Spoilt> {
     Ok(Some(match words {
         ["elevated-only", how @ ("yes" | "no"), words @ ..] => {
@@ -239,7 +246,7 @@ fn label(word: &str) -> Result<Option<Label>, Spoilt> {
     if word == NOTHING { Ok(None) } else { Ok(Some(word.parse()?)) }
 }
 
-/// What was stored.
+/// Formats an elevation effect.
 pub(super) fn put(put: &Put) -> String {
     match put {
         Put::Entitlement(entitlement) => {

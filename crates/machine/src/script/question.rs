@@ -1,4 +1,4 @@
-//! Questions about the state as scripts ask them.
+//! Script queries about the state.
 
 use portcullis_model::{NodeId, TenantId, Tuple, limit};
 
@@ -9,10 +9,10 @@ use super::{Spoilt, access_review, elevation, number, request};
 use crate::State;
 use crate::elevation::Group;
 
-/// What there is instead of a thing that does not exist.
+/// The result for an object that does not exist.
 pub(super) const MISSING: &str = "missing";
 
-/// Answers a question about what is in a tenant, or about the cluster.
+/// Runs a query about a tenant or the cluster.
 pub(super) fn ask<S: State>(state: &S, tenant: &TenantId, question: &[&str]) -> Result<String, Spoilt> {
     let most = limit::PAGE_DEFAULT;
     Ok(match question {
@@ -63,7 +63,7 @@ pub(super) fn ask<S: State>(state: &S, tenant: &TenantId, question: &[&str]) -> 
             }
             listed(tuples, ", ")
         }
-        // Its names, in one line.
+        // Only the definition names, on one line.
         ["schema"] => match state.schema(tenant)? {
             Some(schema) => listed(schema.definitions().map(Definition::name), ", "),
             None => MISSING.to_owned(),

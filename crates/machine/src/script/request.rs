@@ -1,4 +1,4 @@
-//! Commands as scripts write them.
+//! Parses script commands.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -20,7 +20,7 @@ use crate::command::{
 };
 use crate::{Command, Envelope, Idempotency, Precondition, Target};
 
-/// The settings of one command alone.
+/// Settings for a single command.
 #[derive(Default)]
 pub(super) struct Own {
     key: Option<IdempotencyKey>,
@@ -42,7 +42,7 @@ impl Own {
     }
 }
 
-/// A command with the settings that are its own.
+/// A command with its own settings.
 pub(super) struct Request {
     text: String,
     own: Own,
@@ -54,7 +54,7 @@ impl Request {
         Ok(Self { text: text.trim().to_owned(), own: Own::read(own)?, command: command(text)? })
     }
 
-    /// The command as it travels at this moment.
+    /// Builds the command's envelope from the current settings.
     pub(super) fn envelope(self, moment: &Moment) -> Envelope {
         let digest = digest(&format!("{:?} {:?} {}", moment.reason, self.own.preconditions, self.text));
         Envelope {
@@ -71,7 +71,7 @@ impl Request {
     }
 }
 
-/// Stands for the digest of a request. The machine only compares digests, so FNV-1a does.
+/// A substitute for the request digest. The machine only compares digests, so FNV-1a is enough.
 fn digest(text: &str) -> [u8; 32] {
     let hash = text
         .bytes()
@@ -81,7 +81,7 @@ fn digest(text: &str) -> [u8; 32] {
     digest
 }
 
-/// A command about who is trusted, if it is one.
+/// Parses a trust command, if the words are one.
 fn about_trust(words: &[&str]) -> Result<Option<Command>, Spoilt> {
     Ok(Some(match words {
         ["admit-by-token", node, token, secret] => Command::AdmitByToken(AdmitByToken {
@@ -125,7 +125,7 @@ fn about_trust(words: &[&str]) -> Result<Option<Command>, Spoilt> {
     }))
 }
 
-/// A command about locks, if it is one.
+/// Parses a lock command, if the words are one.
 fn about_locks(words: &[&str]) -> Result<Option<Command>, Spoilt> {
     Ok(Some(match words {
         ["create-lock", id, target, words @ ..] => {
@@ -145,7 +145,7 @@ fn about_locks(words: &[&str]) -> Result<Option<Command>, Spoilt> {
     }))
 }
 
-/// An authority of which only the name matters.
+/// Returns a dummy certificate authority derived from a name.
 fn authority(name: &str) -> Authority {
     Authority {
         fingerprint: Fingerprint(digest(name)),
@@ -215,7 +215,7 @@ fn command(text: &str) -> Result<Command, Spoilt> {
         ["start-grants", words @ ..] => Command::StartGrants(StartGrants { due: starts(words)? }),
         ["expire-grants", words @ ..] => Command::ExpireGrants(ExpireGrants { due: ends(words)? }),
         ["write-schema", ..] => {
-            // A schema is not in words: its spaces are its own.
+            // Use the raw text, to preserve the schema's whitespace.
             let text = text.trim_start().strip_prefix("write-schema").unwrap_or(text).trim();
             Command::WriteSchema(WriteSchema { text: text.to_owned() })
         }
@@ -245,7 +245,7 @@ fn command(text: &str) -> Result<Command, Spoilt> {
     })
 }
 
-/// Writes out a word that stands for many.
+/// Expands a word that contains a range.
 fn expand(word: &str) -> Vec<String> {
     let split = word.split_once('{').and_then(|(before, rest)| Some((before, rest.split_once('}')?)));
     let Some((before, (range, after))) = split else { return vec![word.to_owned()] };
@@ -263,7 +263,7 @@ where
     Ok(words.iter().map(|word| word.parse()).collect::<Result<C, _>>()?)
 }
 
-/// A role that is made or changed, if the words say so.
+/// Parses `create-role` or `update-role`, if the words are one.
 pub(super) fn role(words: &[&str]) -> Result<Option<Command>, Spoilt> {
     let [verb @ ("create-role" | "update-role"), id, words @ ..] = words else { return Ok(None) };
     let (permissions, inherits) = contents(words);

@@ -1,4 +1,4 @@
-//! Webhooks as scripts write them: commands about them, and what they left.
+//! Script syntax for webhook commands, queries and effects.
 
 use portcullis_model::{DeadLetter, EventPlace, Revision, TenantId, Timestamp, WebhookId};
 
@@ -8,7 +8,7 @@ use super::{Spoilt, number};
 use crate::command::{CreateWebhook, DeleteWebhook, Deliveries, NoteDeliveries, RedeliverEvents};
 use crate::{Command, State, WebhookEffect};
 
-/// A command about webhooks.
+/// Parses a webhook command.
 pub(super) fn command(words: &[&str]) -> Result<Command, Spoilt> {
     Ok(match words {
         ["create-webhook", id, url, events @ ..] => {
@@ -33,7 +33,7 @@ pub(super) fn command(words: &[&str]) -> Result<Command, Spoilt> {
     })
 }
 
-/// Answers a question about webhooks.
+/// Runs a webhook query.
 pub(super) fn ask<S: State>(state: &S, tenant: &TenantId, question: &[&str]) -> Result<String, Spoilt> {
     match question {
         ["webhook", id] => Ok(shown(state, tenant, &id.parse()?)?.unwrap_or_else(|| MISSING.to_owned())),
@@ -94,7 +94,7 @@ fn letter(letter: &DeadLetter) -> String {
     format!("{} {} after {}{due}", letter.kind, written(letter.place), letter.attempts)
 }
 
-/// What is known of a webhook.
+/// Formats a webhook's state.
 fn shown<S: State>(state: &S, tenant: &TenantId, id: &WebhookId) -> Result<Option<String>, Spoilt> {
     let (webhook, progress) = (state.webhook(tenant, id)?, state.webhook_progress(tenant, id)?);
     let letters = state.dead_letters(tenant, id)?;

@@ -1,11 +1,11 @@
-//! What histories made at random reach, so that no property holds only because nothing happened.
+//! Measures the coverage of random histories, so that no property holds vacuously.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use super::histories::Moment;
 
-/// Counts of what happened, from the closures that a runner calls.
+/// Event counts, updated from a runner's closures.
 #[derive(Debug, Default)]
 pub(super) struct Coverage {
     counts: RefCell<BTreeMap<String, u32>>,
@@ -14,7 +14,7 @@ pub(super) struct Coverage {
 impl Coverage {
     /// How many kinds of commands there are.
     const KINDS: usize = 42;
-    /// The least share of either verdict that every kind of command has, in percent.
+    /// The minimum share of both acceptances and refusals for each kind of command, in percent.
     const SHARE_MIN: u32 = 5;
 
     pub(super) fn count(&self, what: &str) {

@@ -1,4 +1,4 @@
-//! What is stored of refusals, before and from the version that leaves out diagnostic text.
+//! Tests how refusals are stored, before and from the version that omits diagnostic text.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Elevation against a naive account of who has agreed to what: histories made at random, in which nobody gets more than was
-//! agreed to, and nothing that has ended begins again.
+//! Checks random elevation histories against a simple model of approvals: no subject gets more than was approved, and
+//! nothing that has ended starts again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -102,7 +102,7 @@ fn fate() -> impl Strategy<Value = Fate> {
     prop_oneof![Just(Fate::Keep), Just(Fate::Revoke)]
 }
 
-/// Mostly one of those who begin in the group that it is about.
+/// Picks a person, usually an initial member of the relevant group.
 fn likely(members: std::ops::Range<usize>) -> impl Strategy<Value = usize> {
     prop_oneof![3 => members, 1 => 0..PEOPLE.len()]
 }
@@ -144,7 +144,7 @@ fn policy(steps: usize, most: u64, total: u64, holders: Option<u32>, emergency: 
 }
 
 impl Moment {
-    /// Who does it: most ask for themselves.
+    /// Returns the caller. Most requests are made by their beneficiary.
     fn actor(&self) -> &'static str {
         match self.act {
             Act::Request { beneficiary, .. } if self.later_ms % 10 != 0 => PEOPLE[beneficiary],
@@ -271,14 +271,14 @@ fn envelope(command: Command, who: &str, now: i64) -> Envelope {
     }
 }
 
-/// What was agreed to, as somebody would note it who watches.
+/// An independent model of memberships and approvals.
 #[derive(Default)]
 struct Account {
     members: BTreeSet<String>,
-    /// Who has agreed to what, and for which of the alternatives of its step that counts.
+    /// The reviewers of each request, with the step and the approval rules that each matches.
     agreed: BTreeMap<GrantId, Vec<(Subject, u32, BTreeSet<usize>)>>,
     over: BTreeMap<GrantId, Grant>,
-    /// By which entitlement each was asked for.
+    /// The entitlement of each request.
     asked: BTreeMap<GrantId, EntitlementId>,
 }
 
@@ -295,7 +295,7 @@ impl Account {
         }
     }
 
-    /// Takes down who has spoken last, by its own knowledge of who is in which group.
+    /// Records the latest review, using the model's own group memberships.
     fn hear(&mut self, request: &AccessRequest, steps: &[Step]) -> Result<(), TestCaseError> {
         let Some(review) = request.reviews.last() else { return Ok(()) };
         let who = review.by.person().clone();
@@ -314,7 +314,7 @@ impl Account {
         Ok(())
     }
 
-    /// Whether every step has what it needs.
+    /// Returns whether every step has enough approvals.
     fn has_agreed(&self, request: &AccessRequest, steps: &[Step]) -> bool {
         let said = self.agreed.get(&request.id).cloned().unwrap_or_default();
         let approved = |nth: usize, alternative: usize| {
@@ -331,7 +331,7 @@ impl Account {
 }
 
 #[test]
-fn nobody_gets_more_than_was_agreed_to() {
+fn no_subject_gets_more_than_was_approved() {
     let coverage = Coverage::default();
     let tested = runner(CASES).run(&history(), |history| play(&history, &coverage));
     tested.unwrap();

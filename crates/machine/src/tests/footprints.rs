@@ -1,5 +1,5 @@
-//! What footprints declare, and that they declare nothing else: `apply` asserts that effects lie within them, which is
-//! worth as much as they are narrow.
+//! Tests that declared write sets are exact. `apply` asserts that effects lie within them, which is useful only if they
+//! are narrow.
 
 use portcullis_model::{
     GrantFilter, GrantState, Lock, NodeId, Relationship, Revision, Role, Tenant, TenantId, Timestamp, Tuple,
@@ -48,7 +48,7 @@ fn unlike(state: &GrantState) -> Vec<Effect> {
 }
 
 #[test]
-fn grants_are_made_and_started_as_the_command_says() {
+fn creating_and_starting_grants_declares_only_those_grants() {
     let [id, subject, role, scope] = GRANT;
     let create = Command::CreateGrant(Box::new(CreateGrant {
         id: id.parse().unwrap(),
@@ -114,14 +114,14 @@ fn roles_are_made_changed_and_deleted() {
     let delete =
         |tenant: &str, id: &str| Effect::DeleteRole { tenant: tenant.parse().unwrap(), role: id.parse().unwrap() };
     let new = put("default", "viewer", 1);
-    // A role that is replaced takes away what it named before.
+    // Replacing a role may remove its earlier permissions.
     let (changed, deleted) = (put("default", "viewer", 2), delete("default", "viewer"));
     let others = [put("other", "viewer", 1), put("default", "editor", 1)];
     let create = Command::CreateRole(CreateRole { id: id(), permissions, inherits });
     only(&create, &new, &[&others[..], &[changed.clone(), deleted.clone()]].concat());
     let update = Command::UpdateRole(UpdateRole { id: id(), permissions: [].into(), inherits: [].into() });
     only(&update, &changed, &[put("other", "viewer", 2), put("default", "editor", 2)]);
-    // What nobody asked for gives nothing from then on, or something again.
+    // Standing grants become dormant, or active again.
     let [_, subject, _, scope] = GRANT;
     let grant = |role, state| self::put("default", ["g", subject, role, scope], state);
     let write = |elevated_only| {
@@ -153,7 +153,7 @@ fn relationships_are_put_and_deleted() {
         let command = Command::WriteRelationships(WriteRelationships { updates: vec![verb(alice.parse().unwrap())] });
         only(&command, &added, &[put("other", alice), put("default", bob), removed.clone()]);
     }
-    // What is touched may have held always, and then an update that adds takes away as well.
+    // A qualified touch may narrow an unconditional relationship, so it also removes.
     let under = |text: &str| format!("{text}[c]").parse::<Tuple>().unwrap();
     let qualified = Effect::put("default".parse().unwrap(), under(alice));
     let create = WriteRelationships { updates: vec![Update::create(under(alice))] };
@@ -169,7 +169,7 @@ fn relationships_are_put_and_deleted() {
     only(&command, &removed, &[delete("other", alice), delete("default", bob), added]);
 }
 
-/// What a lock takes away is declared as removed, and what its end gives back as added.
+/// Creating a lock is declared as a removal, and deleting one as an addition.
 #[test]
 fn locks_are_made_and_deleted() {
     let (id, target) = ("l", "group:eng#member");
@@ -216,12 +216,12 @@ fn tenants_are_made_and_dropped() {
     only(&create, &made(&acme), &[made(&other), Effect::DropTenant(acme.clone())]);
     let delete = Command::DeleteTenant(DeleteTenant { id: acme.clone() });
     only(&delete, &Effect::DropTenant(acme.clone()), &[Effect::DropTenant(other), made(&acme)]);
-    // No answer depends on nodes, so nothing has to be declared for them.
+    // No decision depends on nodes, so their effects need no declaration.
     assert!(covers(&create, &Effect::AdmitNode(NodeId(1))));
 }
 
 #[test]
-fn many_effects_are_looked_for_in_any_order() {
+fn effects_are_matched_in_any_order() {
     let relationship = |nth: usize| format!("group:eng#member@user:u{nth}").parse::<Relationship>().unwrap();
     let updates = (0..20).map(|nth| Update::Touch(relationship(nth))).collect();
     let footprint = Command::WriteRelationships(WriteRelationships { updates }).footprint(&TenantId::default_tenant());

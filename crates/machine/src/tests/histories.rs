@@ -1,4 +1,4 @@
-//! Histories made at random: commands of all kinds on few names, and the runner that makes them.
+//! Generates and runs random histories: commands of all kinds over a small set of names.
 
 use std::fmt::Debug;
 use std::num::NonZeroU64;
@@ -46,7 +46,7 @@ const RELATIONSHIPS: &[&str] = &[
     "document:d0#parent@folder:*",
     "document:d0#viewer@user:u0",
 ];
-/// What a relationship may hold under, without a schema and with the first two of [`SCHEMAS`].
+/// Relationship qualifiers, for tenants without a schema or with one of the first two [`SCHEMAS`].
 const QUALIFIERS: &[&str] = &["", "", "", "[c]", "[expiration:2027-01-15T08:00:30Z]"];
 const SCHEMAS: &[&str] = &[
     "use expiration caveat c(k int) { k == 1 } definition user {} definition folder {}
@@ -59,12 +59,12 @@ const SCHEMAS: &[&str] = &[
     "definition user {} definition group { relation member: nobody }",
 ];
 const FILTERS: &[&str] = &["*", "group", "group:a", "*#member", "*@user:u0", "document:d0#parent@folder:f0", "folder"];
-/// Filters of the kind that can say more.
+/// Filters that use the richer syntax.
 const WIDE: &[&str] = &["*", "group", "group:a…", "*@user:…", "*#member@group:…#…", "document:d…"];
-/// When histories begin.
+/// The start time of every history.
 const DAWN: Timestamp = Timestamp(1_800_000_000_000);
 
-/// One command, as far as it can be said before the state is known that it meets.
+/// A command template, which is completed from the state that it runs against.
 #[derive(Clone, Debug)]
 pub(super) struct Step {
     version: u32,
@@ -73,7 +73,7 @@ pub(super) struct Step {
     reason: Option<Reason>,
     idempotency: Option<(IdempotencyKey, u8)>,
     wishes: Vec<Wish>,
-    /// How much later than the one before, by the leader's clock; new leaders may be behind.
+    /// The time since the previous step, by the leader's clock. Negative if a new leader's clock is behind.
     later_ms: i64,
     error_ms: u64,
     act: Act,
@@ -89,7 +89,7 @@ struct Wish {
 enum Expected {
     Exists,
     Missing,
-    /// So many revisions before the one that it is at.
+    /// This many revisions before the target's current one.
     Before(u64),
 }
 
@@ -106,9 +106,9 @@ enum Act {
 struct Due {
     tenant: TenantId,
     id: GrantId,
-    /// So many revisions before the one that it is at.
+    /// This many revisions before the grant's current one.
     before: u64,
-    /// What the leader takes for its scope, where that is wrong.
+    /// A wrong scope for the leader to send, if any.
     scope: Option<Object>,
 }
 
@@ -120,7 +120,7 @@ pub(super) struct Moment<'a> {
     pub(super) after: &'a Memory,
 }
 
-/// Plays a history from an empty state, looks at every moment of it, and returns the state that it leaves.
+/// Runs a history from an empty state, calls `look` after each command, and returns the final state.
 pub(super) fn walk(
     history: &[Step],
     mut look: impl FnMut(&Moment<'_>) -> Result<(), TestCaseError>,
@@ -135,7 +135,7 @@ pub(super) fn walk(
     Ok(state)
 }
 
-/// A runner that makes the same histories every time. A failure prints its history; `PROPTEST_SEED` makes other ones.
+/// Returns a deterministic runner. A failure prints its history; set `PROPTEST_SEED` to generate different ones.
 pub(super) fn runner(cases: u32) -> TestRunner {
     let seed = std::env::var("PROPTEST_SEED").map_or(7, |seed| seed.parse().expect("a number"));
     println!("replay with PROPTEST_SEED={seed}");
@@ -209,7 +209,7 @@ impl Act {
             Self::Plain(Command::NoteDeliveries(note)) => {
                 let mut note = note.clone();
                 for ((tenant, id), deliveries) in &mut note.webhooks {
-                    // Now and then the one that it is about was deleted.
+                    // Sometimes keep a wrong creation revision, as for a deleted webhook.
                     if let Some(webhook) = state.webhook(tenant, id).unwrap().filter(|_| deliveries.created.0 > 9) {
                         deliveries.created = webhook.created;
                     }
@@ -262,7 +262,7 @@ fn earlier(revision: Revision, count: u64) -> Revision {
     Revision(revision.0.saturating_sub(count))
 }
 
-/// A history: the cluster is initialised and has a tenant and a few roles, and then anything may be asked of it.
+/// Generates a history: an initialised cluster with a tenant and a few roles, followed by random commands.
 pub(super) fn history() -> impl Strategy<Value = Vec<Step>> {
     let (default, acme) = (TenantId::default_tenant(), TenantId::new("acme").unwrap());
     let role = |id: &str| {
@@ -278,7 +278,7 @@ pub(super) fn history() -> impl Strategy<Value = Vec<Step>> {
         (acme.clone(), role("r0")),
         (acme, role("r1")),
     ];
-    // Nodes of some clusters prove who they are.
+    // Some clusters authenticate their nodes.
     let token =
         CreateJoinToken { id: "t1".parse().unwrap(), proof: [1; 32], expires: "2027-01-18T08:00:00Z".parse().unwrap() };
     let trusting =
@@ -299,7 +299,7 @@ fn step() -> impl Strategy<Value = Step> {
     );
     let hour = 3_600_000_i64;
     let later = prop_oneof![8 => 0..60_000_i64, 1 => -hour..0, 1 => hour..20 * hour];
-    // Until a cluster was raised as a whole, its commands are of the version before.
+    // Commands carry the old version until the whole cluster is upgraded.
     let version = prop_oneof![1 => Just(1), 3 => Just(VERSION_SUPPORTED)];
     let strays = prop_oneof![1 => Just(true), 5 => Just(false)];
     (version, strays, call, later, 0..500_u64, act()).prop_map(|(version, strays, call, later_ms, error_ms, act)| {
@@ -388,7 +388,7 @@ fn plain() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// About webhooks. So few names that most are taken sooner or later.
+/// Generates webhook commands, with few ids so that they collide.
 fn webhook() -> impl Strategy<Value = Command> {
     let id = || named::<WebhookId>(&["h1", "h2"]);
     let place =
@@ -407,7 +407,7 @@ fn webhook() -> impl Strategy<Value = Command> {
         1 => id().prop_map(|id| Command::DeleteWebhook(DeleteWebhook { id })),
         2 => (id(), btree_set((1..90_u64).prop_map(Revision), 0..2))
             .prop_map(|(id, revisions)| Command::RedeliverEvents(RedeliverEvents { id, revisions })),
-        // Where it was made is in the state, which is not known yet.
+        // The real creation revision is filled in later from the state.
         3 => (id(), 1..90_u64, place(), letters).prop_map(|(id, created, upto, letters)| {
             let deliveries = Deliveries { created: Revision(created), upto, letters };
             Command::NoteDeliveries(NoteDeliveries { webhooks: [((TenantId::default_tenant(), id), deliveries)].into() })
@@ -415,7 +415,7 @@ fn webhook() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// About who is trusted. So few names that most are taken sooner or later.
+/// Generates trust commands, with few ids so that they collide.
 fn trust() -> impl Strategy<Value = Command> {
     let token = || named::<JoinTokenId>(&["t1", "t2", "t3"]);
     let proof = || prop::sample::select(vec![[1_u8; 32], [1; 32], [1; 32], [1; 32], [1; 32], [2; 32]]);
@@ -435,7 +435,7 @@ fn trust() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// The head of another log. So few sizes that most go on from what was seen sooner or later.
+/// Generates heads of other logs, with few sizes so that they often extend the stored head.
 fn witness() -> impl Strategy<Value = Command> {
     let root = |size: u64, is_forked: bool| if is_forked { [0; 32] } else { [u8::try_from(size).unwrap(); 32] };
     (prop::sample::select(vec!["a", "b"]), 1..4_u64, 0..4_u64, weighted(0.1, Just(())), 1..3_u8).prop_map(
@@ -447,7 +447,7 @@ fn witness() -> impl Strategy<Value = Command> {
     )
 }
 
-/// A lock that is made or deleted.
+/// Generates commands that create or delete a lock.
 fn lock() -> impl Strategy<Value = Command> {
     let target = named(&["user:u0", "user:u1", "group:a#member", "group:b#member", "folder:f0", "group:a#manager"]);
     let end = prop_oneof![
@@ -511,7 +511,7 @@ fn create_grant() -> impl Strategy<Value = Act> {
         1 => Just(End::Never),
         2 => (1..100_000_u64).prop_map(|ms| End::After(NonZeroU64::new(ms).unwrap())),
     ];
-    // The first roles exist to begin with.
+    // The first roles exist from the start.
     let role = prop_oneof![5 => named(&ROLES[..2]), 1 => named(ROLES)];
     let words = (named(GRANTS), named(SUBJECTS), role, named(SCOPES));
     let times = (weighted(0.7, -60_000..600_000_i64), weighted(0.2, -60_000..600_000_i64));
@@ -534,7 +534,7 @@ fn due() -> impl Strategy<Value = Due> {
 }
 
 fn update() -> impl Strategy<Value = Update> {
-    // The first are those that may be stored.
+    // The first five can be stored.
     let relationship = || prop_oneof![9 => named(&RELATIONSHIPS[..5]), 1 => named(RELATIONSHIPS)];
     let tuple = || {
         let qualifier = prop::sample::select(QUALIFIERS);

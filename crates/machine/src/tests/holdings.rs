@@ -1,4 +1,4 @@
-//! That nobody loses anything in a tenant without a note of it, whatever the command is called that takes it away.
+//! Tests that every loss of access in a tenant is recorded, whichever command causes it.
 
 use std::collections::BTreeSet;
 
@@ -16,11 +16,11 @@ use crate::{Effect, State, since};
 const CASES: u32 = 200;
 const WHO: [&str; 3] = ["user:u0", "user:u1", "user:u2"];
 
-/// Somebody, an object, and what it may do there.
+/// Subject, object and permission triples.
 type Held = BTreeSet<(Subject, Object, PermissionPattern)>;
 
 #[test]
-fn whatever_is_taken_away_is_noted() {
+fn every_loss_of_access_is_recorded() {
     let coverage = Coverage::default();
     let tested = runner(CASES).run(&history(), |history| {
         walk(&history, |moment| {
@@ -28,7 +28,7 @@ fn whatever_is_taken_away_is_noted() {
                 return Ok(());
             }
             for tenant in TENANTS.iter().map(|tenant| tenant.parse::<TenantId>().unwrap()) {
-                // One that was deleted is another, or none.
+                // Skip tenants that this command created or deleted.
                 if tenant == TenantId::system()
                     || moment.before.tenant(&tenant).unwrap() != moment.after.tenant(&tenant).unwrap()
                 {
@@ -51,7 +51,7 @@ fn whatever_is_taken_away_is_noted() {
     assert!(coverage.of("less") >= CASES / 2, "hardly anything is taken away");
 }
 
-/// All that is certainly held by grants.
+/// Returns all access that grants give with certainty.
 fn held(state: &Memory, tenant: &TenantId) -> Held {
     let tuples = state.tuples_where(tenant, &TupleFilter::default(), usize::MAX, &|_| true).unwrap();
     let locks = state.locks(tenant).unwrap();
@@ -66,7 +66,7 @@ fn held(state: &Memory, tenant: &TenantId) -> Held {
                 reached.extend(scopes.iter().cloned());
                 (reached, scopes)
             };
-            // Who may be under a lock has nothing for certain.
+            // A subject that may be locked has no certain access.
             if locks.iter().any(|lock| reached(false).0.contains(lock.target.as_subject())) {
                 continue;
             }
@@ -82,7 +82,7 @@ fn held(state: &Memory, tenant: &TenantId) -> Held {
     held
 }
 
-/// What is reached by a relation: groups from their members, or what lies above an object.
+/// Returns the closure of a relation: the groups of a member, or the ancestors of an object.
 fn above(tuples: &[Tuple], start: Vec<Subject>, relation: &str, certainly: bool) -> BTreeSet<Subject> {
     let (mut reached, mut waiting) = (BTreeSet::new(), start);
     while let Some(next) = waiting.pop() {
@@ -104,7 +104,7 @@ fn above(tuples: &[Tuple], start: Vec<Subject>, relation: &str, certainly: bool)
     reached
 }
 
-/// What a role names, itself or by inheritance.
+/// Returns a role's own and inherited permissions.
 fn patterns(state: &Memory, tenant: &TenantId, role: &RoleId) -> BTreeSet<PermissionPattern> {
     let Some(Role { mut permissions, inherits, .. }) = state.role(tenant, role).unwrap() else { return [].into() };
     for inherited in inherits {

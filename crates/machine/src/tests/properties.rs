@@ -1,4 +1,4 @@
-//! What holds of every history.
+//! Properties of every history.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,9 +33,9 @@ fn two_machines_agree() {
     coverage.assert_verdicts();
 }
 
-/// The record of a command says all that it did; a refused one did nothing, but for what is remembered of calls.
+/// A change record contains all of a command's effects. A refused command changes only idempotency records.
 #[test]
-fn records_tell_what_happened() {
+fn change_records_contain_all_effects() {
     let coverage = Coverage::default();
     let tested = runner(CASES).run(&history(), |history| {
         let mut copy = Memory::default();
@@ -62,7 +62,7 @@ fn records_tell_what_happened() {
                 Err(_) => prop_assert_eq!(effects().count(), 0),
                 Ok(_) if change.repeats.is_some() => prop_assert_eq!(effects().count(), 0),
                 Ok(outcome) => {
-                    // That something was taken away follows from the others.
+                    // Access reductions are derived from the other effects.
                     let is_derived =
                         |effect: &Effect| matches!(effect, Effect::RightsReduced(_) | Effect::HoldingsReduced(..));
                     let told = effects().filter(|effect| !is_derived(effect));
@@ -83,7 +83,7 @@ fn is_about_calls(effect: &Effect) -> bool {
     matches!(effect, Effect::Remember { .. } | Effect::Forget { .. })
 }
 
-/// What the caller is told is what was done, and what is stored.
+/// Checks that the outcome matches the effects and the stored state.
 fn agree(outcome: &Outcome, effects: &[&Effect], tenant: &TenantId, after: &Memory) -> Result<(), TestCaseError> {
     match outcome {
         Outcome::Done => {}
@@ -127,7 +127,7 @@ fn agree(outcome: &Outcome, effects: &[&Effect], tenant: &TenantId, after: &Memo
         }
         Outcome::Relationships { created, deleted } => {
             let count = |wanted: fn(&Effect) -> bool| effects.iter().filter(|effect| wanted(effect)).count() as u64;
-            // What is touched may be put without being new.
+            // A touch may write a relationship that is not new.
             let is_put = |effect: &Effect| matches!(effect, Effect::PutRelationship { .. } | Effect::PutTuple { .. });
             prop_assert!(count(is_put) >= *created);
             for (at, effect) in effects.iter().enumerate() {
@@ -161,7 +161,7 @@ fn grants_that_ended_never_come_back() {
         walk(&history, |moment| {
             for effect in &moment.applied.change.effects {
                 match effect {
-                    // Whatever has the same name in a new tenant is another grant.
+                    // A grant with the same id in a recreated tenant is a different grant.
                     Effect::DropTenant(gone) => over.retain(|(tenant, _), _| tenant != gone),
                     Effect::PutGrant { tenant, grant } => {
                         let old = moment.before.grant(tenant, &grant.id).unwrap();
@@ -205,7 +205,7 @@ fn grants_that_ended_never_come_back() {
     }
 }
 
-/// Whether a grant may be what it is after what it was. Only where it stands ever changes.
+/// Returns whether a grant's transition is valid. Only its state may change.
 fn may_follow(old: Option<&Grant>, new: &Grant) -> bool {
     use GrantState::{Active, Dormant, Scheduled};
     let Some(old) = old else {
@@ -266,9 +266,10 @@ fn revocation_by_filter_leaves_no_live_grant_that_matches() {
     assert!(none.min(some).min(all) * 100 / (none + some + all) >= 3, "filters hardly ever select");
 }
 
-/// A call with a key is carried out once a day, whatever comes between: checked against a plain list of calls.
+/// A call with an idempotency key is applied once per day, whatever happens in between. Checked against a simple list
+/// of calls.
 #[test]
-fn calls_with_a_key_are_carried_out_once() {
+fn calls_with_a_key_are_applied_once() {
     let coverage = Coverage::default();
     let tested = runner(CASES).run(&history(), |history| {
         let mut calls = BTreeMap::new();
@@ -299,7 +300,7 @@ fn calls_with_a_key_are_carried_out_once() {
             } else {
                 prop_assert_eq!((applied.revision, change.repeats), (change.revision, None));
             }
-            // A tenant that is gone remembers nothing.
+            // A deleted tenant has no idempotency records.
             calls.retain(|(tenant, _, _), _| after.tenant(tenant).unwrap().is_some());
             Ok(())
         })?;
@@ -312,9 +313,10 @@ fn calls_with_a_key_are_carried_out_once() {
     }
 }
 
-/// What other crates rely on: roles inherit roles that exist and never themselves, live grants have a role.
+/// Invariants that other crates rely on: inherited roles exist, inheritance is acyclic, and every live grant has a
+/// role.
 #[test]
-fn states_are_whole() {
+fn states_have_referential_integrity() {
     let coverage = Coverage::default();
     let tested = runner(CASES).run(&history(), |history| {
         walk(&history, |moment| {

@@ -1,4 +1,4 @@
-//! The scripts of `testscripts/`, over the state in memory.
+//! Runs the scripts in `testscripts/` against the in-memory state.
 
 use std::fs;
 
@@ -6,7 +6,7 @@ use crate::memory::Memory;
 use crate::script::play;
 
 const CRATE: &str = env!("CARGO_MANIFEST_DIR");
-/// The steps of elevation, but for what the leader notes.
+/// The elevation commands, except those that the leader issues.
 const ELEVATION: [&str; 23] = [
     "create-entitlement",
     "update-entitlement",
@@ -41,7 +41,7 @@ fn scripts_play_as_written() {
     }
 }
 
-/// A command or a refusal that is added later is missed here until a script shows it.
+/// Fails for a new command or refusal until a script covers it.
 #[test]
 fn scripts_show_every_command_and_every_refusal() {
     let all: String = scripts().into_iter().map(|(_, script)| script).collect();
@@ -55,7 +55,7 @@ fn scripts_show_every_command_and_every_refusal() {
     }
     let mut commands = between("command/mod.rs", "Command::", "($command)");
     assert!(commands.len() > 10, "{commands:?}");
-    // Its steps are given by verbs of their own.
+    // Elevation commands have their own verbs.
     commands.retain(|command| command != "Elevate");
     let steps = ELEVATION.into_iter().map(str::to_owned);
     for command in commands.iter().map(|command| hyphenated(command)).chain(steps) {
@@ -78,7 +78,7 @@ pub(crate) fn scripts() -> Vec<(String, String)> {
     paths.iter().map(|path| (path.display().to_string(), fs::read_to_string(path).unwrap())).collect()
 }
 
-/// What a source file of this crate says between two marks, wherever both are on one line.
+/// Returns the text between two markers on each line of a source file that has both.
 fn between(source: &str, start: &str, end: &str) -> Vec<String> {
     let text = fs::read_to_string(format!("{CRATE}/src/{source}")).unwrap();
     let found = text.lines().filter_map(|line| Some(line.split_once(start)?.1.split_once(end)?.0.to_owned()));

@@ -10,37 +10,37 @@ use crate::{Effect, Footprint, Outcome, State, Touch, administrators, rights};
 /// Ends a review before it is due.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndReview {
-    /// Which.
+    /// The access review.
     pub review: AccessReviewId,
-    /// How.
+    /// Whether to complete or cancel it.
     pub how: ReviewEnd,
 }
 
-/// How somebody ends an access review.
+/// How a caller ends an access review.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReviewEnd {
-    /// As if it were due now.
+    /// Completes it as if it were due now.
     Complete,
-    /// What nobody has decided on stays, whatever was to become of it.
+    /// Cancels it. Undecided grants are kept, whatever the review's default outcome.
     Cancel,
 }
 
-/// Completes a review that is due. Proposed by the leader, for the tenant `system`: each by itself, since it may revoke thousands of
-/// grants.
+/// Completes a review that is due. Proposed by the leader in the `system` tenant, one command per review, because each
+/// may revoke thousands of grants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompleteReview {
-    /// Whose.
+    /// The tenant.
     pub tenant: TenantId,
     /// Its id.
     pub id: AccessReviewId,
-    /// Where it was last changed when the leader looked.
+    /// The review's modification revision as the leader read it.
     pub version: Revision,
-    /// Which grants it may revoke: those that it is about.
+    /// The review's filter, which bounds the grants that it may revoke.
     pub filter: GrantFilter,
 }
 
 impl EndReview {
-    /// Which grants nobody has decided on is known only where it is carried out.
+    /// Completion covers all grants, because the undecided ones are known only at apply time.
     pub(in crate::elevation) fn footprint(&self, tenant: &TenantId) -> Footprint {
         match self.how {
             ReviewEnd::Complete => Footprint {
@@ -95,7 +95,7 @@ fn complete<S: State>(context: &Context<'_, S>, mut review: AccessReview) -> Res
 
 fn revoke_unanswered<S: State>(context: &Context<'_, S>, review: &AccessReview) -> Result<Vec<Effect>, Stop> {
     let Context { state, tenant, .. } = context;
-    // What time has ended was not ended by silence, also if that was not noted yet.
+    // A grant past its end time expired and must not be recorded as revoked, even if its expiry is not recorded yet.
     let holds =
         |grant: &Grant| grant.state.is_live() && grant.window.end.is_none_or(|end| context.clock.earliest() < end);
     let mut live = Vec::new();

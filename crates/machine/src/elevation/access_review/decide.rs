@@ -10,18 +10,18 @@ use crate::command::{Context, Decided, Stop, revoke};
 use crate::elevation::{Memberships, Put, locked};
 use crate::{Footprint, State, Touch};
 
-/// Says of some grants whether they stay. Those that do not are revoked in the same commit.
+/// Certifies or revokes grants in an access review. Revocations take effect in the same commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DecideReview {
-    /// Which review.
+    /// The access review.
     pub review: AccessReviewId,
-    /// Of which grants.
+    /// The grants to decide on.
     pub grants: BTreeSet<GrantId>,
-    /// What becomes of them.
+    /// The outcome for these grants.
     pub fate: Fate,
 }
 
-/// Whoever takes part in a decision, with its groups if it can have any.
+/// A party to a decision, with its group memberships if it can have any.
 struct Side {
     who: Subject,
     groups: Option<Memberships>,
@@ -51,7 +51,7 @@ impl DecideReview {
             if let Some(Side { who, .. }) = sides.iter().find(|side| side.has(&grant)) {
                 return Err(refused(Refusal::OwnGrant { who: who.clone(), grant: grant.id }));
             }
-            // Only what was certified is decided on again.
+            // Only a certified grant can be decided again.
             review.kept -= u32::from(item.decision.is_some());
             match self.fate {
                 Fate::Keep => review.kept += 1,
@@ -69,7 +69,8 @@ impl DecideReview {
         Ok(decided(context, review, effects))
     }
 
-    /// Whoever decides, if it is asked as of now, and whoever calls for it.
+    /// Returns the parties: the person deciding, who must currently be a reviewer, and any caller acting on their
+    /// behalf.
     fn sides<S: State>(context: &Context<'_, S>, review: &AccessReview) -> Result<Vec<Side>, Stop> {
         let Actor { caller, .. } = context.actor;
         let person = Side::of(context, context.actor.person())?;
@@ -82,7 +83,7 @@ impl DecideReview {
         Ok(std::iter::once(person).chain(caller).collect())
     }
 
-    /// A grant that can be decided on so.
+    /// Returns the review item and its grant, if this decision is still possible for it.
     fn undecided<S: State>(&self, context: &Context<'_, S>, id: &GrantId) -> Result<(ReviewedGrant, Grant), Stop> {
         let Context { state, tenant, clock, .. } = context;
         let missing = || refused(Refusal::NotReviewed { review: self.review.clone(), grant: id.clone() });
@@ -114,7 +115,8 @@ impl Side {
         Ok(Self { who: who.clone(), groups })
     }
 
-    /// Whether it has what a grant gives. What everybody has is nobody's own: otherwise nobody could decide on it.
+    /// Returns whether this party benefits from the grant. Wildcard grants are exempt, since otherwise no one could
+    /// review them.
     fn has(&self, grant: &Grant) -> bool {
         match &grant.subject {
             Subject::Wildcard(_) => false,

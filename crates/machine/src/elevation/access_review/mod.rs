@@ -1,9 +1,10 @@
-//! Access reviews: whoever is asked says of each grant whether it stays.
+//! Access reviews: reviewers certify or revoke each grant in a set.
 //!
-//! What a review is about is settled when it is made, and what its reviewers revoke ends in the commit that says so. What becomes of
-//! the rest is decided once, by the command that completes the review: given by somebody, or by the leader when it is due.
+//! The set is fixed when the review is created, and a revocation takes effect in the commit that records the decision.
+//! Undecided grants are handled once, by the command that completes the review. A caller issues it, or the leader does
+//! at the deadline.
 //!
-//! INVARIANT: a grant that a review has revoked never comes back, and nobody decides on what it has itself.
+//! INVARIANT: a grant that a review has revoked is never restored, and no reviewer decides on their own access.
 
 mod complete;
 mod create;
@@ -21,7 +22,8 @@ use super::Put;
 use crate::command::{Context, Decided, Stop};
 use crate::{Effect, Outcome, State};
 
-/// A review that can still be decided on or ended: what its clock says counts, whether the leader has noted it or not.
+/// Returns a review that is still open. The deadline is checked against the command's clock, even if the leader has not
+/// completed the review yet.
 fn open<S: State>(context: &Context<'_, S>, id: &AccessReviewId) -> Result<AccessReview, Stop> {
     let review = context.state.access_review(context.tenant, id)?;
     let review = review.ok_or_else(|| refused(Refusal::Missing(id.clone())))?;
@@ -43,7 +45,7 @@ fn effect<S>(context: &Context<'_, S>, put: Put) -> Effect {
     Effect::Elevation { tenant: context.tenant.clone(), put }
 }
 
-/// The review as it now stands, and what came with that.
+/// Returns the updated review as the outcome, with the effect that stores it followed by `effects`.
 fn decided<S>(context: &Context<'_, S>, review: AccessReview, effects: Vec<Effect>) -> Decided {
     let review = Box::new(review);
     let put = effect(context, Put::AccessReview(review.clone()));

@@ -1,99 +1,99 @@
-//! Why an access review was not made, decided or ended.
+//! Refusals of access review commands.
 
 use portcullis_model::{AccessReviewId, GrantId, Subject, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::RefusalKind;
 
-/// Why a step of an access review was not carried out. Nothing was changed by it but its change record.
+/// Why an access review command was refused. Only its change record is written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// There is no such review.
     #[error("access review `{0}` does not exist: see `access-review list`")]
     Missing(AccessReviewId),
-    /// There is one already.
-    #[error("access review `{0}` exists already: choose another id, or leave it out to have one made")]
+    /// The id is taken.
+    #[error("access review `{0}` already exists: choose another id, or omit it to generate one")]
     Exists(AccessReviewId),
-    /// Nobody could decide, or anybody.
-    #[error("the reviewers cannot be as they are given: {0}")]
+    /// The list of reviewers is empty, too long, or includes a wildcard.
+    #[error("invalid reviewers: {0}")]
     ReviewersInvalid(String),
-    /// It would end before it begins, or in a distant future.
-    #[error("the access review would be due at {due}: give a time after {now}, {latest} at the latest")]
+    /// The deadline is in the past or too far in the future.
+    #[error("due time {due} is out of range: use a time after {now} and no later than {latest}")]
     DueOutOfRange {
-        /// When.
+        /// The deadline.
         due: Timestamp,
         /// The leader's time.
         now: Timestamp,
-        /// The latest that is possible.
+        /// The latest allowed time.
         latest: Timestamp,
     },
-    /// It would be about nothing, which looks as if all were well.
+    /// No grant matches. An empty review would look like a successful one.
     #[error("no live grant matches, so there is nothing to review: see `grants list`")]
     NothingToReview,
-    /// Too many are open.
-    #[error("{most} access reviews are open, and that is the most: complete or cancel one first")]
+    /// Too many reviews are open.
+    #[error("the limit of {most} open access reviews is reached: complete or cancel one first")]
     Full {
         /// The limit.
         most: u64,
     },
-    /// It was completed or cancelled.
-    #[error("access review `{review}` is {state} already")]
+    /// The review was completed or cancelled.
+    #[error("access review `{review}` is already {state}")]
     Over {
-        /// Which.
+        /// The access review.
         review: AccessReviewId,
-        /// What it is.
+        /// The current state.
         state: String,
     },
-    /// It is too late.
-    #[error("access review `{review}` was due at {due}: it is too late to decide on it, or to end it")]
+    /// The deadline has passed.
+    #[error("access review `{review}` was due at {due} and can no longer be decided or ended")]
     PastDue {
-        /// Which.
+        /// The access review.
         review: AccessReviewId,
-        /// When.
+        /// The deadline.
         due: Timestamp,
     },
-    /// Somebody else is asked.
-    #[error("`{who}` is not among the reviewers of access review `{review}`: see `access-review get {review}`")]
+    /// The caller is not a reviewer.
+    #[error("`{who}` is not a reviewer of access review `{review}`: see `access-review get {review}`")]
     NotReviewer {
-        /// Who.
+        /// The subject.
         who: Subject,
-        /// Which.
+        /// The access review.
         review: AccessReviewId,
     },
-    /// Nobody decides on what it has itself.
-    #[error("`{who}` has what grant `{grant}` gives, and cannot decide on it: another reviewer has to")]
+    /// Reviewers cannot decide on their own access.
+    #[error("`{who}` benefits from grant `{grant}` and cannot review it: ask another reviewer")]
     OwnGrant {
-        /// Who.
+        /// The subject.
         who: Subject,
-        /// Which.
+        /// The grant.
         grant: GrantId,
     },
-    /// The review is not about it.
+    /// The grant is not part of the review.
     #[error("grant `{grant}` is not part of access review `{review}`: see `access-review get {review}`")]
     NotReviewed {
-        /// Which.
+        /// The access review.
         review: AccessReviewId,
-        /// Which grant.
+        /// The grant.
         grant: GrantId,
     },
-    /// What was certified can only be revoked.
-    #[error("`{by}` has certified grant `{grant}` already: it can only be revoked now")]
+    /// A certified grant can only be revoked.
+    #[error("grant `{grant}` was already certified by `{by}`: it can now only be revoked")]
     CertifiedAlready {
-        /// Which.
+        /// The grant.
         grant: GrantId,
-        /// By whom.
+        /// The reviewer who decided.
         by: Subject,
     },
-    /// What was revoked stays so.
-    #[error("`{by}` has revoked grant `{grant}` already: it does not come back; make another grant")]
+    /// A revocation is final.
+    #[error("grant `{grant}` was already revoked by `{by}` and cannot be restored: create a new grant")]
     RevokedAlready {
-        /// Which.
+        /// The grant.
         grant: GrantId,
-        /// By whom.
+        /// The reviewer who decided.
         by: Subject,
     },
-    /// It has ended without the review.
-    #[error("grant `{0}` has ended meanwhile, so there is nothing to decide: leave it out")]
+    /// The grant ended outside the review.
+    #[error("grant `{0}` has already ended and needs no decision: omit it")]
     GrantOver(GrantId),
 }
 
