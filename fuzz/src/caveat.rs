@@ -49,7 +49,11 @@ pub(crate) fn run(input: &[u8]) {
     let (relationship, request) = (contexts.next().unwrap_or_default(), contexts.next().unwrap_or_default());
     let whole = joined(&relationship, &request);
     let verdict = evaluated(&program, &Context::default(), &whole);
-    assert_eq!(evaluated(&program, &relationship, &request), verdict, "the result depends on which context supplies a value");
+    assert_eq!(
+        evaluated(&program, &relationship, &request),
+        verdict,
+        "the result depends on which context supplies a value"
+    );
     assert_eq!(evaluated(&program, &whole, &request), verdict, "the request's context overrides the relationship's");
     less_is_known(&program, &whole, &verdict);
     if program.check_context(&whole).is_ok() {

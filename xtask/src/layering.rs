@@ -140,7 +140,10 @@ fn edges(graph: &Graph, uses: &[(&str, &[&str])]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for package in graph.members() {
         if !table.contains_key(package.name.as_str()) {
-            findings.push(finding(package, "is not in the table of xtask/src/layering.rs; add it with its permitted dependencies"));
+            findings.push(finding(
+                package,
+                "is not in the table of xtask/src/layering.rs; add it with its permitted dependencies",
+            ));
             continue;
         }
         let allowed = closure(&table, &package.name);

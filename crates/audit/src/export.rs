@@ -65,8 +65,10 @@ pub enum Flaw {
         line: u64,
     },
     /// A name or reason does not match its commitment.
-    #[error("line {line} says that `{stands}` is `{value}`, which was changed: the value does not match the \
-     commitment")]
+    #[error(
+        "line {line} says that `{stands}` is `{value}`, which was changed: the value does not match the \
+     commitment"
+    )]
     Forged {
         /// The commitment as it appears in the leaves.
         stands: String,

@@ -44,8 +44,10 @@ pub enum Trust {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TlsError {
     /// The trust bundle contains no certificate.
-    #[error("invalid trust bundle: there is no certificate in PEM format, which begins with `-----BEGIN \
-     CERTIFICATE-----`")]
+    #[error(
+        "invalid trust bundle: there is no certificate in PEM format, which begins with `-----BEGIN \
+     CERTIFICATE-----`"
+    )]
     NoCertificate,
     /// A certificate in the trust bundle is invalid.
     #[error("invalid trust bundle: {0}")]

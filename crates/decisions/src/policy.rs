@@ -35,8 +35,10 @@ struct Share(u64);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyError {
     /// A rule has an invalid permission.
-    #[error("`{rule}` is not a valid rule: it must begin with `*` or a permission such as `document#view` or \
-     `document#*`")]
+    #[error(
+        "`{rule}` is not a valid rule: it must begin with `*` or a permission such as `document#view` or \
+     `document#*`"
+    )]
     Permission {
         /// The rule.
         rule: String,

@@ -60,8 +60,10 @@ pub enum CertificateError {
     #[error("the certificate has a malformed SPIFFE id: issue it with a valid one")]
     Spiffe(#[source] SpiffeError),
     /// A workload certificate is allowed to sign other certificates.
-    #[error("the certificate of `{id}` can sign other certificates, which a workload certificate must not: present a \
-     leaf")]
+    #[error(
+        "the certificate of `{id}` can sign other certificates, which a workload certificate must not: present a \
+     leaf"
+    )]
     Authority {
         /// The SPIFFE ID.
         id: SpiffeId,

@@ -51,8 +51,10 @@ pub enum Malformed {
         template: String,
     },
     /// Two placeholders are adjacent, so the boundary between their values would be ambiguous.
-    #[error("the template `{template}` has two adjacent placeholders: put a character between them, as in \
-     `{{a}}/{{b}}`")]
+    #[error(
+        "the template `{template}` has two adjacent placeholders: put a character between them, as in \
+     `{{a}}/{{b}}`"
+    )]
     Adjacent {
         /// The whole template.
         template: String,
@@ -81,8 +83,10 @@ pub enum Unfit {
         place: String,
     },
     /// A value contains the separator that follows it, so other values could map to the same object.
-    #[error("`{place}` is `{value}`, which contains the separator `{separator}`: use a template with another \
-     separator")]
+    #[error(
+        "`{place}` is `{value}`, which contains the separator `{separator}`: use a template with another \
+     separator"
+    )]
     Separator {
         /// The name of the value.
         place: String,
@@ -92,8 +96,10 @@ pub enum Unfit {
         separator: String,
     },
     /// The result is not a valid object ID.
-    #[error("`{object}` is not a valid object: an id is at most 1024 letters, digits and `/ _ | - = + . @ :`; map \
-     another name")]
+    #[error(
+        "`{object}` is not a valid object: an id is at most 1024 letters, digits and `/ _ | - = + . @ :`; map \
+     another name"
+    )]
     NoObject {
         /// The invalid result.
         object: Shown,

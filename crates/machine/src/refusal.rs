@@ -172,8 +172,10 @@ pub enum Refusal {
     #[error("cluster and tenant management commands must run in tenant `system`, not `{0}`")]
     TenantNotSystem(TenantId),
     /// The new start of history is out of range.
-    #[error("cannot compact history to revision {asked}: it must be after the current start {floor} and before \
-     revision {revision}")]
+    #[error(
+        "cannot compact history to revision {asked}: it must be after the current start {floor} and before \
+     revision {revision}"
+    )]
     HistoryFloorOutOfRange {
         /// The requested start.
         asked: Revision,
@@ -267,8 +269,10 @@ pub enum Refusal {
     )]
     AuthoritySigns(Fingerprint),
     /// The trust bundle is full.
-    #[error("the previous certificate authority is still trusted: drop it with `cluster authority drop {oldest}` \
-     first")]
+    #[error(
+        "the previous certificate authority is still trusted: drop it with `cluster authority drop {oldest}` \
+     first"
+    )]
     AuthoritiesFull {
         /// The oldest trusted authority.
         oldest: Fingerprint,
@@ -277,8 +281,10 @@ pub enum Refusal {
     #[error("join token `{0}` already exists: choose another id, or omit it to generate one")]
     JoinTokenExists(JoinTokenId),
     /// The token does not exist, or the secret is wrong.
-    #[error("join token `{0}` is not valid for this cluster, or was revoked: create one with `cluster join-token \
-     create`")]
+    #[error(
+        "join token `{0}` is not valid for this cluster, or was revoked: create one with `cluster join-token \
+     create`"
+    )]
     JoinTokenMissing(JoinTokenId),
     /// The token has expired.
     #[error("join token `{id}` expired at {expires}: create another with `cluster join-token create`")]
@@ -340,8 +346,10 @@ pub enum Refusal {
     #[error("role `{0}` of tenant `system` is built in and cannot be changed: create another role")]
     RoleBuiltIn(RoleId),
     /// `system` cannot have a schema, because rights come only from grants.
-    #[error("tenant `system` cannot have a schema, because rights come only from grants: write the schema to another \
-     tenant")]
+    #[error(
+        "tenant `system` cannot have a schema, because rights come only from grants: write the schema to another \
+     tenant"
+    )]
     SchemaOfSystem,
     /// `system` cannot have quotas, because the cluster depends on it.
     #[error("tenant `system` cannot have quotas, because the cluster depends on it: set quotas on other tenants")]
@@ -416,9 +424,7 @@ pub enum Refusal {
         most: u64,
     },
     /// The webhook has no dead letter for this revision.
-    #[error(
-        "webhook `{webhook}` has no dead letter for revision {revision}: see `webhook dead-letters {webhook}`"
-    )]
+    #[error("webhook `{webhook}` has no dead letter for revision {revision}: see `webhook dead-letters {webhook}`")]
     DeadLetterMissing {
         /// The webhook.
         webhook: WebhookId,

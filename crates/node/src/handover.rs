@@ -80,7 +80,9 @@ impl Node {
             let mut followers = self.group.status().nodes;
             followers.retain(|node| node.role == NodeRole::Follower);
             if !followers.iter().any(|node| to.is_none_or(|to| to == node.id)) {
-                return Answer::Failed("there is no such voter to transfer leadership to: see `cluster status`".to_owned());
+                return Answer::Failed(
+                    "there is no such voter to transfer leadership to: see `cluster status`".to_owned(),
+                );
             }
             match self.electable(followers, to).await {
                 Some(to) => {
@@ -90,9 +92,7 @@ impl Node {
                     };
                 }
                 None if Instant::now() >= deadline => {
-                    return Answer::Failed(
-                        "no eligible voter can be elected now: see `cluster status`".to_owned(),
-                    );
+                    return Answer::Failed("no eligible voter can be elected now: see `cluster status`".to_owned());
                 }
                 None => tokio::time::sleep(LEADER_PAUSE).await,
             }

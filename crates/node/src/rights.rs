@@ -117,8 +117,10 @@ pub enum Holding {
 #[derive(Debug, thiserror::Error)]
 pub enum RightsError {
     /// The API key is unknown, revoked or expired.
-    #[error("the API key `{0}` is unknown to this cluster, was revoked, or has expired: create another with `key \
-     create`")]
+    #[error(
+        "the API key `{0}` is unknown to this cluster, was revoked, or has expired: create another with `key \
+     create`"
+    )]
     KeyUnknown(KeyId),
     /// The credential was issued before the subject's not-before time.
     #[error("the credential for `{0}` was issued before the subject's not-before time: sign in again")]

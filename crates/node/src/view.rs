@@ -109,8 +109,10 @@ pub enum ViewError {
         own: GroupId,
     },
     /// The revision is no longer retained.
-    #[error("revision {asked} is no longer kept: history begins at revision {floor}; request that revision or a later \
-     one")]
+    #[error(
+        "revision {asked} is no longer kept: history begins at revision {floor}; request that revision or a later \
+     one"
+    )]
     NotRetained {
         /// The requested revision.
         asked: Revision,
@@ -118,8 +120,10 @@ pub enum ViewError {
         floor: Revision,
     },
     /// The requested time has not passed yet.
-    #[error("the time {asked} has not passed yet: it is {now} on this node; request an earlier time, or the latest \
-     state")]
+    #[error(
+        "the time {asked} has not passed yet: it is {now} on this node; request an earlier time, or the latest \
+     state"
+    )]
     TimeNotOver {
         /// The requested time.
         asked: Timestamp,

@@ -34,8 +34,7 @@ pub(crate) fn confine_memory() -> anyhow::Result<()> {
 
 /// Raises the open-file limit to the hard limit. Each connection and each database table uses a descriptor.
 pub(crate) fn open_many_files() -> anyhow::Result<()> {
-    let (soft, hard) =
-        getrlimit(Resource::RLIMIT_NOFILE).context("cannot read the open-file limit")?;
+    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).context("cannot read the open-file limit")?;
     if soft < hard {
         setrlimit(Resource::RLIMIT_NOFILE, hard, hard).context("cannot raise the open-file limit")?;
     }

@@ -25,8 +25,7 @@ pub(crate) fn misplaced(argument: &str) -> Option<String> {
         )
     } else {
         value.parse::<JoinSecret>().ok()?;
-        let remedy =
-            "pass it in a file with `--join-token-file`; to revoke it, give the id that `cluster join-token \
+        let remedy = "pass it in a file with `--join-token-file`; to revoke it, give the id that `cluster join-token \
              list` shows";
         ("a join token", remedy.to_owned())
     };

@@ -162,7 +162,10 @@ async fn asked(call: &Call<v1::CreateAccessRequestRequest>, tenant: &TenantId) -
     let beneficiary: Option<Object> = wire::optional("beneficiary", &message.beneficiary).map_err(error::field)?;
     let beneficiary = beneficiary.or_else(|| call.person()).ok_or_else(|| {
         let who = call.admission.actor.person();
-        error::invalid("beneficiary", &format!("`{who}` is not a single subject: specify the subject that should receive the role"))
+        error::invalid(
+            "beneficiary",
+            &format!("`{who}` is not a single subject: specify the subject that should receive the role"),
+        )
     })?;
     call.check_concerned(tenant, Concern::Entitlement(&entitlement)).await?;
     let source = call.source(None).await?;

@@ -132,7 +132,10 @@ fn create(message: &v1::CreateAccessReviewRequest) -> Result<CreateReview, Field
     if let Some(v1::GrantFilter { session, tag, .. }) = &message.filter
         && !(session.is_empty() && tag.is_empty())
     {
-        return Err(FieldError::new("filter", "filtering by session or tag is not supported: specify a subject, a role or a scope"));
+        return Err(FieldError::new(
+            "filter",
+            "filtering by session or tag is not supported: specify a subject, a role or a scope",
+        ));
     }
     if filter.is_everything() != message.all {
         let problem = "either specify a subject, a role or a scope, or set `all`, but not both";

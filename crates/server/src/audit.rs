@@ -64,7 +64,10 @@ impl Audit for Service {
         let range = log.evidence.size_of(call.message.to).and_then(|to| Ok((log.evidence.first(since)?, to)));
         let (from, to) = range.map_err(|problem| refused(&problem))?;
         if from > to {
-            return Err(error::invalid("to", &format!("`{to}` is before the first requested leaf, {from}: specify a later end")));
+            return Err(error::invalid(
+                "to",
+                &format!("`{to}` is before the first requested leaf, {from}: specify a later end"),
+            ));
         }
         let pieces = stream::iter((from..to).step_by(LEAVES).chain([to]));
         let messages = pieces.map(move |at| log.piece(from, at, to).map_err(|problem| refused(&problem)));

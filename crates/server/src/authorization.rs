@@ -186,7 +186,8 @@ async fn batch(
 }
 
 fn question(item: Option<&v1::CheckItem>) -> Result<Question, FieldError> {
-    let item = item.ok_or_else(|| FieldError::new("item", "a value is required: specify subject, permission and resource"))?;
+    let item =
+        item.ok_or_else(|| FieldError::new("item", "a value is required: specify subject, permission and resource"))?;
     Ok(Question {
         subject: wire::field("item.subject", &item.subject)?,
         permission: wire::field("item.permission", &item.permission)?,

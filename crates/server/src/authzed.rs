@@ -77,9 +77,14 @@ impl Front {
         if let Some(key) = &self.key {
             let given = metadata.get("authorization").and_then(|value| value.to_str().ok());
             let given = given.and_then(|given| given.strip_prefix(BEARER));
-            let given = given.ok_or_else(|| Status::new(Code::Unauthenticated, "missing preshared key: send it as a bearer token"))?;
+            let given = given.ok_or_else(|| {
+                Status::new(Code::Unauthenticated, "missing preshared key: send it as a bearer token")
+            })?;
             if !is_same(given.as_bytes(), key.as_bytes()) {
-                return Err(Status::new(Code::PermissionDenied, "the bearer token does not match this server's preshared key"));
+                return Err(Status::new(
+                    Code::PermissionDenied,
+                    "the bearer token does not match this server's preshared key",
+                ));
             }
         }
         let named = metadata.get(TENANT).map(|value| value.to_str().unwrap_or("?")).unwrap_or_default();

@@ -49,7 +49,8 @@ impl Import {
         deadline: Option<Instant>,
     ) -> Result<Self, FieldError> {
         if options.is_some_and(|options| !options.preconditions.is_empty()) {
-            let problem = "an import consists of many writes and does not support preconditions: use `WriteRelationships`";
+            let problem =
+                "an import consists of many writes and does not support preconditions: use `WriteRelationships`";
             return Err(FieldError::new("options.preconditions", problem));
         }
         Ok(Self {
@@ -163,7 +164,10 @@ pub(crate) async fn load(
         Ok(OnConflict::Touch) => Update::touch,
         Ok(OnConflict::Fail) => Update::create,
         Err(_) => {
-            return Err(error::invalid("on_conflict", &format!("unknown value `{}`: see `OnConflict`", first.on_conflict)));
+            return Err(error::invalid(
+                "on_conflict",
+                &format!("unknown value `{}`: see `OnConflict`", first.on_conflict),
+            ));
         }
     };
     let validate_only = first.validate_only;
@@ -244,7 +248,10 @@ pub(crate) async fn export(
     let from = if message.page_token.is_empty() {
         Place::First(freshness(message.consistency.as_ref())?)
     } else if message.consistency.as_ref().is_some_and(|consistency| consistency.mode.is_some()) {
-        return Err(error::invalid("consistency", "a page token already fixes the revision: omit one of the two fields"));
+        return Err(error::invalid(
+            "consistency",
+            "a page token already fixes the revision: omit one of the two fields",
+        ));
     } else {
         Place::parse(&message.page_token).map_err(|problem| error::invalid("page_token", &problem))?
     };

@@ -430,7 +430,9 @@ fn precondition_of(precondition: &v1::Precondition) -> Result<Precondition, Fiel
         Some(Wire::Role(role)) => Target::Role(wire::field("role", role)?),
         Some(Wire::Grant(grant)) => Target::Grant(wire::field("grant", grant)?),
         Some(Wire::Relationship(filter)) => Target::tuples(wire::relationship_filter(Some(filter))?),
-        None => return Err(FieldError::new("target", "a value is required: specify a role, a grant or a relationship")),
+        None => {
+            return Err(FieldError::new("target", "a value is required: specify a role, a grant or a relationship"));
+        }
     };
     match Expectation::try_from(precondition.expectation) {
         Ok(Expectation::Exists) => Ok(Precondition::Exists(target)),

@@ -186,7 +186,8 @@ impl Gate {
     pub(crate) fn check_may_initialise<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let is_local = request.extensions().get::<Arrived>().is_some_and(|arrived| arrived.is_local);
         if self.callers.are_authenticated() && !is_local {
-            let message = "a cluster can only be initialized from the machine of its first node: run `cluster init` there";
+            let message =
+                "a cluster can only be initialized from the machine of its first node: run `cluster init` there";
             return Err(error::denied(message.to_owned()));
         }
         Ok(())
@@ -210,7 +211,8 @@ impl Authentication {
     fn claim(&self, metadata: &MetadataMap, extensions: &Extensions, clock: &Clock) -> Result<Option<Claim>, String> {
         if metadata.contains_key(AUTHORIZATION) {
             let bearer = bearer(metadata);
-            let bearer = bearer.ok_or("the `authorization` metadata must be `Bearer` followed by an API key or a token")?;
+            let bearer =
+                bearer.ok_or("the `authorization` metadata must be `Bearer` followed by an API key or a token")?;
             if bearer.starts_with(api_key::PREFIX) {
                 let key = ApiKey::parse(bearer).map_err(|problem| problem.to_string())?;
                 return Ok(Some(Claim::Key(key.id(), key.object())));
@@ -274,9 +276,10 @@ fn named(metadata: &MetadataMap) -> Result<Option<Object>, Status> {
     };
     match named.parse().map_err(|problem| error::invalid(AS, &format!("{problem}")))? {
         Subject::Object(object) => Ok(Some(object)),
-        Subject::Userset { .. } | Subject::Wildcard(_) => {
-            Err(error::invalid(AS, &format!("`{named}` is not a single subject: use `type:id`, for example `user:alice`")))
-        }
+        Subject::Userset { .. } | Subject::Wildcard(_) => Err(error::invalid(
+            AS,
+            &format!("`{named}` is not a single subject: use `type:id`, for example `user:alice`"),
+        )),
     }
 }
 
@@ -326,7 +329,9 @@ fn refresh(keeper: &mut Keeper, elapsed: std::time::Duration) {
     let Some(fetched) = keeper.step(elapsed, now()) else { return };
     let issuer = &keeper.trusted().issuer.issuer;
     match fetched {
-        Ok(_) => keeper.defects().iter().for_each(|why| tracing::warn!(%issuer, %why, "skipping an unusable issuer key")),
+        Ok(_) => {
+            keeper.defects().iter().for_each(|why| tracing::warn!(%issuer, %why, "skipping an unusable issuer key"))
+        }
         Err(problem) if keeper.is_stale(elapsed) => tracing::error!(
             %issuer,
             why = told(&problem),

@@ -145,8 +145,10 @@ impl Cluster for Service {
             asked => Revision(asked),
         };
         let hash = call.node.state_hash(revision).ok_or_else(|| {
-            let message = format!("the state hash at revision {revision} is not available: this node has discarded it or has not \
-             reached that revision");
+            let message = format!(
+                "the state hash at revision {revision} is not available: this node has discarded it or has not \
+             reached that revision"
+            );
             error::not_found("STATE_HASH_NOT_KEPT", message)
         })?;
         let hash = wire::page_token(Some(&hash.to_bytes()));
@@ -242,7 +244,11 @@ impl Cluster for Service {
 }
 
 fn node_id(id: u64) -> Result<NodeId, Status> {
-    if id == 0 { Err(error::invalid("id", "`0` is not a valid node id: use a positive number")) } else { Ok(NodeId(id)) }
+    if id == 0 {
+        Err(error::invalid("id", "`0` is not a valid node id: use a positive number"))
+    } else {
+        Ok(NodeId(id))
+    }
 }
 
 /// Validates a node's peer and client addresses.

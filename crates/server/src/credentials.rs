@@ -246,7 +246,8 @@ async fn secrets<T>(call: &Call<T>, id: KeyId) -> Result<Vec<Grant>, Status> {
 
 /// Returns the id of the grant that stores a key's `nth` secret.
 fn grant_id(id: KeyId, nth: usize) -> GrantId {
-    GrantId::new(&format!("{OBJECT_TYPE}.{id}.{nth}")).expect("INVARIANT: letters, digits and dots form a valid grant id")
+    GrantId::new(&format!("{OBJECT_TYPE}.{id}.{nth}"))
+        .expect("INVARIANT: letters, digits and dots form a valid grant id")
 }
 
 /// Returns the number of the secret that a grant stores.

@@ -16,7 +16,8 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
     let reason = wire::reason(message.options.as_ref()).map_err(error::field)?;
     message.options.as_ref().map_or(Ok(()), refuse_unsupported)?;
     let erasing = Erasing::from_bytes(&message.cursor);
-    let erasing = erasing.ok_or_else(|| error::invalid("cursor", "the cursor is invalid: use one returned by an erasure"))?;
+    let erasing =
+        erasing.ok_or_else(|| error::invalid("cursor", "the cursor is invalid: use one returned by an erasure"))?;
     let step = call.node.erase(subject, erasing, message.forget_not_before, call.deadline).await;
     let (command, next) = step.map_err(|problem| match &problem {
         ErasureError::InUse(..) => error::status(Code::FailedPrecondition, "SUBJECT_IN_USE", problem.to_string()),
@@ -48,10 +49,22 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
 fn refuse_unsupported(options: &v1::WriteOptions) -> Result<(), Status> {
     let v1::WriteOptions { reason: _, idempotency_key, preconditions, ack: _, metadata } = options;
     let unsupported = [
-        (!idempotency_key.is_empty(), "options.idempotency_key", "an erasure keeps no idempotency record: omit the key"),
-        (!preconditions.is_empty(), "options.preconditions", "an erasure spans several commits and does not support preconditions: omit them"),
+        (
+            !idempotency_key.is_empty(),
+            "options.idempotency_key",
+            "an erasure keeps no idempotency record: omit the key",
+        ),
+        (
+            !preconditions.is_empty(),
+            "options.preconditions",
+            "an erasure spans several commits and does not support preconditions: omit them",
+        ),
         (!metadata.is_empty(), "options.metadata", "metadata would be stored and could identify the subject: omit it"),
-        (options.ack() == v1::Ack::Quorum, "options.ack", "an erasure is always acknowledged everywhere: omit the field"),
+        (
+            options.ack() == v1::Ack::Quorum,
+            "options.ack",
+            "an erasure is always acknowledged everywhere: omit the field",
+        ),
     ];
     unsupported
         .into_iter()

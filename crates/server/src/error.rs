@@ -86,8 +86,7 @@ pub(crate) fn not_found(reason: &str, message: String) -> Status {
 
 /// The operation requires a cluster with TLS.
 pub(crate) fn proves_nothing(so: &str) -> Status {
-    let message =
-        format!("this cluster does not use TLS, so {so}: create a cluster with `--tls`");
+    let message = format!("this cluster does not use TLS, so {so}: create a cluster with `--tls`");
     status(Code::FailedPrecondition, "TLS_REQUIRED", message)
 }
 
@@ -251,8 +250,10 @@ pub(crate) fn watch_stopped(told: Token) -> Status {
 
 /// Ends a watch because the client has stopped reading.
 pub(crate) fn watcher_too_slow(patience: Duration, told: Token) -> Status {
-    let message = format!("the client read no events for {patience:?}: resume the watch from `{told}`, and read faster or use a \
-     narrower filter");
+    let message = format!(
+        "the client read no events for {patience:?}: resume the watch from `{told}`, and read faster or use a \
+     narrower filter"
+    );
     resumable(&status(Code::ResourceExhausted, "WATCHER_TOO_SLOW", message), told)
 }
 

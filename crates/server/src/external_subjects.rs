@@ -25,7 +25,10 @@ impl ExternalSubjects for Service {
         let call = Call::new(&self.gate, request).await?;
         let message = &call.message;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let until = message.until.as_ref().ok_or_else(|| error::invalid("until", "a value is required: specify when the contract ends"))?;
+        let until = message
+            .until
+            .as_ref()
+            .ok_or_else(|| error::invalid("until", "a value is required: specify when the contract ends"))?;
         let step = Elevation::RegisterExternal(RegisterExternal {
             subject: wire::field("subject", &message.subject).map_err(error::field)?,
             sponsor: wire::field("sponsor", &message.sponsor).map_err(error::field)?,

@@ -321,7 +321,10 @@ fn check_is_no_key(tenant: &TenantId, action: &Action) -> Result<(), Status> {
         return Ok(());
     }
     if let Some(id) = id.as_ref().filter(|id| is_key(id.as_str(), '.')) {
-        return Err(error::invalid("id", &format!("`{id}` is reserved for API keys: choose another id, or use `key create`")));
+        return Err(error::invalid(
+            "id",
+            &format!("`{id}` is reserved for API keys: choose another id, or use `key create`"),
+        ));
     }
     let subject = subject.to_string();
     if is_key(&subject, ':') {

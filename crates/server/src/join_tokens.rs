@@ -35,7 +35,8 @@ pub(crate) async fn admit(
     answer: v1::JoinResponse,
 ) -> Result<v1::JoinResponse, Status> {
     let trust = trust(call).await?;
-    let signer = trust.authorities.last().ok_or_else(|| Status::internal("the cluster has no certificate authority"))?;
+    let signer =
+        trust.authorities.last().ok_or_else(|| Status::internal("the cluster has no certificate authority"))?;
     let papers = credentials.papers();
     let name = NodeName { cluster: papers.name.cluster, node: NodeId(call.message.id) };
     let hosts = hosts([call.message.peer.as_str(), &call.message.client]);

@@ -47,9 +47,10 @@ fn when(field: &str, consistency: Option<&v1::Consistency>) -> Result<When, Stat
         Freshness::Linearizable => Ok(When::Now),
         Freshness::Exactly(token) => Ok(When::Revision(token)),
         Freshness::ExactlyAt(time) => Ok(When::Time(time)),
-        Freshness::FailClosed | Freshness::AtLeast(_) | Freshness::MinimizeLatency => {
-            Err(error::invalid(field, "this mode does not identify a point in time: use `at_exact`, `at_exact_time` or `linearizable`"))
-        }
+        Freshness::FailClosed | Freshness::AtLeast(_) | Freshness::MinimizeLatency => Err(error::invalid(
+            field,
+            "this mode does not identify a point in time: use `at_exact`, `at_exact_time` or `linearizable`",
+        )),
     }
 }
 

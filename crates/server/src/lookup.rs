@@ -103,7 +103,10 @@ impl Under {
         let beginning = if page_token.is_empty() {
             Beginning::First(call::freshness(consistency)?)
         } else if consistency.is_some_and(|consistency| consistency.mode.is_some()) {
-            return Err(error::invalid("consistency", "a page token already fixes the revision: omit one of the two fields"));
+            return Err(error::invalid(
+                "consistency",
+                "a page token already fixes the revision: omit one of the two fields",
+            ));
         } else {
             Beginning::Behind(Cursor::parse(page_token, &tenant, &sought).map_err(|error| spoilt_cursor(&error))?)
         };

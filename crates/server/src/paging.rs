@@ -18,9 +18,10 @@ pub(crate) fn parse(list: &str, page_size: u32, page_token: &str) -> Result<(usi
         None => page_token,
         Some((named, position)) if named == list && !position.is_empty() => position,
         Some(_) => {
-            let problem =
-                format!("`{page_token}` is not a page token of this list: pass the token from the previous page \
-                 unchanged");
+            let problem = format!(
+                "`{page_token}` is not a page token of this list: pass the token from the previous page \
+                 unchanged"
+            );
             return Err(error::invalid("page_token", &problem));
         }
     };

@@ -25,7 +25,9 @@ impl Place {
             let (_, after) = page(0, after).ok()?;
             Some(Self::Behind(token.parse().ok()?, after?))
         });
-        parsed.ok_or_else(|| format!("`{text}` is not a valid cursor: pass the cursor from an earlier response unchanged"))
+        parsed.ok_or_else(|| {
+            format!("`{text}` is not a valid cursor: pass the cursor from an earlier response unchanged")
+        })
     }
 }
 

@@ -30,7 +30,8 @@ impl Signing {
             return Ok(self.first());
         }
         let opened = self.key.open(self.cluster, &keys.sealed);
-        let opened = opened.map_err(|problem| Status::internal(format!("cannot decrypt the audit signing key: {problem}")))?;
+        let opened =
+            opened.map_err(|problem| Status::internal(format!("cannot decrypt the audit signing key: {problem}")))?;
         let seed = opened.first_chunk().ok_or_else(|| Status::internal("the audit signing key is truncated"))?;
         Ok(Signer::new(&self.name, seed))
     }

@@ -109,7 +109,9 @@ pub(crate) fn accept(
 async fn shake_hands(acceptor: &TlsAcceptor, stream: Counted) -> io::Result<TlsStream<Counted>> {
     match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
         Ok(done) => done,
-        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("the handshake timed out after {HANDSHAKE_TIMEOUT:?}"))),
+        Err(_) => {
+            Err(io::Error::new(io::ErrorKind::TimedOut, format!("the handshake timed out after {HANDSHAKE_TIMEOUT:?}")))
+        }
     }
 }
 

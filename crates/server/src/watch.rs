@@ -148,15 +148,20 @@ fn kind(nth: usize, given: i32) -> Result<ChangeKind, FieldError> {
         Ok(v1::ChangeKind::Request) => Ok(ChangeKind::Request),
         Ok(v1::ChangeKind::Lock) => Ok(ChangeKind::Lock),
         Ok(v1::ChangeKind::RiskScore) => Ok(ChangeKind::RiskScore),
-        Ok(v1::ChangeKind::Unspecified) | Err(_) => {
-            Err(FieldError::new(format!("kinds[{nth}]"), format!("`{given}` is not a valid change kind: see `ChangeKind`")))
-        }
+        Ok(v1::ChangeKind::Unspecified) | Err(_) => Err(FieldError::new(
+            format!("kinds[{nth}]"),
+            format!("`{given}` is not a valid change kind: see `ChangeKind`"),
+        )),
     }
 }
 
 fn check_count(field: &str, given: usize) -> Result<(), FieldError> {
     let most = limit::WATCH_FILTERS_MAX;
-    if given <= most { Ok(()) } else { Err(FieldError::new(field, format!("{given} values exceed the limit of {most}"))) }
+    if given <= most {
+        Ok(())
+    } else {
+        Err(FieldError::new(field, format!("{given} values exceed the limit of {most}")))
+    }
 }
 
 fn checkpoint_every(given: Option<&wire::Duration>) -> Result<Duration, FieldError> {

@@ -52,7 +52,10 @@ fn read(request: &v1::WitnessHeadRequest) -> Result<WitnessHead, FieldError> {
     if let Some(Head { size, root }) = before {
         let path: Option<Vec<Hash>> = path.iter().map(|hash| hash.as_slice().try_into().ok()).collect();
         if !path.is_some_and(|path| tree::is_consistent(&path, (head.size, head.root), (size, root))) {
-            let problem = format!("the path does not prove that the log was only appended to between sizes {size} and {}", head.size);
+            let problem = format!(
+                "the path does not prove that the log was only appended to between sizes {size} and {}",
+                head.size
+            );
             return Err(FieldError::new("path", problem));
         }
     }
@@ -77,10 +80,16 @@ fn keys(given: &[String]) -> Result<Vec<PublicKey>, FieldError> {
     let name = keys[0].name();
     if name.len() > limit::LOG_NAME_BYTES_MAX || name.chars().any(char::is_control) {
         let most = limit::LOG_NAME_BYTES_MAX;
-        return Err(refused(format!("`{}` is not a valid log name: use at most {most} bytes and no control characters", name.escape_debug())));
+        return Err(refused(format!(
+            "`{}` is not a valid log name: use at most {most} bytes and no control characters",
+            name.escape_debug()
+        )));
     }
     match keys.iter().find(|key| key.name() != name) {
-        Some(other) => Err(refused(format!("`{name}` and `{}` are different logs: specify the keys of one log only", other.name()))),
+        Some(other) => Err(refused(format!(
+            "`{name}` and `{}` are different logs: specify the keys of one log only",
+            other.name()
+        ))),
         None => Ok(keys),
     }
 }

@@ -194,8 +194,11 @@ mod tests {
             format!("{error}{source}")
         };
         for (bad, expected) in [
-            ("", "`` is not a valid rule setting: give `RULE=VALUE` or `RULE=off`, where the rule is one of \
-             denial-burst, "),
+            (
+                "",
+                "`` is not a valid rule setting: give `RULE=VALUE` or `RULE=off`, where the rule is one of \
+             denial-burst, ",
+            ),
             ("denial-burst", "`denial-burst` is not a valid rule setting"),
             ("bursts=50/1m", "`bursts=50/1m` is not a valid rule setting"),
             ("probing=off,dormant", "probing: `off,dormant` is not a valid limit"),

@@ -48,8 +48,10 @@ fn policy(given: &v1::Entitlement) -> Result<Policy, FieldError> {
         "" if given.emergency => Justification::Text,
         "" => Justification::None,
         justification => Justification::parse(justification).ok_or_else(|| {
-            let problem = format!("`{justification}` is not a valid justification requirement: give `none`, `text` or \
-             `ticket:PATTERN`");
+            let problem = format!(
+                "`{justification}` is not a valid justification requirement: give `none`, `text` or \
+             `ticket:PATTERN`"
+            );
             FieldError::new("justification", problem)
         })?,
     };

@@ -21,11 +21,8 @@ use crate::workload::elevation::{Answer, Deed, Held, Standing, id};
 use super::{Findings, Judge, Rule, Violation, about, unreadable};
 
 /// The checker.
-pub const JUDGE: Judge = Judge {
-    name: "elevation",
-    what: "access requests are decided once, and their grants end permanently",
-    judge,
-};
+pub const JUDGE: Judge =
+    Judge { name: "elevation", what: "access requests are decided once, and their grants end permanently", judge };
 
 /// An access request that was, or may have been, submitted.
 struct Asked<'a> {

@@ -45,9 +45,7 @@ fn judge(history: &History) -> Findings {
         findings.untried.push("no historical read was answered twice".to_owned());
     }
     let questions = answers.len();
-    findings.facts.push(format!(
-        "{questions} historical reads, {repeated} repeats, {known} checked against writes"
-    ));
+    findings.facts.push(format!("{questions} historical reads, {repeated} repeats, {known} checked against writes"));
     findings
 }
 

@@ -16,11 +16,8 @@ use crate::workload::keys::{Answer, Deed, Errand, KEPT_OUT};
 use super::{Findings, Judge, Rule, Violation, about, unreadable};
 
 /// The checker.
-pub const JUDGE: Judge = Judge {
-    name: "keys",
-    what: "API keys and permissions work until they are revoked, and never afterwards",
-    judge,
-};
+pub const JUDGE: Judge =
+    Judge { name: "keys", what: "API keys and permissions work until they are revoked, and never afterwards", judge };
 
 /// The observations about one API key and its service account's permission.
 #[derive(Default)]

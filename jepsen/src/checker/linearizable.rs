@@ -37,7 +37,8 @@ pub struct Searched {
 fn judge(history: &History) -> Findings {
     let Searched { violations, undecided, keys } = check(history);
     let slow = |key: &Key| format!("the linearizability search for grant {key} timed out");
-    let (doubts, facts) = (undecided.iter().map(slow).collect(), vec![format!("{keys} grants checked for linearizability")]);
+    let (doubts, facts) =
+        (undecided.iter().map(slow).collect(), vec![format!("{keys} grants checked for linearizability")]);
     Findings { violations, doubts, facts, ..Findings::default() }
 }
 

@@ -15,8 +15,7 @@ use crate::workload::new_enemy::{Deed, Freshness, Who};
 use super::{Findings, Judge, Rule, Violation, about, unreadable};
 
 /// The checker.
-pub const JUDGE: Judge =
-    Judge { name: "new-enemy", what: "new content is never authorized by an older policy", judge };
+pub const JUDGE: Judge = Judge { name: "new-enemy", what: "new content is never authorized by an older policy", judge };
 
 /// The observations about one piece of content.
 #[derive(Default)]
@@ -50,7 +49,9 @@ fn judge(history: &History) -> Findings {
     if refused == 0 || shown == 0 {
         findings.untried.push("new content was not checked for both a removed user and a remaining user".to_owned());
     }
-    findings.facts.push(format!("new content was denied to removed users {refused} times, and allowed to remaining users {shown} times"));
+    findings.facts.push(format!(
+        "new content was denied to removed users {refused} times, and allowed to remaining users {shown} times"
+    ));
     findings
 }
 

@@ -59,7 +59,11 @@ pub(super) fn check<K: Ord + Clone + Debug>(presence: &Presence<'_, K>) -> Findi
         let detail = format!("{what:?}");
         findings.violations.extend(wrong.map(|wrong| Violation { detail, ..wrong }));
     }
-    findings.facts.push(format!("{} of {} writes checked in the final reads", presence.seen.len(), presence.writes.len()));
+    findings.facts.push(format!(
+        "{} of {} writes checked in the final reads",
+        presence.seen.len(),
+        presence.writes.len()
+    ));
     findings
 }
 

@@ -12,7 +12,8 @@ use crate::workload::watch::{Answer, Deed, is_final};
 use super::{Findings, Judge, Rule, Violation, about, unreadable};
 
 /// The checker.
-pub const JUDGE: Judge = Judge { name: "watch", what: "watches deliver every change once, in order, and identically", judge };
+pub const JUDGE: Judge =
+    Judge { name: "watch", what: "watches deliver every change once, in order, and identically", judge };
 
 /// A message that a watcher received.
 struct Message<'a> {

@@ -62,8 +62,9 @@ impl Cgroups {
     /// Finds the cgroup hierarchy for this controller.
     pub fn find(controller: Controller, mark: Mark) -> anyhow::Result<Self> {
         let mounts = fs::read_to_string(MOUNTS)?;
-        let (version, root) = place(controller, &mounts)
-            .with_context(|| format!("no cgroup hierarchy with the `{}` controller is mounted", controller.name(Version::V2)))?;
+        let (version, root) = place(controller, &mounts).with_context(|| {
+            format!("no cgroup hierarchy with the `{}` controller is mounted", controller.name(Version::V2))
+        })?;
         if version == Version::V2 {
             let name = controller.name(version);
             let switch = root.join("cgroup.subtree_control");
@@ -131,10 +132,7 @@ impl Cgroups {
         groups.limit_cpu(0, Some(PROBE_PERCENT))?;
         let began = Instant::now();
         while groups.throttled(0)? == 0 {
-            ensure!(
-                began.elapsed() < PROBE_PATIENCE,
-                "a busy process with a low CPU quota was never throttled"
-            );
+            ensure!(began.elapsed() < PROBE_PATIENCE, "a busy process with a low CPU quota was never throttled");
             std::thread::sleep(super::wait::PAUSE);
         }
         busy.0.kill()?;

@@ -109,7 +109,9 @@ impl Facility {
                 "a test process's clock was shifted; each node's clock is probed before the node votes"
             }
             Self::Fsync => "a test process's `fsync` failed, and falsely reported success",
-            Self::Tripwires => "the binary reports failpoint support; a fault counts once its node reaches the failpoint",
+            Self::Tripwires => {
+                "the binary reports failpoint support; a fault counts once its node reaches the failpoint"
+            }
             Self::ShortLogs | Self::Regions => "it is a node setting",
             Self::Bandwidth => "a transfer between two namespaces took longer",
             Self::Switch => "packets were delayed and duplicated in one direction only",

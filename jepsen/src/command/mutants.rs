@@ -148,7 +148,12 @@ fn in_scene(
         };
         let output = command.stdin(Stdio::null()).output()?;
         let (said, failed) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        anyhow::ensure!(output.status.success(), "the scenario for `{}` did not finish: {}", mutant.name, failed.trim());
+        anyhow::ensure!(
+            output.status.success(),
+            "the scenario for `{}` did not finish: {}",
+            mutant.name,
+            failed.trim()
+        );
         std::fs::write(folder.join(SCENE), &*said)?;
         if let Some(wrong) = said.lines().find_map(|line| line.strip_prefix(WRONG)) {
             return Ok(Some((run, wrong.to_owned())));

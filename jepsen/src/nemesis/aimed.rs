@@ -124,7 +124,9 @@ impl Act for Ambush {
                 field.thaw(self.node)?;
                 self.outage.end(victims, field).map(|()| Bite::Bit)
             }
-            Stage::Waiting { .. } | Stage::Missed => Ok(Bite::Nothing("the node did not reach the failpoint".to_owned())),
+            Stage::Waiting { .. } | Stage::Missed => {
+                Ok(Bite::Nothing("the node did not reach the failpoint".to_owned()))
+            }
         }
     }
 }

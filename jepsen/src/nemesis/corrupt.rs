@@ -152,7 +152,9 @@ impl Act for Spoiling {
                     eprintln!("            node {} answers", self.node);
                     self.stage = Stage::Watched { since: Instant::now() };
                 } else if since.elapsed() >= DECIDE_PATIENCE {
-                    field.cluster.alarm(self.node, "it has a corrupted file, and neither serves reads nor exits".to_owned());
+                    field
+                        .cluster
+                        .alarm(self.node, "it has a corrupted file, and neither serves reads nor exits".to_owned());
                     self.stage = Stage::Over(None);
                 }
             }

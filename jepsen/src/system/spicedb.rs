@@ -76,7 +76,8 @@ impl System for SpiceDb {
     fn connect(&self, node: u64) -> anyhow::Result<Lines> {
         let place = usize::try_from(node)?.checked_sub(1).context("nodes are numbered from 1")?;
         let address = self.addresses.get(place).context("there is no such node")?;
-        let bearer = MetadataValue::from_str(&format!("Bearer {}", self.token)).context("the token is not a valid header value")?;
+        let bearer = MetadataValue::from_str(&format!("Bearer {}", self.token))
+            .context("the token is not a valid header value")?;
         let channel = Endpoint::from_shared(format!("http://{address}"))?.connect_lazy();
         let line = |timeout: Duration| {
             let (channel, bearer, consistency) = (channel.clone(), bearer.clone(), self.consistency);

@@ -220,7 +220,8 @@ impl Elevation {
     /// Runs the life cycle of one request and of its grant, if it is approved.
     async fn live(&self, worker: &mut Worker) {
         let key = self.next_key.fetch_add(1, Ordering::SeqCst);
-        let approvals = u8::try_from(key % (u64::from(APPROVALS_MAX) + 1)).expect("INVARIANT: the number of approvals fits in a u8");
+        let approvals = u8::try_from(key % (u64::from(APPROVALS_MAX) + 1))
+            .expect("INVARIANT: the number of approvals fits in a u8");
         let start_us = if key.is_multiple_of(2) { self.desk.recorder.now_us() + LATER_US } else { 0 };
         self.note(key);
         let asked = self.at_once(worker, vec![Deed::Ask { key, approvals, start_us }]).await;

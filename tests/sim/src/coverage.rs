@@ -144,7 +144,9 @@ impl Coverage {
             ("faults that hit a holder", self.met_holder, 20),
         ];
         let missing = least.into_iter().filter(|(_, count, least)| count * 10 < least * runs);
-        missing.map(|(what, count, least)| format!("{count} {what}, but at least {} are required", least * runs / 10)).collect()
+        missing
+            .map(|(what, count, least)| format!("{count} {what}, but at least {} are required", least * runs / 10))
+            .collect()
     }
 }
 

@@ -197,7 +197,11 @@ mod tests {
 
     #[test]
     fn gaps_and_repeats_are_found() {
-        assert_eq!(check(&[stretch(3, 9, &[5, 9]), stretch(4, 9, &[5, 7, 9])], &[]).len(), 1, "the other watcher received it");
+        assert_eq!(
+            check(&[stretch(3, 9, &[5, 9]), stretch(4, 9, &[5, 7, 9])], &[]).len(),
+            1,
+            "the other watcher received it"
+        );
         assert_eq!(check(&[stretch(3, 9, &[5, 9])], &[7]).len(), 1, "it was acknowledged");
         assert_eq!(check(&[stretch(3, 9, &[5, 5, 9])], &[]).len(), 1);
         assert_eq!(check(&[stretch(3, 9, &[9, 5])], &[]).len(), 1);

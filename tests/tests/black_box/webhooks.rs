@@ -182,8 +182,10 @@ async fn a_rejected_event_becomes_a_dead_letter_and_can_be_redelivered() -> anyh
     assert_eq!(again, "1 event is told again\n");
     until_told(&endpoint, &secret, &["role.changed viewer".to_owned()]).await?;
     assert_eq!(endpoint.taken()[0].header("webhook-id"), given_up[0].header("webhook-id"), "it is the same event");
-    wait::until_true("the redelivery to be recorded", PATIENCE, async || Ok(webhook(cluster.client(1)).await?.dead_letters == 0))
-        .await?;
+    wait::until_true("the redelivery to be recorded", PATIENCE, async || {
+        Ok(webhook(cluster.client(1)).await?.dead_letters == 0)
+    })
+    .await?;
 
     // The secret is shown only at creation.
     for args in [&["get", "hook"][..], &["list"], &["dead-letters", "hook"]] {

@@ -174,7 +174,8 @@ async fn an_interval_before_the_retained_history_is_an_error() -> anyhow::Result
     let first = client.create_grant(may_view("alice", "plan")).await?.position;
     let asked = v1::LookupPastSubjectsRequest { first: at(first.as_ref()), ..who_views(PLAN) };
     client.revoke_grants(requests::revoke("plan")).await?;
-    let refused = wait::until("history to be compacted", PATIENCE, async || Ok(found(client, asked.clone()).await.err())).await?;
+    let refused =
+        wait::until("history to be compacted", PATIENCE, async || Ok(found(client, asked.clone()).await.err())).await?;
     assert_eq!(refused.reason(), "REVISION_NOT_RETAINED", "{refused}");
     cluster.finish()
 }

@@ -202,7 +202,10 @@ mod tests {
     fn the_remaining_time_is_estimated_only_after_enough_files() {
         let minute = Duration::from_mins(1);
         assert_eq!(progress_line(3, 340, minute), "xtask: RocksDB 3/340 files, 1:00 min elapsed");
-        assert_eq!(progress_line(170, 340, minute), "xtask: RocksDB 170/340 files, 1:00 min elapsed, about 1:00 min left");
+        assert_eq!(
+            progress_line(170, 340, minute),
+            "xtask: RocksDB 170/340 files, 1:00 min elapsed, about 1:00 min left"
+        );
     }
 
     #[test]

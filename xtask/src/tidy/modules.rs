@@ -26,7 +26,10 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
         if let [first, others @ ..] = programs.as_slice()
             && !others.is_empty()
         {
-            let text = format!("only one integration test binary is allowed per crate; turn these into its modules: {}", others.join(", "));
+            let text = format!(
+                "only one integration test binary is allowed per crate; turn these into its modules: {}",
+                others.join(", ")
+            );
             findings.push(Finding::file(first, text));
         }
     }

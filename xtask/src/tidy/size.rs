@@ -20,7 +20,8 @@ fn check_against(tree: &Tree, oversize: &[(&str, usize)]) -> Vec<Finding> {
         let listed = oversize.iter().find(|(listed, _)| *listed == path).map(|(_, lines)| *lines);
         let limit = listed.unwrap_or(CODE_LINES_MAX);
         if lines > limit {
-            findings.push(Finding::file(path, format!("{lines} lines of code, over the limit of {limit}; split the file")));
+            findings
+                .push(Finding::file(path, format!("{lines} lines of code, over the limit of {limit}; split the file")));
         } else if listed.is_some_and(|listed| lines < listed) {
             let text = format!("{lines} lines of code; lower or remove its entry in xtask/src/tidy/size.rs");
             findings.push(Finding::file(path, text));

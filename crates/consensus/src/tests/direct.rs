@@ -107,7 +107,10 @@ async fn the_gateway_learns_of_the_commit_from_voters_and_the_read_index_covers_
     });
     let answer = answered(&cluster, &mut awaited).await.reply;
     let index = answer.revision.0;
-    assert!(cluster.nodes.values().all(|node| node.lease_status().visible < index), "the write must not be visible yet");
+    assert!(
+        cluster.nodes.values().all(|node| node.lease_status().visible < index),
+        "the write must not be visible yet"
+    );
 
     let fresh = fresh_by_the_leader(&cluster).await;
     assert!(fresh >= index, "the read index {fresh} is below the write acknowledged at {index}");

@@ -151,7 +151,9 @@ fn a_torn_line_from_a_killed_node_is_accepted() {
     log[1].extend_from_slice(br#"{"entry":{"num"#);
     assert_eq!(check(&log, End::Sealed).unwrap().gaps, 1);
     log[0].extend_from_slice(br#"{"entry":{"num"#);
-    assert!(told(check(&log, End::Sealed)).starts_with("line 6, which should hold entry 5, is not a decision log line"));
+    assert!(
+        told(check(&log, End::Sealed)).starts_with("line 6, which should hold entry 5, is not a decision log line")
+    );
 }
 
 #[test]
@@ -178,7 +180,9 @@ fn missing_repeated_reordered_or_spliced_entries_are_detected() {
     other.entry(Kind::Seal {});
     let other = other.segments.concat();
     let spliced = [&first[..3], &lines(&other)[3..]].concat().concat();
-    assert!(told(check(&[spliced], End::Sealed)).starts_with("entry 3, on line 4, was changed or belongs to another log"));
+    assert!(
+        told(check(&[spliced], End::Sealed)).starts_with("entry 3, on line 4, was changed or belongs to another log")
+    );
     assert!(check(&[&other, &log[1]], End::Open).is_err(), "a segment of another log");
 }
 

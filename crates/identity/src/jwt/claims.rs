@@ -188,10 +188,7 @@ impl<'c> Claims<'c> {
         let milliseconds = match self.members.get(claim) {
             None => return Ok(None),
             Some(Value::Int(seconds)) => seconds.checked_mul(1_000),
-            #[expect(
-                clippy::cast_possible_truncation,
-                reason = "an out-of-range value saturates and is then rejected"
-            )]
+            #[expect(clippy::cast_possible_truncation, reason = "an out-of-range value saturates and is then rejected")]
             Some(Value::Double(seconds)) => Some(round(seconds.get() * 1_000.0) as i64),
             Some(_) => None,
         };

@@ -16,8 +16,10 @@ use crate::template::Unfit;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The token is too long.
-    #[error("the token is {length} bytes long: the maximum is {TOKEN_BYTES_MAX}; configure the issuer to include \
-     fewer claims")]
+    #[error(
+        "the token is {length} bytes long: the maximum is {TOKEN_BYTES_MAX}; configure the issuer to include \
+     fewer claims"
+    )]
     TooLong {
         /// The length in bytes.
         length: usize,
@@ -96,8 +98,10 @@ pub enum Error {
         given: Shown,
     },
     /// The token has no key ID, and the issuer does not have exactly one key for the algorithm.
-    #[error("the token names no key, and `{issuer}` does not have exactly one for {algorithm}: configure the issuer \
-     to add `kid`")]
+    #[error(
+        "the token names no key, and `{issuer}` does not have exactly one for {algorithm}: configure the issuer \
+     to add `kid`"
+    )]
     NoKeyId {
         /// The issuer.
         issuer: Arc<str>,
@@ -163,8 +167,10 @@ pub enum Error {
         earliest: Timestamp,
     },
     /// The token's issue time is in the future.
-    #[error("the token was issued at {issued_at}, and it is {latest} at most: check the clocks of the node and the \
-     issuer")]
+    #[error(
+        "the token was issued at {issued_at}, and it is {latest} at most: check the clocks of the node and the \
+     issuer"
+    )]
     Future {
         /// The issue time in the token.
         issued_at: Timestamp,
@@ -203,8 +209,10 @@ pub enum Error {
     #[error("the claims of the token are not a valid context for conditions")]
     Context(#[source] ContextError),
     /// The token has no issue time, but the issuer has a maximum age.
-    #[error("the token has no `iat`, and `{issuer}` is configured with `max-age` {max_age:?}: configure the issuer to \
-     add it")]
+    #[error(
+        "the token has no `iat`, and `{issuer}` is configured with `max-age` {max_age:?}: configure the issuer to \
+     add it"
+    )]
     NoAge {
         /// The issuer.
         issuer: Arc<str>,

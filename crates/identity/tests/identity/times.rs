@@ -48,11 +48,7 @@ fn tokens_issued_before_the_not_before_time_are_rejected() {
             (&dated, None, ""),
             (&undated, None, ""),
             (&dated, Some(1_000_000), ""),
-            (
-                &dated,
-                Some(1_000_001),
-                "the subject's tokens issued before 1970-01-01T00:16:40.001Z were invalidated",
-            ),
+            (&dated, Some(1_000_001), "the subject's tokens issued before 1970-01-01T00:16:40.001Z were invalidated"),
             (&undated, Some(0), "the token has no claim `iat`"),
         ] {
             let found = verifier.verify(token, &NOW, |subject| {

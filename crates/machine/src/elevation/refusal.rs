@@ -59,8 +59,10 @@ pub enum Refusal {
         most_ms: u64,
     },
     /// The start is in the past or too far in the future.
-    #[error("start time {start} is out of range: use a time after {now} and no later than {latest}, or omit it to \
-     start now")]
+    #[error(
+        "start time {start} is out of range: use a time after {now} and no later than {latest}, or omit it to \
+     start now"
+    )]
     StartOutOfRange {
         /// The requested start.
         start: Timestamp,
@@ -166,8 +168,10 @@ pub enum Refusal {
     #[error("request `{0}` does not match the command: the command is out of date")]
     RequestDiffers(RequestId),
     /// Self-review is not allowed.
-    #[error("`{who}` is the requester or beneficiary of request `{request}` and cannot review it: ask another \
-     reviewer")]
+    #[error(
+        "`{who}` is the requester or beneficiary of request `{request}` and cannot review it: ask another \
+     reviewer"
+    )]
     OwnRequest {
         /// The subject.
         who: Subject,
@@ -261,7 +265,10 @@ pub enum Refusal {
         most: u64,
     },
     /// A subject would hold too many of the separated roles.
-    #[error("`{who}` would hold {}, but separation `{set}` allows only {most} of them: revoke one first", listed(roles))]
+    #[error(
+        "`{who}` would hold {}, but separation `{set}` allows only {most} of them: revoke one first",
+        listed(roles)
+    )]
     Separated {
         /// The separation.
         set: SeparationId,
@@ -273,8 +280,10 @@ pub enum Refusal {
         most: u64,
     },
     /// Separated roles cannot be granted to groups, because membership changes without a grant.
-    #[error("role `{role}` is subject to separation `{set}` and cannot be granted to `{who}`: grant it to individual \
-     subjects")]
+    #[error(
+        "role `{role}` is subject to separation `{set}` and cannot be granted to `{who}`: grant it to individual \
+     subjects"
+    )]
     SeparatedFromGroups {
         /// The separation.
         set: SeparationId,
@@ -305,8 +314,10 @@ pub enum Refusal {
         target: LockTarget,
     },
     /// The role cannot be granted directly.
-    #[error("role `{0}` is elevated-only and cannot be granted directly: create an entitlement for it with \
-     `entitlement create`")]
+    #[error(
+        "role `{0}` is elevated-only and cannot be granted directly: create an entitlement for it with \
+     `entitlement create`"
+    )]
     ElevatedOnly(RoleId),
     /// An ordinary role would inherit an elevated-only role.
     #[error("role `{heir}` inherits the elevated-only role `{role}`: mark `{heir}` with `--elevated-only` too")]
@@ -331,9 +342,7 @@ pub enum Refusal {
         what: String,
     },
     /// A contract would have ended already.
-    #[error(
-        "contract end {until} is not after the cluster's time {now}: use a later end, or revoke the grants"
-    )]
+    #[error("contract end {until} is not after the cluster's time {now}: use a later end, or revoke the grants")]
     ContractInThePast {
         /// The end of the contract.
         until: Timestamp,

@@ -110,8 +110,10 @@ impl Peer {
             );
             return Some(alarm(progress.id, "LOG_REVERTED", problem));
         }
-        let problem = format!("{behind} entries behind and not catching up: check the node's link and disk, or reduce the write \
-         rate");
+        let problem = format!(
+            "{behind} entries behind and not catching up: check the node's link and disk, or reduce the write \
+         rate"
+        );
         self.is_lagging.then(|| alarm(progress.id, "FOLLOWER_LAGGING", problem))
     }
 

@@ -62,8 +62,7 @@ impl Node {
         self.prove_fresh(deadline).await.map_err(|error| refused(&error))?;
         let now = self.examined_now().await;
         if !now.is_confirmed() {
-            let why =
-                "the time is unconfirmed: correct the clocks, and try again once the alarm TIME_UNCONFIRMED \
+            let why = "the time is unconfirmed: correct the clocks, and try again once the alarm TIME_UNCONFIRMED \
                  has cleared";
             return Err(AdministerError::Refused(why.to_owned()));
         }

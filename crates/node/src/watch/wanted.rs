@@ -239,6 +239,9 @@ mod tests {
         ] {
             assert_eq!(selected(&wanted, &here()), expected, "{wanted:?}");
         }
-        assert!(selected(&Wanted::default(), &TenantId::system()).is_empty(), "changes of another tenant are not delivered");
+        assert!(
+            selected(&Wanted::default(), &TenantId::system()).is_empty(),
+            "changes of another tenant are not delivered"
+        );
     }
 }

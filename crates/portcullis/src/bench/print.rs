@@ -21,7 +21,10 @@ pub(super) fn report(output: Output, report: &Report) -> anyhow::Result<()> {
             output::line(format_args!("ratio to the reference: {:.3}", report.ratio_to_reference));
             output::line(made_of(&report.world));
             if report.per_call > 1 {
-                output::line(format_args!("each call carried {} items; the rate counts items, and the other figures are per call", report.per_call));
+                output::line(format_args!(
+                    "each call carried {} items; the rate counts items, and the other figures are per call",
+                    report.per_call
+                ));
             }
         }
     }

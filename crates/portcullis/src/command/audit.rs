@@ -221,8 +221,10 @@ fn moment(since: &str) -> anyhow::Result<From> {
         return Ok(From::Time(wire_timestamp(time)));
     }
     let token = token(since).map_err(|_| {
-        anyhow!("`{since}` is not a leaf index, token or time: use a number, a write's consistency token, or a time \
-         such as `2026-12-01T09:00:00Z`")
+        anyhow!(
+            "`{since}` is not a leaf index, token or time: use a number, a write's consistency token, or a time \
+         such as `2026-12-01T09:00:00Z`"
+        )
     })?;
     Ok(From::Revision(token.revision.0))
 }

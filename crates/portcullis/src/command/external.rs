@@ -77,7 +77,9 @@ impl FromStr for End {
         if let Ok(time) = text.parse() {
             return Ok(Self::At(time));
         }
-        let problem = |_| format!("`{text}` is neither a time nor a duration: use a value such as `2027-01-31T00:00:00Z` or `30d`");
+        let problem = |_| {
+            format!("`{text}` is neither a time nor a duration: use a value such as `2027-01-31T00:00:00Z` or `30d`")
+        };
         duration(text).map(Self::In).map_err(problem)
     }
 }

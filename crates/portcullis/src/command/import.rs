@@ -73,7 +73,9 @@ pub(crate) async fn run(client: &Client, output: Output, import: Import) -> anyh
                 "run the import again, which keeps existing relationships; before cluster version 9, use \
                  `--on-conflict touch`"
             }
-            OnConflict::Touch | OnConflict::Fail => "use `--on-conflict skip` to write the rest and keep existing relationships",
+            OnConflict::Touch | OnConflict::Fail => {
+                "use `--on-conflict skip` to write the rest and keep existing relationships"
+            }
         };
         bail!("{error}; at least {} relationships were written: {remedy}", last.written);
     }

@@ -73,12 +73,14 @@ struct Found {
 }
 
 fn validate(path: &Path, now: Timestamp) -> anyhow::Result<Found> {
-    let file: File = serde_saphyr::from_str(&schema::read(path)?)
-        .map_err(|error| anyhow!("not a validation file: {error}"))?;
+    let file: File =
+        serde_saphyr::from_str(&schema::read(path)?).map_err(|error| anyhow!("not a validation file: {error}"))?;
     let text = match (file.schema, file.schema_beside) {
         (Some(text), _) => text,
         (None, Some(beside)) => schema::read(&path.parent().unwrap_or(Path::new("")).join(beside))?,
-        (None, None) => bail!("the file has no schema: add `schema`, or `schemaFile` with a path relative to this file"),
+        (None, None) => {
+            bail!("the file has no schema: add `schema`, or `schemaFile` with a path relative to this file")
+        }
     };
     let schema = compile(&text).map_err(|problems| anyhow!("{problems}"))?;
     let world = World::new(&schema, &tuples(&file.relationships.unwrap_or_default())?, now)?;

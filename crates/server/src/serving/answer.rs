@@ -155,7 +155,9 @@ impl Drop for Piece {
 }
 
 fn untaken(most: usize) -> Status {
-    let message = format!("this connection has more than {most} bytes of unread responses: read them before sending more requests");
+    let message = format!(
+        "this connection has more than {most} bytes of unread responses: read them before sending more requests"
+    );
     error::status(Code::ResourceExhausted, "CONNECTION_CROWDED", message)
 }
 
@@ -184,7 +186,10 @@ mod tests {
         response.extensions_mut().insert(emission);
         let mut body = Answer::to(Arc::new(account.begin_call()), response).into_body();
         let frame = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await.unwrap().unwrap();
-        assert!(poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await.is_none(), "expected exactly one frame");
+        assert!(
+            poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await.is_none(),
+            "expected exactly one frame"
+        );
         frame
     }
 

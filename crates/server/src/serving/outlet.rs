@@ -28,7 +28,10 @@ impl<I> Outlet<I> {
             self.account.look_again();
         }
         if self.account.is_spoilt() {
-            return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, "a buffered response failed revalidation")));
+            return Poll::Ready(Err(io::Error::new(
+                io::ErrorKind::ConnectionAborted,
+                "a buffered response failed revalidation",
+            )));
         }
         let written = write(&mut self.inner);
         self.held_up |= written.is_pending();

@@ -49,7 +49,8 @@ impl Denials {
     fn is_wanted(&self, tenant: &TenantId, subject: &Subject) -> bool {
         let places = self.places.len() as u64;
         let place = self.hasher.hash_one((tenant, subject)) % places;
-        let place = &self.places[usize::try_from(place).expect("INVARIANT: the index is less than the number of slots")];
+        let place =
+            &self.places[usize::try_from(place).expect("INVARIANT: the index is less than the number of slots")];
         let (now, before) = (u64::from(self.look.load(Ordering::Relaxed)) << 32, place.load(Ordering::Relaxed));
         let count = before.saturating_sub(now);
         if count >= self.most {

@@ -117,7 +117,8 @@ impl Webhooks for Service {
         let Listed { found: Standing { webhook, .. }, revision } =
             standing(&call, &call.message.tenant, &call.message.id).await?;
         let secret = self.post.open(cluster(&call)?, &webhook);
-        let secret = secret.ok_or_else(|| Status::internal("the webhook's secret was encrypted with a different cluster key"))?;
+        let secret = secret
+            .ok_or_else(|| Status::internal("the webhook's secret was encrypted with a different cluster key"))?;
         let nth = call.node.new_key().to_string();
         let tested = self.post.test((&tenant, &webhook), &secret, &call.admission.actor, (&nth, revision));
         let (event_id, result) = match tokio::time::timeout_at(call.deadline, tested).await {

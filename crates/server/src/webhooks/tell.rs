@@ -297,7 +297,9 @@ impl Teller {
             (Settled::GivenUp, Some(error)) => {
                 tracing::warn!(%tenant, %webhook, revision, error, "giving up on a webhook event after its last delivery attempt");
             }
-            (_, Some(error)) => tracing::debug!(%tenant, %webhook, revision, error, "a webhook delivery attempt failed, will retry"),
+            (_, Some(error)) => {
+                tracing::debug!(%tenant, %webhook, revision, error, "a webhook delivery attempt failed, will retry")
+            }
             (_, None) => {}
         }
     }

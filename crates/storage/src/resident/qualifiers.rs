@@ -48,9 +48,7 @@ impl Qualifiers {
     }
 
     pub(super) fn get(&self, key: QualifierKey) -> &Qualifier {
-        self.slots[key.0.get() as usize - 1]
-            .as_ref()
-            .expect("INVARIANT: a row's qualifier key is in use")
+        self.slots[key.0.get() as usize - 1].as_ref().expect("INVARIANT: a row's qualifier key is in use")
     }
 
     /// Returns the number of qualifiers.

@@ -192,7 +192,10 @@ fn decisions_match_the_model_and_old_versions_are_immutable() {
     let Shares { allows, denies, undecided } = shares;
     let all = allows + denies + undecided;
     println!("{allows} allows, {denies} denies, {undecided} undecided of {all}");
-    assert!(allows * 100 / all >= 20 && denies * 100 / all >= 20, "the generated data has too few allows or denies to be meaningful");
+    assert!(
+        allows * 100 / all >= 20 && denies * 100 / all >= 20,
+        "the generated data has too few allows or denies to be meaningful"
+    );
 }
 
 fn sequence(dice: &mut Dice, shares: &mut Shares) {

@@ -52,16 +52,16 @@ pub enum InUse {
     #[error("entitlement `{1}` of tenant `{0}` names the subject: update the entitlement")]
     Entitlement(TenantId, EntitlementId),
     /// An open access request.
-    #[error(
-        "access request `{1}` of tenant `{0}` is open: decide or cancel it, and review any emergency use"
-    )]
+    #[error("access request `{1}` of tenant `{0}` is open: decide or cancel it, and review any emergency use")]
     Request(TenantId, RequestId),
     /// An open access review.
     #[error("access review `{1}` of tenant `{0}` is open: complete or cancel it")]
     AccessReview(TenantId, AccessReviewId),
     /// The subject is external, or sponsors an external subject.
-    #[error("external subject `{1}` of tenant `{0}` is the subject or is sponsored by it: delete or update the \
-     external subject")]
+    #[error(
+        "external subject `{1}` of tenant `{0}` is the subject or is sponsored by it: delete or update the \
+     external subject"
+    )]
     External(TenantId, Object),
     /// The subject has a not-before time that invalidates its earlier credentials.
     #[error(

@@ -16,7 +16,8 @@ use crate::to_model::{Freshness, field, optional, timestamp};
 
 /// Parses a required object reference.
 pub fn object(name: &str, given: Option<&v1::ObjectReference>) -> Result<Object, FieldError> {
-    let given = given.ok_or_else(|| FieldError::new(name, "the field is required: give an object type and an object id"))?;
+    let given =
+        given.ok_or_else(|| FieldError::new(name, "the field is required: give an object type and an object id"))?;
     Ok(Object {
         object_type: field(&format!("{name}.object_type"), &given.object_type)?,
         key: field(&format!("{name}.object_id"), &given.object_id)?,
@@ -25,8 +26,8 @@ pub fn object(name: &str, given: Option<&v1::ObjectReference>) -> Result<Object,
 
 /// Parses a required subject reference.
 pub fn subject(name: &str, given: Option<&v1::SubjectReference>) -> Result<Subject, FieldError> {
-    let given =
-        given.ok_or_else(|| FieldError::new(name, "the field is required: give an object and, optionally, a relation"))?;
+    let given = given
+        .ok_or_else(|| FieldError::new(name, "the field is required: give an object and, optionally, a relation"))?;
     let relation = relation_of_subject(&format!("{name}.optional_relation"), &given.optional_relation)?;
     let object_name = format!("{name}.object");
     match (given.object.as_ref(), relation) {
@@ -71,8 +72,8 @@ fn value(given: &Given) -> Result<Value, ContextError> {
 
 /// Parses a required relationship, with its caveat and expiration.
 pub fn tuple(name: &str, given: Option<&v1::Relationship>) -> Result<Tuple, FieldError> {
-    let given =
-        given.ok_or_else(|| FieldError::new(name, "the field is required: give a resource, a relation and a subject"))?;
+    let given = given
+        .ok_or_else(|| FieldError::new(name, "the field is required: give a resource, a relation and a subject"))?;
     let caveat = given.optional_caveat.as_ref().map(|caveat| {
         let name = format!("{name}.optional_caveat");
         Ok(CaveatUse {

@@ -19,7 +19,10 @@ const PROBE_PORT: u16 = 8603;
 impl Namespaces {
     /// Applies these impairments to exactly these directed links, given as (sender, receiver), using this random seed.
     pub(in crate::cluster) fn slow(&self, ways: BTreeMap<(u64, u64), Slowness>, seed: u64) -> anyhow::Result<()> {
-        self.switch.as_ref().context("nodes are connected by veth pairs, not by the user-space switch")?.slow(ways, seed);
+        self.switch
+            .as_ref()
+            .context("nodes are connected by veth pairs, not by the user-space switch")?
+            .slow(ways, seed);
         Ok(())
     }
 

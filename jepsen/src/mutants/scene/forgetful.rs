@@ -46,8 +46,13 @@ pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Op
     ends.store(true, Ordering::SeqCst);
     let last_allowed = asking.join_all().await.into_iter().flatten().max();
     stage.tell(&match last_allowed {
-        Some(asked) if asked > returned => format!("the old leader allowed a check sent {:?} after the revocation returned", asked - returned),
-        Some(asked) => format!("the old leader's last allow was for a check sent {:?} before the revocation returned", returned - asked),
+        Some(asked) if asked > returned => {
+            format!("the old leader allowed a check sent {:?} after the revocation returned", asked - returned)
+        }
+        Some(asked) => format!(
+            "the old leader's last allow was for a check sent {:?} before the revocation returned",
+            returned - asked
+        ),
         None => "the old leader never allowed".to_owned(),
     });
     stage.heal()?;

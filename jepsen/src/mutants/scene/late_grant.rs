@@ -16,7 +16,11 @@ pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Op
     stage.cut_off(cast.holder)?;
     let look = stage.looker(cast.holder)?;
     let leased = access.check(&look).await == Some(true);
-    stage.tell(if leased { "the node is partitioned and allows" } else { "the node is partitioned and does not allow" });
+    stage.tell(if leased {
+        "the node is partitioned and allows"
+    } else {
+        "the node is partitioned and does not allow"
+    });
     let revoked = access.revoke(&writer, "").await;
     let allowed = access.check(&look).await == Some(true);
     stage.tell(&format!("the revocation has returned, and the node allows: {allowed}"));

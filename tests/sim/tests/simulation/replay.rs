@@ -16,7 +16,10 @@ fn run(seed: u64) -> Result<String> {
 fn a_seed_replays_a_run() -> Result<()> {
     for seed in [101, 102, 103] {
         let told = run(seed)?;
-        assert!(told.contains("; history "), "the output includes the history digest and the nodes' state hash: {told}");
+        assert!(
+            told.contains("; history "),
+            "the output includes the history digest and the nodes' state hash: {told}"
+        );
         assert_eq!(told, run(seed)?);
     }
     Ok(())

@@ -99,7 +99,10 @@ pub(super) async fn ask(acting: &Client, duration_ms: u64) -> anyhow::Result<()>
     };
     let answer = acting.create_access_request(request).await?;
     let state = answer.request.unwrap_or_default().state();
-    ensure!(state == v1::access_request::State::Approved, "the request should have been approved automatically, but is {state:?}");
+    ensure!(
+        state == v1::access_request::State::Approved,
+        "the request should have been approved automatically, but is {state:?}"
+    );
     Ok(())
 }
 

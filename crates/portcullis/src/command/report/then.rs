@@ -21,7 +21,8 @@ impl<'a> Then<'a> {
             return Ok(Self { client, when });
         }
         let request = v1::ListRolesRequest { page_size: 1, ..v1::ListRolesRequest::default() };
-        let position = client.list_roles(request).await?.position.context("the node did not report the revision that it read")?;
+        let position =
+            client.list_roles(request).await?.position.context("the node did not report the revision that it read")?;
         Ok(Self { client, when: v1::Consistency { mode: Some(Mode::AtExact(position.token)) } })
     }
 

@@ -62,8 +62,7 @@ impl Folder {
     /// Opens the folder, creating it if necessary.
     pub(super) fn open(path: &Path) -> anyhow::Result<Self> {
         fs::create_dir_all(path).with_context(|| format!("cannot create `{}`", path.display()))?;
-        let lock =
-            appending().open(path.join(LOCK)).with_context(|| format!("cannot write `{}`", path.display()))?;
+        let lock = appending().open(path.join(LOCK)).with_context(|| format!("cannot write `{}`", path.display()))?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {

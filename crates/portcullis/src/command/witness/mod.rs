@@ -106,8 +106,7 @@ impl Watching {
         let mut witness = Witness::new(flags.keys.clone())?;
         if let Some(kept) = newest(&flags.dir)? {
             let last = witness.open(&kept.node, &kept.checkpoint);
-            let last =
-                last.context("cannot verify the last stored head: also pass the key that signed it")?;
+            let last = last.context("cannot verify the last stored head: also pass the key that signed it")?;
             witness.take(last, &[])?;
         }
         let node = |address: &String| {

@@ -187,7 +187,9 @@ fn target(text: &str) -> Result<Target, String> {
     };
     let nodes: Vec<String> = nodes.trim_end_matches('/').split(',').map(str::to_owned).collect();
     if nodes.iter().any(String::is_empty) {
-        return Err(format!("`{text}` names no node: use `{CLUSTER}HOST:PORT`, or several addresses separated by commas"));
+        return Err(format!(
+            "`{text}` names no node: use `{CLUSTER}HOST:PORT`, or several addresses separated by commas"
+        ));
     }
     Ok(Target::Cluster(nodes))
 }

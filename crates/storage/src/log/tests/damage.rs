@@ -88,7 +88,11 @@ fn try_bit(original: &Original, within: &Path, bit: usize) -> Outcomes {
         }
         Ok((Err(_), _)) => outcomes.unreadable += 1,
         Ok((Ok(kept), log)) => {
-            assert!(kept == original.kept, "bit {bit} of {} changed the contents without an error: {kept:?}", within.display());
+            assert!(
+                kept == original.kept,
+                "bit {bit} of {} changed the contents without an error: {kept:?}",
+                within.display()
+            );
             let (before, now) = (original.incarnation, log.incarnation());
             assert!(now > before, "bit {bit} of {}: incarnation {now} was reused", within.display());
             outcomes.harmless += 1;

@@ -62,7 +62,10 @@ fn batch_boundaries_do_not_affect_the_state() {
             let version =
                 single.store.reader().view_at(&TenantId::default_tenant(), Revision(*revision)).unwrap().unwrap();
             assert_eq!(version.revision, Revision(*revision));
-            assert!(answers(&version) == moment.answers, "the version at {revision} differs from the one published then");
+            assert!(
+                answers(&version) == moment.answers,
+                "the version at {revision} differs from the one published then"
+            );
         }
     }
 }
@@ -119,7 +122,11 @@ fn oversized_batch_is_flushed_early() {
     }
     let last = bench.next - 1;
     assert_eq!(bench.store.reader().view().revision, Revision(1), "it is not published");
-    assert_eq!(bench.store.reader().present().unwrap().revision(), Revision(last), "the stored rows record their own revision");
+    assert_eq!(
+        bench.store.reader().present().unwrap().revision(),
+        Revision(last),
+        "the stored rows record their own revision"
+    );
     // The next entry is pending again, and is lost on reopening.
     bench.store.apply(at(last + 1), write(&here, vec![touch("group:g#member@user:a")])).unwrap();
     bench.reopen();
