@@ -25,11 +25,11 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::{Event, Foreign, History, Key, Operation};
+use crate::history::{Event, History, Key, Operation, ParseEventError};
 
 /// A history checker.
 #[derive(Clone, Copy, Debug)]
-pub struct Judge {
+pub struct Checker {
     /// The checker's name.
     pub name: &'static str,
     /// The property that it checks.
@@ -249,6 +249,6 @@ fn about(rule: Rule, events: &[&Event]) -> Violation {
 }
 
 /// Returns the findings for a history that the checker cannot parse.
-fn unreadable(foreign: &Foreign) -> Findings {
+fn unreadable(foreign: &ParseEventError) -> Findings {
     Findings { doubts: vec![foreign.to_string()], ..Findings::default() }
 }

@@ -9,9 +9,9 @@ pub mod facility;
 pub mod identities;
 pub mod leftovers;
 pub mod machine;
+pub mod membership;
 mod namespaces;
 pub mod network;
-pub mod newcomer;
 mod node;
 mod reported;
 pub mod rig;
@@ -31,7 +31,7 @@ use futures::future::join_all;
 use nix::sys::signal::Signal;
 use portcullis_client::{Client, Kind, Options, v1};
 
-use identities::{Callers, Identities};
+use identities::{AuthMode, Identities};
 use network::Network;
 use node::Node;
 use rig::Rig;
@@ -65,7 +65,7 @@ impl Cluster {
     pub async fn start(
         network: Network,
         rig: Rig,
-        callers: Callers,
+        callers: AuthMode,
         count: u64,
         binary: &Path,
         folder: &Path,
@@ -88,7 +88,7 @@ impl Cluster {
         for id in 2..=count {
             cluster.until_joined(id).await?;
             cluster.prove_clock(id).await?;
-            newcomer::let_vote(&cluster.client(1, LOOK_TIMEOUT)?, id).await?;
+            membership::promote(&cluster.client(1, LOOK_TIMEOUT)?, id).await?;
         }
         for id in 1..=count {
             cluster.until_ready(id).await?;
@@ -165,7 +165,7 @@ impl Cluster {
     pub fn restart(&mut self, id: u64) -> anyhow::Result<()> {
         let join = (id > 1).then(|| self.introducers(id));
         let command = self.network.command(id);
-        let (variables, mut arguments) = (self.rig.dress(id)?, self.rig.arguments(id));
+        let (variables, mut arguments) = (self.rig.environment(id)?, self.rig.arguments(id));
         arguments.extend(self.identity_arguments(id));
         let binary = self.binary.clone();
         let pid = self.node_mut(id).start(binary, command, join, variables, arguments)?;
@@ -279,9 +279,9 @@ impl Cluster {
     }
 
     /// Stops expecting errors from a node.
-    pub fn excuse_no_more(&mut self, id: u64) -> anyhow::Result<()> {
+    pub fn stop_expecting_errors(&mut self, id: u64) -> anyhow::Result<()> {
         self.notice_ended()?;
-        self.node_mut(id).excuse_no_more()
+        self.node_mut(id).stop_expecting_errors()
     }
 
     /// Returns the errors that a node has logged while they were expected, including its exit.
@@ -314,8 +314,8 @@ impl Cluster {
         let (address, client) = (self.node(id).http_address(), self.client(id, LOOK_TIMEOUT)?);
         let callers = self.identities.callers;
         let off = async || match callers {
-            Callers::Believed => reported::off_s(&address).await,
-            Callers::Proven => reported::off_s_by_call(&client).await,
+            AuthMode::Believed => reported::off_s(&address).await,
+            AuthMode::Proven => reported::off_s_by_call(&client).await,
         };
         let shows = async |off_s: std::ops::RangeInclusive<i64>| {
             let what = format!("node {id} to report a clock that is {off_s:?} s off");

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::{Action, Answer, Call, Came, History, Outcome, Phase, Strike};
+use crate::history::{Action, Answer, Call, EventOutcome, FaultStart, History, Outcome, Phase};
 
 /// Coverage counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,11 +99,11 @@ impl Coverage {
         }
         for event in &history.events {
             let count = match (event.writes, &event.came) {
-                (true, Came::Ok { .. }) => &mut covered.written,
-                (true, Came::Unknown { .. }) => &mut covered.unknown,
-                (true, Came::Fail { .. }) => continue,
-                (false, Came::Ok { .. }) => &mut covered.read,
-                (false, Came::Fail { .. } | Came::Unknown { .. }) => &mut covered.unanswered,
+                (true, EventOutcome::Ok { .. }) => &mut covered.written,
+                (true, EventOutcome::Unknown { .. }) => &mut covered.unknown,
+                (true, EventOutcome::Fail { .. }) => continue,
+                (false, EventOutcome::Ok { .. }) => &mut covered.read,
+                (false, EventOutcome::Fail { .. } | EventOutcome::Unknown { .. }) => &mut covered.unanswered,
             };
             *count += 1;
         }
@@ -145,7 +145,7 @@ impl Coverage {
         }
         let meets = Meetings::of(history);
         for nemesis in &run.nemeses {
-            let idle = |strike: &Strike| history.idle.iter().any(|idle| idle.step == strike.step);
+            let idle = |strike: &FaultStart| history.idle.iter().any(|idle| idle.step == strike.step);
             let strikes = history.strikes.iter().filter(|strike| strike.nemesis == *nemesis);
             let mut strikes = strikes.filter(|strike| !idle(strike)).peekable();
             if strikes.peek().is_none() {
@@ -183,23 +183,23 @@ impl Meetings {
     }
 
     /// Returns whether the fault hit a write for which a client was still waiting.
-    fn a_write(&self, strike: &Strike) -> bool {
+    fn a_write(&self, strike: &FaultStart) -> bool {
         let under_way = |write: &&Call| write.invoked_us <= strike.at_us && strike.at_us <= write.completed_us;
         self.writes.iter().filter(under_way).any(|write| met_leader(strike) || strike.victims.contains(&write.node))
     }
 
-    fn an_acknowledgement(&self, history: &History, strike: &Strike) -> bool {
+    fn an_acknowledgement(&self, history: &History, strike: &FaultStart) -> bool {
         let until_us = history.relief_us(strike.step).unwrap_or(0);
         self.acknowledged_us.iter().any(|at_us| strike.at_us < *at_us && *at_us < until_us)
     }
 
-    fn a_read(&self, history: &History, strike: &Strike) -> bool {
+    fn a_read(&self, history: &History, strike: &FaultStart) -> bool {
         let until_us = history.relief_us(strike.step).unwrap_or(0);
         self.reads.iter().any(|read| strike.at_us <= read.invoked_us && read.completed_us <= until_us)
     }
 }
 
-fn met_leader(strike: &Strike) -> bool {
+fn met_leader(strike: &FaultStart) -> bool {
     strike.leader.is_some_and(|leader| strike.victims.contains(&leader))
 }
 
@@ -257,7 +257,7 @@ impl fmt::Display for Shortfall {
 mod tests {
     use super::*;
     use crate::history::samples::{check, done, history};
-    use crate::history::{Event, Idle, Operation, Relief};
+    use crate::history::{Event, FaultEnd, IneffectiveFault, Operation};
 
     /// Returns a run with sufficient coverage.
     fn covered() -> History {
@@ -267,7 +267,7 @@ mod tests {
             operations.push(Operation { node, ..check(Answer::Deny, 101, 102, 7) });
         }
         let mut history = history(operations);
-        history.strikes.push(Strike {
+        history.strikes.push(FaultStart {
             step: 1,
             at_us: 60,
             nemesis: "partition".to_owned(),
@@ -276,7 +276,7 @@ mod tests {
             leader: Some(1),
             holders: vec![1, 2, 3],
         });
-        history.reliefs.push(Relief { step: 1, at_us: 80 });
+        history.reliefs.push(FaultEnd { step: 1, at_us: 80 });
         history.phases.extend([(Phase::Traffic, 0), (Phase::Healed, 90), (Phase::FinalReads, 100), (Phase::End, 110)]);
         history
     }
@@ -334,7 +334,7 @@ mod tests {
             writes: operation.action.is_write(),
             invoked_us: operation.invoked_us,
             completed_us: operation.completed_us,
-            came: Came::Ok { answer: serde_json::Value::Null, revision: 1 },
+            came: EventOutcome::Ok { answer: serde_json::Value::Null, revision: 1 },
         };
         history.events = history.operations.drain(..).map(|operation| event(&operation)).collect();
         let coverage = Coverage::of(&history);
@@ -348,7 +348,7 @@ mod tests {
     #[test]
     fn a_fault_without_effect_is_not_counted() {
         let mut history = covered();
-        history.idle.push(Idle { step: 1, at_us: 80, why: "nothing was slow".to_owned() });
+        history.idle.push(IneffectiveFault { step: 1, at_us: 80, why: "nothing was slow".to_owned() });
         assert_eq!(lacks(&history), [Shortfall::NoFault("partition".to_owned())]);
     }
 

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 pub use edn::write as write_edn;
 pub(crate) use event::parts;
-pub use event::{Came, Deed, Event, Foreign, Told};
+pub use event::{Event, EventOutcome, ParseEventError, Request, TypedEvent};
 pub use lines::{ReadError, read, write_line};
 
 /// The format version. Readers reject later versions.
@@ -130,7 +130,7 @@ impl From<&Event> for Call {
 
 /// The start of a fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Strike {
+pub struct FaultStart {
     /// The step of the schedule.
     pub step: u32,
     /// When the fault was in place.
@@ -149,7 +149,7 @@ pub struct Strike {
 
 /// The end of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Relief {
+pub struct FaultEnd {
     /// The step of the schedule.
     pub step: u32,
     /// When the fault was healed.
@@ -158,7 +158,7 @@ pub struct Relief {
 
 /// A fault that, once healed, was found to have had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Idle {
+pub struct IneffectiveFault {
     /// The step of the schedule.
     pub step: u32,
     /// When it ended.
@@ -297,11 +297,11 @@ pub enum Record {
     /// A completed workload-specific call.
     Event(Event),
     /// A fault begins.
-    Strike(Strike),
+    Strike(FaultStart),
     /// A fault ends.
-    Relief(Relief),
+    Relief(FaultEnd),
     /// A fault had no effect.
-    Idle(Idle),
+    Idle(IneffectiveFault),
     /// A node left the cluster.
     Retired(Retired),
     /// A node's status was sampled.
@@ -331,11 +331,11 @@ pub struct History {
     /// The workload-specific calls, in invocation order.
     pub events: Vec<Event>,
     /// Faults that began.
-    pub strikes: Vec<Strike>,
+    pub strikes: Vec<FaultStart>,
     /// Faults that ended.
-    pub reliefs: Vec<Relief>,
+    pub reliefs: Vec<FaultEnd>,
     /// Faults that had no effect.
-    pub idle: Vec<Idle>,
+    pub idle: Vec<IneffectiveFault>,
     /// Nodes that left the cluster.
     pub retired: Vec<Retired>,
     /// Node status samples.
@@ -477,7 +477,7 @@ pub(crate) mod samples {
 
     use serde::Serialize;
 
-    use super::{Action, Answer, Came, Deed, Event, FORMAT, History, Key, Operation, Outcome, Run, parts};
+    use super::{Action, Answer, Event, EventOutcome, FORMAT, History, Key, Operation, Outcome, Request, Run, parts};
 
     pub(crate) fn run() -> Run {
         Run {
@@ -522,21 +522,21 @@ pub(crate) mod samples {
     }
 
     /// Builds a workload-specific call to node 1.
-    pub(crate) fn event(deed: &impl Deed, invoked_us: u64, completed_us: u64, came: Came) -> Event {
+    pub(crate) fn event(deed: &impl Request, invoked_us: u64, completed_us: u64, came: EventOutcome) -> Event {
         let ((f, value), writes) = (parts(deed), deed.writes());
         Event { client: 0, node: 1, f, value, writes, invoked_us, completed_us, came }
     }
 
-    pub(crate) fn ok(answer: impl Serialize, revision: u64) -> Came {
-        Came::Ok { answer: serde_json::to_value(answer).unwrap(), revision }
+    pub(crate) fn ok(answer: impl Serialize, revision: u64) -> EventOutcome {
+        EventOutcome::Ok { answer: serde_json::to_value(answer).unwrap(), revision }
     }
 
-    pub(crate) fn lost() -> Came {
-        Came::Unknown { error: "no answer".to_owned() }
+    pub(crate) fn lost() -> EventOutcome {
+        EventOutcome::Unknown { error: "no answer".to_owned() }
     }
 
-    pub(crate) fn refused() -> Came {
-        Came::Fail { reason: String::new(), error: "refused".to_owned() }
+    pub(crate) fn refused() -> EventOutcome {
+        EventOutcome::Fail { reason: String::new(), error: "refused".to_owned() }
     }
 
     /// Builds a history of workload-specific calls.

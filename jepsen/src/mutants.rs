@@ -4,14 +4,14 @@
 //! breaks the one rule that its environment names.
 
 mod all;
-pub mod scene;
+pub mod scenario;
 pub mod stage;
 
 use crate::checker::{Rule, Violation};
 use crate::schedule::Nemesis;
 
 pub use all::ALL;
-use scene::Scene;
+use scenario::Scenario;
 
 /// The environment variable that selects the mutant.
 pub const VARIABLE: &str = "PORTCULLIS_PLANTED_FAULT";
@@ -30,16 +30,16 @@ pub struct Mutant {
     /// A description of the faulty behavior.
     pub what: &'static str,
     /// How to detect it.
-    pub hunt: Hunt,
+    pub hunt: Detection,
 }
 
 /// How a mutant is detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hunt {
+pub enum Detection {
     /// By randomized runs.
     Runs(Runs),
     /// By a scripted scenario that randomized runs rarely reach.
-    Scene(Scene),
+    Scene(Scenario),
 }
 
 /// The randomized runs that detect a mutant.
@@ -57,8 +57,8 @@ impl Mutant {
     /// Returns the value of the environment variable that enables this mutant.
     pub fn told(&self) -> String {
         let has_gates = match self.hunt {
-            Hunt::Runs(runs) => runs.gates,
-            Hunt::Scene(scene) => scene.has_gates(),
+            Detection::Runs(runs) => runs.gates,
+            Detection::Scene(scene) => scene.has_gates(),
         };
         format!("{}{}", self.fault, if has_gates { "" } else { WITHOUT_GATES })
     }
@@ -84,14 +84,14 @@ mod tests {
 
     #[test]
     fn every_scenario_has_a_mutant() {
-        let is_for = |scene: &Scene| ALL.iter().any(|mutant| mutant.hunt == Hunt::Scene(*scene));
-        assert!(Scene::ALL.iter().all(is_for));
+        let is_for = |scene: &Scenario| ALL.iter().any(|mutant| mutant.hunt == Detection::Scene(*scene));
+        assert!(Scenario::ALL.iter().all(is_for));
     }
 
     #[test]
     fn every_workload_exists() {
         for mutant in ALL {
-            if let Hunt::Runs(Runs { workload, .. }) = mutant.hunt {
+            if let Detection::Runs(Runs { workload, .. }) = mutant.hunt {
                 assert!(crate::workload::find(workload).is_some(), "{workload}");
             }
         }

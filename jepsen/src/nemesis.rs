@@ -2,12 +2,12 @@
 //!
 //! A nemesis defines four things: its name and description; the facilities that it needs ([`Kind::needs`]); how its
 //! faults are drawn at random ([`Kind::draw`], which makes the schedule a function of the seed); and how a fault maps
-//! from roles to nodes ([`Fault::blow`]) and is injected and healed ([`Act`]). `cpu.rs` is a short example.
+//! from roles to nodes ([`Fault::blow`]) and is injected and healed ([`Injection`]). `cpu.rs` is a short example.
 //!
 //! INVARIANT: each nemesis has its own random number generator, seeded from the run's seed and its index in
 //! [`Nemesis`]. New nemeses are appended, so that existing schedules do not change.
 //!
-//! INVARIANT: a fault that had no effect reports it ([`Bite::Nothing`]) and is not counted.
+//! INVARIANT: a fault that had no effect reports it ([`Effect::Nothing`]) and is not counted.
 
 mod aimed;
 mod bandwidth;
@@ -45,8 +45,8 @@ use rand::seq::IndexedRandom;
 use serde::Serialize;
 
 use crate::cluster::facility::Facility;
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 /// A source of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -210,46 +210,46 @@ pub trait Kind: Sync {
 
     /// Draws a fault's target. Not called for the first two faults of a schedule, which target the leader and a lease
     /// holder.
-    fn draw_whom(&self, dice: &mut StdRng) -> Whom {
+    fn draw_whom(&self, dice: &mut StdRng) -> Target {
         alone(dice)
     }
 
     /// Draws a fault. `simple` is set for the first two of a schedule, which fully affect a single node.
-    fn draw(&self, whom: Whom, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault>;
+    fn draw(&self, whom: Target, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault>;
 }
 
 /// A scheduled fault, which targets roles instead of specific nodes.
 pub trait Fault: fmt::Debug + Send + Sync {
     /// Resolves the fault to specific nodes. The result depends only on the chooser's situation and seed.
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow;
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault;
 }
 
 /// A fault resolved to specific nodes.
-pub struct Blow {
+pub struct ResolvedFault {
     /// The target nodes.
     pub victims: Vec<u64>,
     /// A description of the fault.
     pub what: String,
     /// The action that injects and heals it.
-    pub act: Box<dyn Act>,
+    pub act: Box<dyn Injection>,
 }
 
 /// Injects a fault and heals it.
-pub trait Act: Send {
+pub trait Injection: Send {
     /// Injects the fault, and removes from `victims` the nodes that it cannot affect, such as stopped ones.
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()>;
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()>;
 
     /// Heals the fault and returns whether it had any effect.
-    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite>;
+    fn end(&mut self, victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect>;
 
     /// Advances the fault and returns its progress. Called repeatedly while it is active.
-    fn go_on(&mut self, _field: &mut Field<'_>) -> anyhow::Result<Progress> {
+    fn go_on(&mut self, _field: &mut FaultContext<'_>) -> anyhow::Result<Progress> {
         Ok(Progress::ForItsTime)
     }
 
     /// Returns whether another fault of the same nemesis may start before this one has finished. If not, that fault is
     /// skipped.
-    fn bears_another(&self) -> bool {
+    fn allows_overlap(&self) -> bool {
         false
     }
 
@@ -264,7 +264,7 @@ pub trait Act: Send {
 
 /// Whether a fault had any effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Bite {
+pub enum Effect {
     /// It did, as far as the harness can tell.
     Bit,
     /// It did not, with the evidence.
@@ -290,15 +290,15 @@ pub enum Progress {
 }
 
 /// Draws a single target, favoring the leader.
-fn alone(dice: &mut StdRng) -> Whom {
-    let alone = [Whom::Leader, Whom::Leader, Whom::Holder, Whom::Anybody];
+fn alone(dice: &mut StdRng) -> Target {
+    let alone = [Target::Leader, Target::Leader, Target::Holder, Target::Anybody];
     *alone.choose(dice).expect("INVARIANT: there is a choice")
 }
 
 /// Directed links between distinct nodes, as (sender, receiver).
-type Ways = BTreeSet<(u64, u64)>;
+type DirectedLinks = BTreeSet<(u64, u64)>;
 
-fn ways(ways: impl IntoIterator<Item = (u64, u64)>) -> Ways {
+fn ways(ways: impl IntoIterator<Item = (u64, u64)>) -> DirectedLinks {
     ways.into_iter().filter(|(from, to)| from != to).collect()
 }
 

@@ -4,7 +4,7 @@ use portcullis_client::{Error, Kind, v1};
 
 use serde::Serialize;
 
-use crate::history::{Answer, Came, Outcome};
+use crate::history::{Answer, EventOutcome, Outcome};
 
 /// Classifies a check. It has no side effects, so any result but a decision is a definite failure.
 pub fn of_check(answered: Result<v1::CheckResponse, Error>) -> Outcome {
@@ -39,37 +39,37 @@ pub fn of_write(written: Result<u64, Error>) -> Outcome {
 }
 
 /// Classifies a write that returns a response.
-pub fn written<A: Serialize>(written: Result<(A, u64), Error>) -> Came {
+pub fn written<A: Serialize>(written: Result<(A, u64), Error>) -> EventOutcome {
     match written {
-        Ok((answer, revision)) => Came::Ok { answer: value(&answer), revision },
+        Ok((answer, revision)) => EventOutcome::Ok { answer: value(&answer), revision },
         Err(error) => match of_write(Err(error.clone())) {
-            Outcome::Unknown { error } => Came::Unknown { error },
+            Outcome::Unknown { error } => EventOutcome::Unknown { error },
             Outcome::Ok { .. } | Outcome::Fail { .. } => refused(&error),
         },
     }
 }
 
 /// Classifies a check, with whether it was allowed as the response.
-pub fn decided(answered: Result<v1::CheckResponse, Error>) -> Came {
+pub fn decided(answered: Result<v1::CheckResponse, Error>) -> EventOutcome {
     match of_check(answered.clone()) {
-        Outcome::Ok { answer, revision } => Came::Ok { answer: value(&(answer == Answer::Allow)), revision },
+        Outcome::Ok { answer, revision } => EventOutcome::Ok { answer: value(&(answer == Answer::Allow)), revision },
         Outcome::Fail { error } | Outcome::Unknown { error } => match answered {
             Err(told) => refused(&told),
-            Ok(_) => Came::Fail { reason: String::new(), error },
+            Ok(_) => EventOutcome::Fail { reason: String::new(), error },
         },
     }
 }
 
 /// Classifies a read. It has no side effects, so any error is a definite failure.
-pub fn read<A: Serialize>(read: Result<(A, u64), Error>) -> Came {
+pub fn read<A: Serialize>(read: Result<(A, u64), Error>) -> EventOutcome {
     match read {
-        Ok((answer, revision)) => Came::Ok { answer: value(&answer), revision },
+        Ok((answer, revision)) => EventOutcome::Ok { answer: value(&answer), revision },
         Err(error) => refused(&error),
     }
 }
 
-fn refused(error: &Error) -> Came {
-    Came::Fail { reason: error.reason().to_owned(), error: error.to_string() }
+fn refused(error: &Error) -> EventOutcome {
+    EventOutcome::Fail { reason: error.reason().to_owned(), error: error.to_string() }
 }
 
 fn value(answer: &impl Serialize) -> serde_json::Value {

@@ -9,7 +9,9 @@ use std::time::{Duration, Instant, SystemTime};
 
 use tokio::sync::Notify;
 
-use crate::history::{Action, Came, Deed, Event, Key, Operation, Outcome, Phase, Record, Run, parts, write_line};
+use crate::history::{
+    Action, Event, EventOutcome, Key, Operation, Outcome, Phase, Record, Request, Run, parts, write_line,
+};
 
 /// A history being recorded, and its clock.
 pub struct Recorder {
@@ -97,14 +99,14 @@ impl Recorder {
     }
 
     /// Starts recording a workload-specific call, like [`Self::begin`].
-    pub fn ask(self: &Arc<Self>, client: u32, node: u64, deed: &impl Deed) -> Asked {
+    pub fn ask(self: &Arc<Self>, client: u32, node: u64, deed: &impl Request) -> Asked {
         let ((f, value), writes) = (parts(deed), deed.writes());
         let invoked_us = self.now_us();
         if writes {
             self.revoking.fetch_add(1, Ordering::SeqCst);
             self.revokes.notify_waiters();
         }
-        let came = Came::Unknown { error: STOPPED.to_owned() };
+        let came = EventOutcome::Unknown { error: STOPPED.to_owned() };
         let event = Event { client, node, f, value, writes, invoked_us, completed_us: 0, came };
         Asked { recorder: Arc::clone(self), event }
     }
@@ -139,7 +141,7 @@ pub struct Asked {
 
 impl Asked {
     /// Records the outcome and the completion time.
-    pub fn end(mut self, came: Came) {
+    pub fn end(mut self, came: EventOutcome) {
         self.event.came = came;
     }
 }

@@ -6,7 +6,7 @@ mod timeline;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use crate::history::{Action, Answer, Call, History, Strike};
+use crate::history::{Action, Answer, Call, FaultStart, History};
 use crate::verdict::{Judgement, VIOLATIONS_MAX, Verdict};
 
 const STYLE: &str = "
@@ -89,7 +89,7 @@ fn wrong(judgement: &Judgement) -> String {
 fn faults(history: &History) -> String {
     let mut rows = String::new();
     for strike in &history.strikes {
-        let Strike { step, at_us, nemesis, what, leader, holders, .. } = strike;
+        let FaultStart { step, at_us, nemesis, what, leader, holders, .. } = strike;
         let lasted = history.relief_us(*step).map_or_else(|| "to the end".to_owned(), |end| seconds(end - at_us));
         let leader = leader.map_or_else(|| "nobody".to_owned(), |leader| leader.to_string());
         let holders: Vec<String> = holders.iter().map(u64::to_string).collect();
@@ -176,7 +176,7 @@ fn escape(text: &str) -> String {
 mod tests {
     use super::*;
     use crate::history::samples::{check, done, history};
-    use crate::history::{Phase, Relief, Sample, Seen};
+    use crate::history::{FaultEnd, Phase, Sample, Seen};
     use crate::verdict::judge;
 
     fn told() -> History {
@@ -185,8 +185,16 @@ mod tests {
         history.phases.extend([(Phase::Traffic, 0), (Phase::Healed, 900), (Phase::End, 1_000)]);
         let what = "isolate <node> 1".to_owned();
         let (nemesis, holders) = ("partition".to_owned(), vec![1, 2]);
-        history.strikes.push(Strike { step: 1, at_us: 60, nemesis, what, victims: vec![1], leader: Some(1), holders });
-        history.reliefs.push(Relief { step: 1, at_us: 800 });
+        history.strikes.push(FaultStart {
+            step: 1,
+            at_us: 60,
+            nemesis,
+            what,
+            victims: vec![1],
+            leader: Some(1),
+            holders,
+        });
+        history.reliefs.push(FaultEnd { step: 1, at_us: 800 });
         let seen = Seen { leader: Some(1), term: 1, holds: true, visible: 5 };
         history.samples.push(Sample { node: 1, at_us: 10, seen: Some(seen) });
         history.samples.push(Sample { node: 1, at_us: 500, seen: None });

@@ -17,13 +17,13 @@ use crate::cluster::leftovers::Mark;
 use crate::cluster::network::Network;
 use crate::cluster::rig::Rig;
 use crate::history::{self, FORMAT, History, Phase, Record, Run};
+use crate::injector::Injector;
 use crate::mutants;
 use crate::observer::{self, Observer};
 use crate::recorder::Recorder;
 use crate::report;
 use crate::schedule::{self, Nemesis, Step};
-use crate::torment::Torment;
-use crate::traffic::{CHECK_TIMEOUT, Connections, Desk, FINAL_TIMEOUT, HASTY_TIMEOUT, Traffic, WRITE_TIMEOUT};
+use crate::traffic::{CHECK_TIMEOUT, Connections, FINAL_TIMEOUT, HASTY_TIMEOUT, SharedState, Traffic, WRITE_TIMEOUT};
 use crate::verdict::{Judgement, Verdict, judge};
 use crate::workload::{Kind, Workload};
 use crate::{hashes, workload};
@@ -82,7 +82,7 @@ pub async fn run(plan: &Plan, network: Network) -> anyhow::Result<Judgement> {
     let first = plan.upgrade_from.as_ref().unwrap_or(&plan.binary);
     let mut cluster = Cluster::start(network, rig, callers, plan.nodes, first, &plan.folder).await?;
     let recorder = Recorder::create(&plan.folder.join(HISTORY), described(plan, &cluster).await?)?;
-    let desk = Desk::new(Arc::clone(&recorder), connections(&cluster)?, plan.writes);
+    let desk = SharedState::new(Arc::clone(&recorder), connections(&cluster)?, plan.writes);
     let workload = (plan.workload.make)(Arc::clone(&desk));
     workload.set_up().await?;
     let before = cluster.active_version().await?;
@@ -110,7 +110,7 @@ async fn torment(
     plan: &Plan,
     schedule: Vec<Step>,
     cluster: &mut Cluster,
-    (workload, desk): (&Arc<dyn Workload>, &Arc<Desk>),
+    (workload, desk): (&Arc<dyn Workload>, &Arc<SharedState>),
 ) -> anyhow::Result<()> {
     let recorder = &desk.recorder;
     let mut looks = BTreeMap::new();
@@ -121,7 +121,7 @@ async fn torment(
     let observer = Observer::start(recorder, looks);
     recorder.phase(Phase::Traffic);
     let traffic = Traffic::start(workload, desk, plan.clients, plan.seed);
-    Torment::new(cluster, recorder, &observer).run(schedule, plan.time).await?;
+    Injector::new(cluster, recorder, &observer).run(schedule, plan.time).await?;
     cluster.finish_upgrade().await?;
     recorder.phase(Phase::Healed);
     tokio::time::sleep(AFTERMATH).await;

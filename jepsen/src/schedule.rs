@@ -32,7 +32,7 @@ const LASTS_SHARE: u64 = 4;
 
 /// The target of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Whom {
+pub enum Target {
     /// The leader.
     Leader,
     /// A follower that holds a read lease, if there is one.
@@ -87,8 +87,8 @@ fn stream(nemesis: Nemesis, seed: u64, time_ms: u64) -> Vec<Step> {
         let (least_ms, most_ms) = kind.lasts_ms();
         let lasts_ms = dice.random_range(least_ms..=most_ms.min(time_ms / LASTS_SHARE).max(least_ms));
         let whom = match steps.len() {
-            0 => Whom::Leader,
-            1 => Whom::Holder,
+            0 => Target::Leader,
+            1 => Target::Holder,
             _ => kind.draw_whom(&mut dice),
         };
         let step = Step {

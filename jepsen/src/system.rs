@@ -18,25 +18,25 @@ pub trait System: Send + Sync {
     fn nodes(&self) -> Vec<u64>;
 
     /// Connects to a node.
-    fn connect(&self, node: u64) -> anyhow::Result<Lines>;
+    fn connect(&self, node: u64) -> anyhow::Result<NodeClients>;
 }
 
 /// Connections to one node, one for each timeout.
-pub struct Lines {
+pub struct NodeClients {
     /// The node.
     pub node: u64,
     /// For checks.
-    pub check: Box<dyn Line>,
+    pub check: Box<dyn NodeClient>,
     /// For writes.
-    pub write: Box<dyn Line>,
+    pub write: Box<dyn NodeClient>,
     /// For writes with a short timeout.
-    pub hasty: Box<dyn Line>,
+    pub hasty: Box<dyn NodeClient>,
     /// For final reads.
-    pub last: Box<dyn Line>,
+    pub last: Box<dyn NodeClient>,
 }
 
 /// A connection to one node.
-pub trait Line: Send + Sync {
+pub trait NodeClient: Send + Sync {
     /// Creates the data that all accesses share.
     fn set_up(&self) -> BoxFuture<'_, anyhow::Result<()>>;
 

@@ -10,7 +10,7 @@ use rand::{Rng, SeedableRng};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::history::{Came, Deed};
+use crate::history::{EventOutcome, Request};
 use crate::recorder::Recorder;
 use crate::workload::Workload;
 
@@ -43,7 +43,7 @@ pub struct Connections {
 }
 
 /// The state that all clients share.
-pub struct Desk {
+pub struct SharedState {
     /// The history recorder.
     pub recorder: Arc<Recorder>,
     /// The nodes.
@@ -59,7 +59,7 @@ pub struct Worker {
     /// Its ID, starting at 1.
     pub id: u32,
     /// The shared state.
-    pub desk: Arc<Desk>,
+    pub desk: Arc<SharedState>,
     /// Its random number generator.
     pub dice: StdRng,
     stopped: watch::Receiver<bool>,
@@ -73,7 +73,7 @@ pub struct Traffic {
 
 impl Traffic {
     /// Starts clients.
-    pub fn start(workload: &Arc<dyn Workload>, desk: &Arc<Desk>, count: u32, seed: u64) -> Self {
+    pub fn start(workload: &Arc<dyn Workload>, desk: &Arc<SharedState>, count: u32, seed: u64) -> Self {
         let (stop, stopped) = watch::channel(false);
         let mut clients = JoinSet::new();
         for id in 1..=count {
@@ -102,7 +102,7 @@ async fn work(workload: Arc<dyn Workload>, mut worker: Worker) {
     }
 }
 
-impl Desk {
+impl SharedState {
     /// Creates the shared state. `writes` is the target percentage of writes.
     pub fn new(recorder: Arc<Recorder>, nodes: Vec<Connections>, writes: Option<u8>) -> Arc<Self> {
         let (made, written) = (AtomicU64::new(0), AtomicU64::new(0));
@@ -110,7 +110,13 @@ impl Desk {
     }
 
     /// Executes a call to a node and records the request and its outcome.
-    pub async fn ask<D: Deed>(&self, client: u32, node: u64, deed: &D, call: impl Future<Output = Came>) -> Came {
+    pub async fn ask<D: Request>(
+        &self,
+        client: u32,
+        node: u64,
+        deed: &D,
+        call: impl Future<Output = EventOutcome>,
+    ) -> EventOutcome {
         self.count(deed.writes());
         let asked = self.recorder.ask(client, node, deed);
         let came = call.await;

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::checker::{Findings, Judge, Violation, agreement, liveness};
+use crate::checker::{Checker, Findings, Violation, agreement, liveness};
 use crate::coverage::{Coverage, Shortfall};
 use crate::history::{Action, History, Phase};
 use crate::nemesis::Nemesis;
@@ -62,7 +62,7 @@ pub fn judge(history: &History) -> Judgement {
     let mut shortfalls = coverage.shortfalls(history);
     let (mut violations, mut facts, mut margin_us) = (Vec::new(), Vec::new(), None);
     for judge in judges.unwrap_or_default().iter().chain([&agreement::JUDGE, &liveness::JUDGE]) {
-        let findings = as_promised(judge, history);
+        let findings = run_checker(judge, history);
         violations.extend(findings.violations);
         doubts.extend(findings.doubts);
         shortfalls.extend(findings.untried.into_iter().map(Shortfall::Untried));
@@ -82,7 +82,7 @@ pub fn judge(history: &History) -> Judgement {
 }
 
 /// Runs a checker. If clocks drifted beyond the bound that leases assume, only writes and final reads must be correct.
-fn as_promised(judge: &Judge, history: &History) -> Findings {
+fn run_checker(judge: &Checker, history: &History) -> Findings {
     let mut findings = (judge.judge)(history);
     let is_wild = history.run.nemeses.iter().any(|nemesis| nemesis == Nemesis::ClockWild.name());
     if is_wild && !findings.violations.is_empty() {

@@ -20,11 +20,11 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 
-use crate::checker::Judge;
-use crate::cluster::identities::Callers;
+use crate::checker::Checker;
+use crate::cluster::identities::AuthMode;
 use crate::history::{Event, History};
 use crate::nemesis::Nemesis;
-use crate::traffic::{Connections, Desk, Worker};
+use crate::traffic::{Connections, SharedState, Worker};
 
 /// The definition of a workload.
 #[derive(Clone, Copy, Debug)]
@@ -34,11 +34,11 @@ pub struct Kind {
     /// A description of the workload.
     pub what: &'static str,
     /// Its checkers. Agreement between nodes is always checked as well.
-    pub judges: &'static [Judge],
+    pub judges: &'static [Checker],
     /// Converts the events to the form that external tools expect.
     pub for_elle: fn(&History) -> Vec<Event>,
     /// Instantiates the workload for one run.
-    pub make: fn(Arc<Desk>) -> Arc<dyn Workload>,
+    pub make: fn(Arc<SharedState>) -> Arc<dyn Workload>,
 }
 
 impl Kind {
@@ -58,13 +58,13 @@ impl Kind {
             );
         }
         let lets_in = matches!(nemesis, Nemesis::Membership | Nemesis::Corrupt);
-        (lets_in && self.callers() == Callers::Proven)
+        (lets_in && self.callers() == AuthMode::Proven)
             .then_some("it adds nodes, each of which needs a join token in an authenticated cluster")
     }
 
     /// Returns whether the workload requires authentication.
-    pub fn callers(&self) -> Callers {
-        if self.name == keys::KIND.name { Callers::Proven } else { Callers::Believed }
+    pub fn callers(&self) -> AuthMode {
+        if self.name == keys::KIND.name { AuthMode::Proven } else { AuthMode::Believed }
     }
 }
 

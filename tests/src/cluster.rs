@@ -16,7 +16,7 @@ use crate::schedule::{self, Reservation};
 use crate::wait;
 
 /// The timeout for a cluster to reach an expected state.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The call timeout of a client that uses all nodes.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -102,7 +102,7 @@ impl Cluster {
     pub async fn promote(&mut self, id: u64) -> anyhow::Result<()> {
         self.until_role(id, |_| true).await?;
         let client = self.client_of_all()?;
-        wait::until_true(&format!("node {id} to vote"), PATIENCE, async || {
+        wait::until_true(&format!("node {id} to vote"), WAIT_TIMEOUT, async || {
             // Only one membership change can be in progress, so a refusal is retried.
             Ok(client.promote_node(v1::PromoteNodeRequest { id }).await.is_ok())
         })
@@ -148,7 +148,7 @@ impl Cluster {
 
     /// Waits until all nodes that are up agree on a leader that is up, and returns it.
     pub async fn leader(&self) -> anyhow::Result<u64> {
-        wait::until("the nodes to agree on a leader", PATIENCE, async || {
+        wait::until("the nodes to agree on a leader", WAIT_TIMEOUT, async || {
             let up = self.up();
             let asked = join_all(up.iter().map(|id| self.client(*id).status(v1::StatusRequest {}))).await;
             let leaders: Vec<u64> = asked.into_iter().filter_map(Result::ok).map(|status| status.leader).collect();
@@ -166,7 +166,7 @@ impl Cluster {
 
     /// Waits until all nodes that are up have applied the same revision, and returns it with their common state hash.
     pub async fn agreed_hash(&self) -> anyhow::Result<(u64, String)> {
-        wait::until("the nodes to apply the same revision", PATIENCE, async || {
+        wait::until("the nodes to apply the same revision", WAIT_TIMEOUT, async || {
             let up = self.up();
             let hashes = up.iter().map(|id| self.client(*id).state_hash(v1::StateHashRequest { revision: 0 }));
             let hashes: Vec<_> = join_all(hashes).await.into_iter().filter_map(Result::ok).collect();
@@ -195,7 +195,7 @@ impl Cluster {
     /// Waits for a node's process to exit and returns its exit status.
     pub async fn until_ended(&mut self, id: u64) -> anyhow::Result<ExitStatus> {
         let node = self.node_mut(id);
-        wait::until(&format!("node {id} to end"), PATIENCE, async || node.ended()).await
+        wait::until(&format!("node {id} to end"), WAIT_TIMEOUT, async || node.ended()).await
     }
 
     /// Starts a node that was killed or stopped, and waits until it answers reads again.
@@ -242,7 +242,7 @@ impl Cluster {
         let what = format!("node {id} to answer reads");
         let node = self.node_mut(id);
         let client = node.client_within(Duration::from_secs(1))?;
-        wait::until_true(&what, PATIENCE, async || {
+        wait::until_true(&what, WAIT_TIMEOUT, async || {
             if let Some(status) = node.ended()? {
                 bail!("node {id} ended with {status}");
             }
@@ -254,7 +254,7 @@ impl Cluster {
     /// Waits until every node holds a lease. A node without one also serves reads, but may be granted a lease at any
     /// moment, even on a leadership confirmation from before it was partitioned.
     pub(crate) async fn until_leased(&self) -> anyhow::Result<()> {
-        wait::until_true("every node to hold a lease", PATIENCE, async || {
+        wait::until_true("every node to hold a lease", WAIT_TIMEOUT, async || {
             let status = self.client(1).status(v1::StatusRequest {}).await?;
             Ok(status.nodes.iter().all(|node| node.lease.as_ref().is_some_and(|lease| lease.held)))
         })
@@ -281,7 +281,7 @@ impl Cluster {
     }
 
     /// Ends a test without checking the nodes.
-    pub fn dismiss(mut self) {
+    pub fn finish_unchecked(mut self) {
         self.finished = true;
     }
 
@@ -308,7 +308,7 @@ impl Cluster {
     pub(crate) async fn until_answers(&mut self, id: u64) -> anyhow::Result<()> {
         let node = self.node_mut(id);
         let client = node.client_within(Duration::from_secs(1))?;
-        wait::until_true(&format!("node {id} to answer"), PATIENCE, async || {
+        wait::until_true(&format!("node {id} to answer"), WAIT_TIMEOUT, async || {
             if let Some(status) = node.ended()? {
                 bail!("node {id} ended with {status}");
             }
@@ -327,7 +327,7 @@ impl Cluster {
     async fn until_role(&mut self, id: u64, is: impl Fn(v1::NodeRole) -> bool) -> anyhow::Result<v1::NodeRole> {
         let client = self.client_of_all()?;
         let node = self.node_mut(id);
-        wait::until(&format!("node {id} to be a member"), PATIENCE, async || {
+        wait::until(&format!("node {id} to be a member"), WAIT_TIMEOUT, async || {
             if let Some(status) = node.ended()? {
                 bail!("node {id} ended with {status}");
             }

@@ -10,7 +10,7 @@ use nix::unistd::Pid;
 use serde::Deserialize;
 use tempfile::TempDir;
 
-use crate::cluster::PATIENCE;
+use crate::cluster::WAIT_TIMEOUT;
 use crate::schedule::{self, Reservation};
 use crate::{binary, wait};
 
@@ -49,7 +49,7 @@ impl Dev {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(File::create(&log)?);
         let process = command.spawn().context("cannot start `portcullis dev`")?;
         let mut dev = Self { nodes: Vec::new(), process, folder, _reservation: reservation };
-        let ready = wait::until("`portcullis dev` to be ready", 2 * PATIENCE, async || {
+        let ready = wait::until("`portcullis dev` to be ready", 2 * WAIT_TIMEOUT, async || {
             if let Some(status) = dev.process.try_wait()? {
                 bail!("`portcullis dev` ended with {status}: {}", std::fs::read_to_string(&log)?);
             }

@@ -11,9 +11,9 @@ pub mod cluster;
 pub mod dev;
 pub mod node;
 pub mod ports;
-mod proving;
 pub mod requests;
 pub mod schedule;
+mod tls;
 pub mod wait;
 
 pub use cluster::Cluster;

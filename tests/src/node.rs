@@ -81,12 +81,12 @@ impl Node {
     }
 
     /// Returns a client of this node that authenticates with a certificate.
-    pub fn client_showing(&self, certificate: Certificate) -> anyhow::Result<Client> {
+    pub fn client_with_certificate(&self, certificate: Certificate) -> anyhow::Result<Client> {
         self.client_with(CALL_TIMEOUT, None, Some(certificate))
     }
 
     /// Returns an unauthenticated client of this node.
-    pub fn client_of_nobody(&self) -> anyhow::Result<Client> {
+    pub fn unauthenticated_client(&self) -> anyhow::Result<Client> {
         self.client_with(CALL_TIMEOUT, None, None)
     }
 

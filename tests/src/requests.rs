@@ -14,7 +14,7 @@ pub fn question(subject: &str, permission: &str, resource: &str) -> v1::CheckReq
 }
 
 /// Builds a check request with `minimize_latency` consistency.
-pub fn question_of_any_age(subject: &str, permission: &str, resource: &str) -> v1::CheckRequest {
+pub fn check_minimize_latency(subject: &str, permission: &str, resource: &str) -> v1::CheckRequest {
     let mode = Some(v1::consistency::Mode::MinimizeLatency(true));
     v1::CheckRequest { consistency: Some(v1::Consistency { mode }), ..question(subject, permission, resource) }
 }
@@ -52,6 +52,6 @@ pub fn unlock(id: &str) -> v1::DeleteLockRequest {
 }
 
 /// Builds write options with an idempotency key.
-pub fn under_key(key: &str) -> Option<v1::WriteOptions> {
+pub fn idempotency_key(key: &str) -> Option<v1::WriteOptions> {
     Some(v1::WriteOptions { idempotency_key: key.to_owned(), ..v1::WriteOptions::default() })
 }

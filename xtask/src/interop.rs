@@ -101,7 +101,7 @@ fn authzed_python(cargo: &Cargo) -> Result<()> {
             .context(
                 "cannot install the Python client; it needs Python 3.11 or later with `venv`, and access to PyPI",
             )?;
-    let mut tests = test::black_box(cargo, &["walk::", "quickstart"])?;
+    let mut tests = test::black_box(cargo, &["secured_walkthrough::", "quickstart"])?;
     tests.env("PORTCULLIS_INTEROP_PYTHON", python(&folder));
     cargo::finish(tests)
 }

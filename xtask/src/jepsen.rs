@@ -67,7 +67,7 @@ fn skipped(record: &str) -> Result<Vec<String>> {
 }
 
 fn command(cargo: &Cargo) -> Result<Command> {
-    setup::offer_nftables()?;
+    setup::try_install_nftables()?;
     let mut command = Command::new(cargo.binary("jepsen"));
     command.env("PORTCULLIS_BIN", cargo.binary("portcullis"));
     Ok(command)

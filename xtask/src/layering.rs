@@ -74,7 +74,7 @@ const PURE: &[&str] = &[
 
 /// Crates that are pure except for the listed files. Their dependencies are not checked, because cryptography and TLS
 /// libraries pull in impure crates.
-const RIMMED: &[(&str, &[&str])] = &[
+const PARTLY_PURE: &[(&str, &[&str])] = &[
     ("portcullis-identity", &["src/jwt/fetch.rs"]),
     ("portcullis-webhook", &["src/send.rs"]),
     ("portcullis-audit", &[]),
@@ -128,7 +128,7 @@ pub(crate) fn check(metadata: &Metadata, tree: &Tree) -> Result<Vec<Finding>> {
     let mut findings = edges(&graph, USES);
     findings.extend(owners(&graph, OWNERS));
     findings.extend(purity(&graph, PURE, IMPURE));
-    findings.extend(sources::check(tree, PURE, RIMMED));
+    findings.extend(sources::check(tree, PURE, PARTLY_PURE));
     findings.sort();
     findings.dedup();
     Ok(findings)
@@ -219,7 +219,7 @@ mod tests {
 
     /// Builds a graph from edges. Crates named `portcullis*` are workspace members.
     fn graph(edges: &[(&str, DependencyKind, &str)]) -> Graph {
-        Graph::made_up(edges, |name| name.starts_with("portcullis"))
+        Graph::from_edges(edges, |name| name.starts_with("portcullis"))
     }
 
     fn texts(findings: &[Finding]) -> Vec<&str> {
@@ -260,7 +260,7 @@ mod tests {
             assert!(uses.iter().all(|used| table.contains_key(used)), "{name} uses an unknown crate");
         }
         assert!(PURE.iter().all(|name| table.contains_key(name)));
-        assert!(RIMMED.iter().all(|(name, _)| table.contains_key(name) && !PURE.contains(name)));
+        assert!(PARTLY_PURE.iter().all(|(name, _)| table.contains_key(name) && !PURE.contains(name)));
     }
 
     #[test]

@@ -39,7 +39,7 @@ pub(crate) fn ensure_tools() -> Result<()> {
         bail!("{names} cannot be installed from here without apt-get; install them with this system's package manager");
     }
     let mut packages = packages(&missing)?;
-    let Some(prefix) = administrator()? else {
+    let Some(prefix) = root_prefix()? else {
         bail!("{names} must be installed first: sudo {}", install_line(&packages.unwrap_or_else(fallback)));
     };
     if packages.is_none() {
@@ -58,11 +58,11 @@ pub(crate) fn ensure_tools() -> Result<()> {
 
 /// Installs nftables, which the harness uses to partition nodes, if that needs no password. Without it, the harness
 /// reports the faults that it skips.
-pub(crate) fn offer_nftables() -> Result<()> {
+pub(crate) fn try_install_nftables() -> Result<()> {
     if ["nft", "iptables"].iter().any(|tool| runs(Command::new(tool).arg("--version"))) {
         return Ok(());
     }
-    let Some(prefix) = administrator()?.filter(|_| runs(Command::new("apt-get").arg("--version"))) else {
+    let Some(prefix) = root_prefix()?.filter(|_| runs(Command::new("apt-get").arg("--version"))) else {
         return Ok(());
     };
     let line = install_line(&["nftables".to_owned()]);
@@ -75,7 +75,7 @@ pub(crate) fn offer_nftables() -> Result<()> {
 }
 
 /// Returns the prefix that runs a command as root, or `None` if that would prompt for a password.
-fn administrator() -> Result<Option<&'static [&'static str]>> {
+fn root_prefix() -> Result<Option<&'static [&'static str]>> {
     if toolchain::output(Command::new("id").arg("-u"))?.trim() == "0" {
         return Ok(Some(&[]));
     }

@@ -49,7 +49,7 @@ pub struct Verified {
 
 /// The reason an export failed verification.
 #[derive(Debug, thiserror::Error)]
-pub enum Flaw {
+pub enum VerifyError {
     /// The export cannot be read.
     #[error("the export cannot be read")]
     Unreadable(#[from] io::Error),
@@ -156,7 +156,7 @@ pub fn last_line(signed_head: &str, before: &[Hash]) -> Vec<u8> {
 
 /// Verifies that the leaves match a head signed by one of `keys` and, if an earlier head is given, that the tree is an
 /// append-only extension of it.
-pub fn verify(mut export: impl BufRead, keys: &[PublicKey], earlier: Option<Head>) -> Result<Verified, Flaw> {
+pub fn verify(mut export: impl BufRead, keys: &[PublicKey], earlier: Option<Head>) -> Result<Verified, VerifyError> {
     let mut read = Read { span: None, from: None, earlier: earlier.map(|head| (head, None)) };
     let (mut number, mut line) = (0, Vec::new());
     loop {
@@ -164,9 +164,9 @@ pub fn verify(mut export: impl BufRead, keys: &[PublicKey], earlier: Option<Head
         number += 1;
         let bytes = io::Read::take(&mut export, LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
         if bytes == 0 {
-            return Err(Flaw::CutOff { last: read.span.map_or(0, |span| span.size().saturating_sub(1)) });
+            return Err(VerifyError::CutOff { last: read.span.map_or(0, |span| span.size().saturating_sub(1)) });
         }
-        let text = line.strip_suffix(b"\n").ok_or(Flaw::Malformed(number))?;
+        let text = line.strip_suffix(b"\n").ok_or(VerifyError::Malformed(number))?;
         if let Some((leaf, hash)) = split(text) {
             read.leaf(number, leaf, hash)?;
             continue;
@@ -175,20 +175,20 @@ pub fn verify(mut export: impl BufRead, keys: &[PublicKey], earlier: Option<Head
             check_opening(number, text)?;
             continue;
         }
-        let last: Last = serde_json::from_slice(text).map_err(|_| Flaw::Malformed(number))?;
+        let last: Last = serde_json::from_slice(text).map_err(|_| VerifyError::Malformed(number))?;
         let before: Option<Vec<Hash>> = last.before.iter().map(|hash| parse(hash.as_bytes())).collect();
-        let verified = read.last(keys, &last.head, &before.ok_or(Flaw::Malformed(number))?)?;
+        let verified = read.last(keys, &last.head, &before.ok_or(VerifyError::Malformed(number))?)?;
         // Data after the head is not covered by the signature.
-        return if export.fill_buf()?.is_empty() { Ok(verified) } else { Err(Flaw::Malformed(number + 1)) };
+        return if export.fill_buf()?.is_empty() { Ok(verified) } else { Err(VerifyError::Malformed(number + 1)) };
     }
 }
 
-fn check_opening(line: u64, text: &[u8]) -> Result<(), Flaw> {
-    let opening: Opening<'_> = serde_json::from_slice(text).map_err(|_| Flaw::Malformed(line))?;
+fn check_opening(line: u64, text: &[u8]) -> Result<(), VerifyError> {
+    let opening: Opening<'_> = serde_json::from_slice(text).map_err(|_| VerifyError::Malformed(line))?;
     if opening.is_true() {
         return Ok(());
     }
-    Err(Flaw::Forged { stands: opening.stands.into_owned(), value: opening.value.into_owned(), line })
+    Err(VerifyError::Forged { stands: opening.stands.into_owned(), value: opening.value.into_owned(), line })
 }
 
 /// The verifier's state for the lines read so far.
@@ -200,15 +200,15 @@ struct Read {
 }
 
 impl Read {
-    fn leaf(&mut self, line: u64, leaf: &[u8], hash: &[u8]) -> Result<(), Flaw> {
-        let index = index(leaf).ok_or(Flaw::Malformed(line))?;
+    fn leaf(&mut self, line: u64, leaf: &[u8], hash: &[u8]) -> Result<(), VerifyError> {
+        let index = index(leaf).ok_or(VerifyError::Malformed(line))?;
         let expected = self.span.as_ref().map_or(index, Span::size);
         let found = tree::leaf_hash(leaf);
         if parse(hash) != Some(found) {
-            return Err(Flaw::Changed { index: expected, line });
+            return Err(VerifyError::Changed { index: expected, line });
         }
         if index != expected {
-            return Err(Flaw::Missing { expected, found: index, line });
+            return Err(VerifyError::Missing { expected, found: index, line });
         }
         let span = self.span.get_or_insert_with(|| {
             self.from = Some(index);
@@ -219,23 +219,23 @@ impl Read {
         Ok(())
     }
 
-    fn last(self, keys: &[PublicKey], signed: &str, before: &[Hash]) -> Result<Verified, Flaw> {
+    fn last(self, keys: &[PublicKey], signed: &str, before: &[Hash]) -> Result<Verified, VerifyError> {
         let (head, key) = PublicKey::open_by(keys, signed)?;
         let span = self.span.unwrap_or_else(|| Span::behind(head.size));
         let (from, to) = (self.from.unwrap_or(head.size), span.size());
         if to != head.size {
-            return Err(Flaw::WrongSize { size: head.size, read: to });
+            return Err(VerifyError::WrongSize { size: head.size, read: to });
         }
         if span.root(before) != Some(head.root) {
-            return Err(Flaw::WrongRoot { from, to: to.saturating_sub(1) });
+            return Err(VerifyError::WrongRoot { from, to: to.saturating_sub(1) });
         }
         if let Some(mut earlier) = self.earlier {
             note(&mut earlier, &span);
             let (Head { size, root }, then) = earlier;
-            let then = then.ok_or(Flaw::Elsewhere { size, from, to })?;
+            let then = then.ok_or(VerifyError::Elsewhere { size, from, to })?;
             // The signed root also covers the subtrees before the export.
             if then.root(before) != Some(root) {
-                return Err(Flaw::Forked { size });
+                return Err(VerifyError::Forked { size });
             }
         }
         Ok(Verified { from, head, key: key.id() })
@@ -337,7 +337,7 @@ mod tests {
         Log::new((0..size).map(|index| leaf(index, "why")))
     }
 
-    fn check(export: &[u8], earlier: Option<Head>) -> Result<Verified, Flaw> {
+    fn check(export: &[u8], earlier: Option<Head>) -> Result<Verified, VerifyError> {
         verify(export, std::slice::from_ref(signer().public_key()), earlier)
     }
 
@@ -354,7 +354,10 @@ mod tests {
                     if (from..=to).contains(&size) {
                         assert_eq!(found.unwrap(), verified);
                     } else {
-                        assert!(matches!(found, Err(Flaw::Elsewhere { .. })), "{size} of {from} to {to}: {found:?}");
+                        assert!(
+                            matches!(found, Err(VerifyError::Elsewhere { .. })),
+                            "{size} of {from} to {to}: {found:?}"
+                        );
                     }
                 }
             }
@@ -372,8 +375,10 @@ mod tests {
                 changed[at] ^= 1 << bit;
                 let flaw = check(&changed, None).unwrap_err();
                 let named = match flaw {
-                    Flaw::Malformed(line) | Flaw::Changed { line, .. } | Flaw::Missing { line, .. } => line,
-                    Flaw::Head(_) | Flaw::WrongRoot { .. } => 5,
+                    VerifyError::Malformed(line)
+                    | VerifyError::Changed { line, .. }
+                    | VerifyError::Missing { line, .. } => line,
+                    VerifyError::Head(_) | VerifyError::WrongRoot { .. } => 5,
                     flaw => panic!("bit {bit} of byte {at}: {flaw}"),
                 };
                 assert_eq!(named, line, "bit {bit} of byte {at}");
@@ -394,7 +399,7 @@ mod tests {
                 changed[at] ^= 1 << bit;
                 let flaw = check(&[changed, log.export(0, 3)].concat(), None).unwrap_err();
                 assert!(
-                    matches!(flaw, Flaw::Malformed(1) | Flaw::Forged { line: 1, .. }),
+                    matches!(flaw, VerifyError::Malformed(1) | VerifyError::Forged { line: 1, .. }),
                     "bit {bit} of byte {at}: {flaw}"
                 );
             }
@@ -408,14 +413,17 @@ mod tests {
         let lines: Vec<&[u8]> = export.split_inclusive(|byte| *byte == b'\n').collect();
         let with = |order: &[usize]| check(&order.iter().map(|nth| lines[*nth]).collect::<Vec<_>>().concat(), None);
         assert!(with(&[0, 1, 2, 3, 4, 5, 6]).is_ok());
-        assert!(matches!(with(&[0, 1, 2]), Err(Flaw::CutOff { last: 2 })));
-        assert!(matches!(with(&[]), Err(Flaw::CutOff { last: 0 })));
-        assert!(matches!(with(&[0, 1, 3, 4, 5, 6]), Err(Flaw::Missing { expected: 2, found: 3, line: 3 })));
-        assert!(matches!(with(&[0, 1, 1, 2, 3, 4, 5, 6]), Err(Flaw::Missing { expected: 2, found: 1, line: 3 })));
-        assert!(matches!(with(&[0, 2, 1, 3, 4, 5, 6]), Err(Flaw::Missing { expected: 1, found: 2, line: 2 })));
-        assert!(matches!(with(&[0, 1, 2, 3, 4, 6]), Err(Flaw::WrongSize { size: 6, read: 5 })));
-        assert!(matches!(with(&[1, 2, 3, 4, 5, 6]), Err(Flaw::WrongRoot { .. })));
-        assert!(matches!(with(&[0, 1, 2, 3, 4, 5, 6, 5]), Err(Flaw::Malformed(8))));
+        assert!(matches!(with(&[0, 1, 2]), Err(VerifyError::CutOff { last: 2 })));
+        assert!(matches!(with(&[]), Err(VerifyError::CutOff { last: 0 })));
+        assert!(matches!(with(&[0, 1, 3, 4, 5, 6]), Err(VerifyError::Missing { expected: 2, found: 3, line: 3 })));
+        assert!(matches!(
+            with(&[0, 1, 1, 2, 3, 4, 5, 6]),
+            Err(VerifyError::Missing { expected: 2, found: 1, line: 3 })
+        ));
+        assert!(matches!(with(&[0, 2, 1, 3, 4, 5, 6]), Err(VerifyError::Missing { expected: 1, found: 2, line: 2 })));
+        assert!(matches!(with(&[0, 1, 2, 3, 4, 6]), Err(VerifyError::WrongSize { size: 6, read: 5 })));
+        assert!(matches!(with(&[1, 2, 3, 4, 5, 6]), Err(VerifyError::WrongRoot { .. })));
+        assert!(matches!(with(&[0, 1, 2, 3, 4, 5, 6, 5]), Err(VerifyError::Malformed(8))));
     }
 
     #[test]
@@ -424,13 +432,13 @@ mod tests {
         let forged = Log::new((0..size).map(|index| leaf(index, if index == 4 { "another" } else { "why" })));
         // The forged head is validly signed, because the attacker may also have the key.
         assert!(check(&forged.export(0, size), Some(forged.head(6))).is_ok());
-        assert!(matches!(check(&forged.export(0, size), Some(true_log.head(6))), Err(Flaw::Forked { size: 6 })));
+        assert!(matches!(check(&forged.export(0, size), Some(true_log.head(6))), Err(VerifyError::Forked { size: 6 })));
         assert!(check(&forged.export(0, size), Some(true_log.head(4))).is_ok(), "the first four are the same");
         // Replace a leaf together with its hash.
         let spliced = [forged.export(0, 5), true_log.export(0, 6)]
             .map(|export| export.split_inclusive(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect::<Vec<_>>());
         let [forged, mut export] = spliced;
         export[4].clone_from(&forged[4]);
-        assert!(matches!(check(&export.concat(), None), Err(Flaw::WrongRoot { from: 0, to: 5 })));
+        assert!(matches!(check(&export.concat(), None), Err(VerifyError::WrongRoot { from: 0, to: 5 })));
     }
 }

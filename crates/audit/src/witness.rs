@@ -15,7 +15,7 @@ use crate::tree::{self, Hash};
 
 /// A head reported by a node, with a verified signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shown {
+pub struct ReportedHead {
     /// The node.
     pub node: String,
     /// The signed checkpoint.
@@ -28,7 +28,7 @@ pub struct Shown {
 #[derive(Clone, Debug)]
 pub struct Witness {
     keys: Vec<PublicKey>,
-    last: Option<Shown>,
+    last: Option<ReportedHead>,
 }
 
 /// The reason a set of keys cannot be used for a witness.
@@ -98,26 +98,26 @@ impl Witness {
     }
 
     /// Returns the last accepted head.
-    pub fn last(&self) -> Option<&Shown> {
+    pub fn last(&self) -> Option<&ReportedHead> {
         self.last.as_ref()
     }
 
     /// Parses a node's checkpoint and verifies that one of the keys signed it.
-    pub fn open(&self, node: &str, checkpoint: &str) -> Result<Shown, Alarm> {
+    pub fn open(&self, node: &str, checkpoint: &str) -> Result<ReportedHead, Alarm> {
         match PublicKey::open_by(&self.keys, checkpoint) {
-            Ok((head, _)) => Ok(Shown { node: node.to_owned(), checkpoint: checkpoint.to_owned(), head }),
+            Ok((head, _)) => Ok(ReportedHead { node: node.to_owned(), checkpoint: checkpoint.to_owned(), head }),
             Err(why) => Err(Alarm::Unsigned { node: node.to_owned(), why }),
         }
     }
 
     /// Returns the tree size from which the node must prove consistency, or `None` if no proof is needed.
-    pub fn to_prove(&self, shown: &Shown) -> Option<u64> {
+    pub fn to_prove(&self, shown: &ReportedHead) -> Option<u64> {
         self.last.as_ref().map(|last| last.head.size).filter(|size| (1..shown.head.size).contains(size))
     }
 
     /// Accepts a head with its consistency proof. Returns whether the head is newer than the last one and should be
     /// persisted. Heads that were requested concurrently must be passed in ascending order of size.
-    pub fn take(&mut self, shown: Shown, proof: &[Hash]) -> Result<bool, Alarm> {
+    pub fn take(&mut self, shown: ReportedHead, proof: &[Hash]) -> Result<bool, Alarm> {
         let Some(last) = &self.last else {
             self.last = Some(shown);
             return Ok(true);
@@ -139,7 +139,7 @@ impl Witness {
 
 /// Tracks which targets are unresponsive, and since when.
 #[derive(Clone, Debug)]
-pub struct Silence {
+pub struct LivenessTracker {
     limit: Duration,
     since: BTreeMap<String, Duration>,
 }
@@ -155,7 +155,7 @@ pub enum Notice {
     TooLong,
 }
 
-impl Silence {
+impl LivenessTracker {
     /// Creates a tracker. `limit` is how long a target may be unresponsive.
     pub fn new(limit: Duration) -> Self {
         Self { limit, since: BTreeMap::new() }

@@ -21,8 +21,8 @@ const EXACT_END: i64 = 9_007_199_254_740_992;
 pub(crate) fn convert(parameter: &Arc<str>, expected: &Type, given: &model::Value) -> Result<Value, Box<Error>> {
     match read(expected, given) {
         Ok(value) => Ok(value),
-        Err(Misfit::Nesting(error)) => Err(error),
-        Err(Misfit::Type { given, form }) => {
+        Err(ConversionError::Nesting(error)) => Err(error),
+        Err(ConversionError::Type { given, form }) => {
             let (parameter, expected) = (Arc::clone(parameter), expected.clone());
             Err(Box::new(Error::WrongType { parameter, expected, given: shortened(&given), form }))
         }
@@ -30,14 +30,14 @@ pub(crate) fn convert(parameter: &Arc<str>, expected: &Type, given: &model::Valu
 }
 
 /// The reason that a value does not convert to a type.
-enum Misfit {
+enum ConversionError {
     /// The value, or a part of it, has the wrong type.
     Type { given: String, form: &'static str },
     /// The value is nested too deeply.
     Nesting(Box<Error>),
 }
 
-fn read(expected: &Type, given: &model::Value) -> Result<Value, Misfit> {
+fn read(expected: &Type, given: &model::Value) -> Result<Value, ConversionError> {
     let value = match (expected, given) {
         (Type::Any, given) => Some(any(given)?),
         (Type::Bool, model::Value::Bool(value)) => Some(Value::Bool(*value)),
@@ -52,8 +52,8 @@ fn read(expected: &Type, given: &model::Value) -> Result<Value, Misfit> {
         (Type::Timestamp, model::Value::Text(text)) => Moment::parse(text).map(Value::Timestamp),
         (Type::IpAddress, model::Value::Text(text)) => text.parse().ok().map(Value::Address),
         (Type::List(element), model::Value::List(items)) => {
-            let items: Result<Vec<Value>, Misfit> = items.iter().map(|item| read(element, item)).collect();
-            Some(Value::list(items?).map_err(Misfit::Nesting)?)
+            let items: Result<Vec<Value>, ConversionError> = items.iter().map(|item| read(element, item)).collect();
+            Some(Value::list(items?).map_err(ConversionError::Nesting)?)
         }
         (Type::Map(element), model::Value::Map(fields)) => Some(map(fields, |value| read(element, value))?),
         (
@@ -68,11 +68,11 @@ fn read(expected: &Type, given: &model::Value) -> Result<Value, Misfit> {
             _,
         ) => None,
     };
-    value.ok_or_else(|| Misfit::Type { given: shown(given), form: expected.form() })
+    value.ok_or_else(|| ConversionError::Type { given: shown(given), form: expected.form() })
 }
 
 /// Converts a value for a parameter of type `any`. Numbers become doubles where that is exact, as is usual for JSON.
-fn any(given: &model::Value) -> Result<Value, Misfit> {
+fn any(given: &model::Value) -> Result<Value, ConversionError> {
     Ok(match given {
         model::Value::Null => Value::Null,
         model::Value::Bool(value) => Value::Bool(*value),
@@ -83,8 +83,8 @@ fn any(given: &model::Value) -> Result<Value, Misfit> {
         model::Value::Double(value) => Value::Double(value.get()),
         model::Value::Text(text) => Value::Text(Arc::clone(text)),
         model::Value::List(items) => {
-            let items: Result<Vec<Value>, Misfit> = items.iter().map(any).collect();
-            Value::list(items?).map_err(Misfit::Nesting)?
+            let items: Result<Vec<Value>, ConversionError> = items.iter().map(any).collect();
+            Value::list(items?).map_err(ConversionError::Nesting)?
         }
         model::Value::Map(fields) => map(fields, any)?,
     })
@@ -92,11 +92,11 @@ fn any(given: &model::Value) -> Result<Value, Misfit> {
 
 fn map(
     fields: &BTreeMap<Arc<str>, model::Value>,
-    read: impl Fn(&model::Value) -> Result<Value, Misfit>,
-) -> Result<Value, Misfit> {
+    read: impl Fn(&model::Value) -> Result<Value, ConversionError>,
+) -> Result<Value, ConversionError> {
     let entries = fields.iter().map(|(name, value)| Ok((Key::Text(Arc::clone(name)), read(value)?)));
-    let entries: Result<BTreeMap<Key, Value>, Misfit> = entries.collect();
-    Value::map(entries?).map_err(Misfit::Nesting)
+    let entries: Result<BTreeMap<Key, Value>, ConversionError> = entries.collect();
+    Value::map(entries?).map_err(ConversionError::Nesting)
 }
 
 /// Reads an integer from a number or a string.

@@ -160,7 +160,7 @@ impl Error {
 
     /// Returns whether a short-circuiting operand, such as `true` in `||`, suppresses this error. An invalid context
     /// and an exhausted step budget are never suppressed.
-    pub(crate) fn yields(&self) -> bool {
+    pub(crate) fn is_suppressible(&self) -> bool {
         match self {
             Self::UnknownParameter { .. } | Self::WrongType { .. } | Self::CostExceeded { .. } => false,
             Self::NoSuchKey { .. }

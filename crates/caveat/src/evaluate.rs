@@ -79,7 +79,7 @@ impl<'p> Evaluation<'p> {
 
     /// Evaluates a chain of `&&` or `||` operands, which short-circuits on the value `decisive`.
     fn row(&mut self, operands: &[Node], decisive: bool) -> Evaluated {
-        let mut row = Row::new(decisive);
+        let mut row = ShortCircuit::new(decisive);
         for operand in operands {
             let truth = self.condition(operand, if decisive { "||" } else { "&&" });
             if row.add(truth)? {
@@ -108,7 +108,7 @@ impl<'p> Evaluation<'p> {
         match self.node(node) {
             Ok(Outcome::Known(_)) => Ok(Missing::default()),
             Ok(Outcome::Unknown(missing)) => Ok(missing),
-            Err(error) if error.yields() => Ok(Missing::default()),
+            Err(error) if error.is_suppressible() => Ok(Missing::default()),
             Err(error) => Err(error),
         }
     }
@@ -203,14 +203,14 @@ enum Truth {
 }
 
 /// Accumulates a chain of conditions, which short-circuits on the value `decisive`.
-struct Row {
+struct ShortCircuit {
     decisive: bool,
     decided: bool,
     missing: Option<Missing>,
     error: Option<Box<Error>>,
 }
 
-impl Row {
+impl ShortCircuit {
     fn new(decisive: bool) -> Self {
         Self { decisive, decided: false, missing: None, error: None }
     }
@@ -221,7 +221,7 @@ impl Row {
             Ok(Truth::Known(value)) => self.decided = value == self.decisive,
             Ok(Truth::Unknown(more)) => self.missing.get_or_insert_with(Missing::default).add(&more),
             // Keep the first error, so that the result does not depend on later ones.
-            Err(error) if error.yields() => drop(self.error.get_or_insert(error)),
+            Err(error) if error.is_suppressible() => drop(self.error.get_or_insert(error)),
             Err(error) => return Err(error),
         }
         Ok(self.decided)

@@ -68,7 +68,7 @@ pub(crate) struct Signature {
     pub(crate) function: Function,
     /// Whether the first argument is the receiver.
     pub(crate) method: bool,
-    pub(crate) takes: &'static [Takes],
+    pub(crate) takes: &'static [ArgumentType],
     pub(crate) gives: Kind,
     /// The first edition that has this overload.
     since: Edition,
@@ -76,7 +76,7 @@ pub(crate) struct Signature {
 
 /// The type that an argument must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Takes {
+pub(crate) enum ArgumentType {
     Any,
     Bool,
     Int,
@@ -93,22 +93,22 @@ pub(crate) enum Takes {
 
 use Function::{Contains, Convert, EndsWith, InCidr, IsSubtreeOf, Matches, Size, StartsWith};
 
-const fn method(name: &'static str, function: Function, takes: &'static [Takes], gives: Kind) -> Signature {
+const fn method(name: &'static str, function: Function, takes: &'static [ArgumentType], gives: Kind) -> Signature {
     Signature { name, function, method: true, takes, gives, since: Edition::V8 }
 }
 
-const fn global(name: &'static str, function: Function, takes: &'static [Takes], gives: Kind) -> Signature {
+const fn global(name: &'static str, function: Function, takes: &'static [ArgumentType], gives: Kind) -> Signature {
     Signature { name, function, method: false, takes, gives, since: Edition::V8 }
 }
 
-const fn part(name: &'static str, part: Part, takes: &'static [Takes]) -> Signature {
+const fn part(name: &'static str, part: Part, takes: &'static [ArgumentType]) -> Signature {
     method(name, Function::Part(part), takes, Kind::Int)
 }
 
-const TIME: &[Takes] = &[Takes::Timestamp];
-const TIME_IN_ZONE: &[Takes] = &[Takes::Timestamp, Takes::Text];
-const SPAN: &[Takes] = &[Takes::Duration];
-const TWO_TEXTS: &[Takes] = &[Takes::Text, Takes::Text];
+const TIME: &[ArgumentType] = &[ArgumentType::Timestamp];
+const TIME_IN_ZONE: &[ArgumentType] = &[ArgumentType::Timestamp, ArgumentType::Text];
+const SPAN: &[ArgumentType] = &[ArgumentType::Duration];
+const TWO_TEXTS: &[ArgumentType] = &[ArgumentType::Text, ArgumentType::Text];
 
 /// All overloads of all functions. A new overload sets `since` to the cluster version that adds it.
 static SIGNATURES: &[Signature] = &[
@@ -117,16 +117,16 @@ static SIGNATURES: &[Signature] = &[
     method("endsWith", EndsWith, TWO_TEXTS, Kind::Bool),
     method("matches", Matches, TWO_TEXTS, Kind::Bool),
     global("matches", Matches, TWO_TEXTS, Kind::Bool),
-    method("in_cidr", InCidr, &[Takes::Address, Takes::Text], Kind::Bool),
-    method("isSubtreeOf", IsSubtreeOf, &[Takes::Map, Takes::Map], Kind::Bool),
-    method("size", Size, &[Takes::Text], Kind::Int),
-    method("size", Size, &[Takes::Bytes], Kind::Int),
-    method("size", Size, &[Takes::List], Kind::Int),
-    method("size", Size, &[Takes::Map], Kind::Int),
-    global("size", Size, &[Takes::Text], Kind::Int),
-    global("size", Size, &[Takes::Bytes], Kind::Int),
-    global("size", Size, &[Takes::List], Kind::Int),
-    global("size", Size, &[Takes::Map], Kind::Int),
+    method("in_cidr", InCidr, &[ArgumentType::Address, ArgumentType::Text], Kind::Bool),
+    method("isSubtreeOf", IsSubtreeOf, &[ArgumentType::Map, ArgumentType::Map], Kind::Bool),
+    method("size", Size, &[ArgumentType::Text], Kind::Int),
+    method("size", Size, &[ArgumentType::Bytes], Kind::Int),
+    method("size", Size, &[ArgumentType::List], Kind::Int),
+    method("size", Size, &[ArgumentType::Map], Kind::Int),
+    global("size", Size, &[ArgumentType::Text], Kind::Int),
+    global("size", Size, &[ArgumentType::Bytes], Kind::Int),
+    global("size", Size, &[ArgumentType::List], Kind::Int),
+    global("size", Size, &[ArgumentType::Map], Kind::Int),
     part("getFullYear", Part::FullYear, TIME),
     part("getFullYear", Part::FullYear, TIME_IN_ZONE),
     part("getMonth", Part::Month, TIME),
@@ -151,46 +151,46 @@ static SIGNATURES: &[Signature] = &[
     part("getMilliseconds", Part::Milliseconds, TIME),
     part("getMilliseconds", Part::Milliseconds, TIME_IN_ZONE),
     part("getMilliseconds", Part::Milliseconds, SPAN),
-    global("bool", Convert(Target::Bool), &[Takes::Bool], Kind::Bool),
-    global("bool", Convert(Target::Bool), &[Takes::Text], Kind::Bool),
-    global("int", Convert(Target::Int), &[Takes::Int], Kind::Int),
-    global("int", Convert(Target::Int), &[Takes::Uint], Kind::Int),
-    global("int", Convert(Target::Int), &[Takes::Double], Kind::Int),
-    global("int", Convert(Target::Int), &[Takes::Text], Kind::Int),
-    global("int", Convert(Target::Int), &[Takes::Timestamp], Kind::Int),
-    global("int", Convert(Target::Int), &[Takes::Duration], Kind::Int),
-    global("uint", Convert(Target::Uint), &[Takes::Int], Kind::Uint),
-    global("uint", Convert(Target::Uint), &[Takes::Uint], Kind::Uint),
-    global("uint", Convert(Target::Uint), &[Takes::Double], Kind::Uint),
-    global("uint", Convert(Target::Uint), &[Takes::Text], Kind::Uint),
-    global("double", Convert(Target::Double), &[Takes::Int], Kind::Double),
-    global("double", Convert(Target::Double), &[Takes::Uint], Kind::Double),
-    global("double", Convert(Target::Double), &[Takes::Double], Kind::Double),
-    global("double", Convert(Target::Double), &[Takes::Text], Kind::Double),
-    global("string", Convert(Target::Text), &[Takes::Bool], Kind::Text),
-    global("string", Convert(Target::Text), &[Takes::Int], Kind::Text),
-    global("string", Convert(Target::Text), &[Takes::Uint], Kind::Text),
-    global("string", Convert(Target::Text), &[Takes::Double], Kind::Text),
-    global("string", Convert(Target::Text), &[Takes::Text], Kind::Text),
-    global("string", Convert(Target::Text), &[Takes::Bytes], Kind::Text),
-    global("string", Convert(Target::Text), &[Takes::Timestamp], Kind::Text),
-    global("string", Convert(Target::Text), &[Takes::Duration], Kind::Text),
-    global("string", Convert(Target::Text), &[Takes::Address], Kind::Text),
-    global("bytes", Convert(Target::Bytes), &[Takes::Bytes], Kind::Bytes),
-    global("bytes", Convert(Target::Bytes), &[Takes::Text], Kind::Bytes),
-    global("duration", Convert(Target::Duration), &[Takes::Duration], Kind::Duration),
-    global("duration", Convert(Target::Duration), &[Takes::Text], Kind::Duration),
-    global("duration", Convert(Target::Duration), &[Takes::Int], Kind::Duration),
-    global("timestamp", Convert(Target::Timestamp), &[Takes::Timestamp], Kind::Timestamp),
-    global("timestamp", Convert(Target::Timestamp), &[Takes::Text], Kind::Timestamp),
-    global("timestamp", Convert(Target::Timestamp), &[Takes::Int], Kind::Timestamp),
-    global("dyn", Convert(Target::Any), &[Takes::Any], Kind::Any),
+    global("bool", Convert(Target::Bool), &[ArgumentType::Bool], Kind::Bool),
+    global("bool", Convert(Target::Bool), &[ArgumentType::Text], Kind::Bool),
+    global("int", Convert(Target::Int), &[ArgumentType::Int], Kind::Int),
+    global("int", Convert(Target::Int), &[ArgumentType::Uint], Kind::Int),
+    global("int", Convert(Target::Int), &[ArgumentType::Double], Kind::Int),
+    global("int", Convert(Target::Int), &[ArgumentType::Text], Kind::Int),
+    global("int", Convert(Target::Int), &[ArgumentType::Timestamp], Kind::Int),
+    global("int", Convert(Target::Int), &[ArgumentType::Duration], Kind::Int),
+    global("uint", Convert(Target::Uint), &[ArgumentType::Int], Kind::Uint),
+    global("uint", Convert(Target::Uint), &[ArgumentType::Uint], Kind::Uint),
+    global("uint", Convert(Target::Uint), &[ArgumentType::Double], Kind::Uint),
+    global("uint", Convert(Target::Uint), &[ArgumentType::Text], Kind::Uint),
+    global("double", Convert(Target::Double), &[ArgumentType::Int], Kind::Double),
+    global("double", Convert(Target::Double), &[ArgumentType::Uint], Kind::Double),
+    global("double", Convert(Target::Double), &[ArgumentType::Double], Kind::Double),
+    global("double", Convert(Target::Double), &[ArgumentType::Text], Kind::Double),
+    global("string", Convert(Target::Text), &[ArgumentType::Bool], Kind::Text),
+    global("string", Convert(Target::Text), &[ArgumentType::Int], Kind::Text),
+    global("string", Convert(Target::Text), &[ArgumentType::Uint], Kind::Text),
+    global("string", Convert(Target::Text), &[ArgumentType::Double], Kind::Text),
+    global("string", Convert(Target::Text), &[ArgumentType::Text], Kind::Text),
+    global("string", Convert(Target::Text), &[ArgumentType::Bytes], Kind::Text),
+    global("string", Convert(Target::Text), &[ArgumentType::Timestamp], Kind::Text),
+    global("string", Convert(Target::Text), &[ArgumentType::Duration], Kind::Text),
+    global("string", Convert(Target::Text), &[ArgumentType::Address], Kind::Text),
+    global("bytes", Convert(Target::Bytes), &[ArgumentType::Bytes], Kind::Bytes),
+    global("bytes", Convert(Target::Bytes), &[ArgumentType::Text], Kind::Bytes),
+    global("duration", Convert(Target::Duration), &[ArgumentType::Duration], Kind::Duration),
+    global("duration", Convert(Target::Duration), &[ArgumentType::Text], Kind::Duration),
+    global("duration", Convert(Target::Duration), &[ArgumentType::Int], Kind::Duration),
+    global("timestamp", Convert(Target::Timestamp), &[ArgumentType::Timestamp], Kind::Timestamp),
+    global("timestamp", Convert(Target::Timestamp), &[ArgumentType::Text], Kind::Timestamp),
+    global("timestamp", Convert(Target::Timestamp), &[ArgumentType::Int], Kind::Timestamp),
+    global("dyn", Convert(Target::Any), &[ArgumentType::Any], Kind::Any),
     #[cfg(test)]
     Signature {
         name: "sizeSince10",
         function: Size,
         method: false,
-        takes: &[Takes::Text],
+        takes: &[ArgumentType::Text],
         gives: Kind::Int,
         since: Edition::of(10),
     },
@@ -201,7 +201,7 @@ pub(crate) fn signatures(edition: Edition) -> impl Iterator<Item = &'static Sign
     SIGNATURES.iter().filter(move |signature| signature.since <= edition)
 }
 
-impl Takes {
+impl ArgumentType {
     /// Returns whether an argument of type `kind` is accepted. A dynamically typed argument always is.
     pub(crate) fn accepts(self, kind: &Kind) -> bool {
         matches!(

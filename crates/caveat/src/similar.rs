@@ -5,12 +5,12 @@ pub(crate) fn similar<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> O
     // Names that differ by more than a third are unrelated. Long names are not compared.
     let most = (name.len() / 3).clamp(1, 3);
     let near = known.filter(|other| other.len().abs_diff(name.len()) <= most && name.len() <= 64);
-    let counted = near.map(|other| (changes(name, other), other));
+    let counted = near.map(|other| (edit_distance(name, other), other));
     counted.filter(|(count, _)| *count <= most && *count < name.len()).min().map(|(_, other)| other)
 }
 
 /// Returns the case-insensitive edit distance.
-fn changes(one: &str, two: &str) -> usize {
+fn edit_distance(one: &str, two: &str) -> usize {
     let two: Vec<u8> = two.bytes().map(|letter| letter.to_ascii_lowercase()).collect();
     let mut row: Vec<usize> = (0..=two.len()).collect();
     for (number, letter) in one.bytes().map(|letter| letter.to_ascii_lowercase()).enumerate() {

@@ -14,7 +14,7 @@ use tonic::{Code, Request, Response, Status};
 use crate::age::Moment;
 use crate::credential::{Certificate, Credential};
 use crate::endpoints::{self, Node};
-use crate::error::{Error, in_words, is_of_connection};
+use crate::error::{Error, in_words, is_transport_error};
 use crate::identity::{Identities, is_mismatch};
 use crate::tls::{TlsError, Trust};
 
@@ -179,7 +179,7 @@ impl Client {
         F: Fn(Channel, Request<M>) -> Fut,
         Fut: Future<Output = Result<Response<R>, Status>>,
     {
-        self.call_somewhere(message, method, is_worth_another, lasting).await.map(|(_, answer)| answer)
+        self.call_somewhere(message, method, is_retryable, lasting).await.map(|(_, answer)| answer)
     }
 
     /// Like `call_lasting`, but takes the retry predicate and also returns the address of the node that responded.
@@ -187,7 +187,7 @@ impl Client {
         &self,
         message: M,
         method: F,
-        is_worth_another: impl Fn(&Status) -> bool,
+        is_retryable: impl Fn(&Status) -> bool,
         lasting: Option<Duration>,
     ) -> Result<(String, R), Error>
     where
@@ -208,7 +208,7 @@ impl Client {
                 Ok(answer) => return Ok((node.address.clone(), answer)),
                 Err(status) => status,
             };
-            if !is_worth_another(&status) && !is_mismatch(&status) {
+            if !is_retryable(&status) && !is_mismatch(&status) {
                 return Err(Error::answered(&status));
             }
             node.failed();
@@ -297,7 +297,7 @@ impl Client {
     /// Panics if called outside a tokio runtime.
     #[must_use]
     pub fn anew(&self) -> Self {
-        Self { nodes: Arc::new(self.nodes.iter().map(Node::apart).collect()), ..self.clone() }
+        Self { nodes: Arc::new(self.nodes.iter().map(Node::with_new_connection).collect()), ..self.clone() }
     }
 
     /// Temporarily deprioritizes a node that failed after it had responded.
@@ -341,8 +341,8 @@ fn leader_beside(node: &Node, status: &Status) -> Option<String> {
 
 /// Returns whether a retry, possibly on another node, may succeed. A write is safe to retry if it carries an
 /// idempotency key.
-pub(crate) fn is_worth_another(status: &Status) -> bool {
+pub(crate) fn is_retryable(status: &Status) -> bool {
     let may_pass =
         matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown);
-    may_pass || is_of_connection(status)
+    may_pass || is_transport_error(status)
 }

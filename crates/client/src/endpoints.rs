@@ -9,7 +9,7 @@ use tonic::transport::{Channel, Endpoint};
 use tokio_rustls::TlsConnector;
 
 use crate::client::OptionsError;
-use crate::trouble::{Trouble, Troubles};
+use crate::diagnosis::{ConnectionProblem, LastProblem};
 use crate::{plain, tls};
 
 /// The timeout for opening a connection.
@@ -26,7 +26,7 @@ pub(crate) struct Node {
     pub(crate) address: String,
     pub(crate) channel: Channel,
     connector: Option<TlsConnector>,
-    troubles: Arc<Troubles>,
+    troubles: Arc<LastProblem>,
     /// The moving average of the response latency, in microseconds.
     distance_us: AtomicU64,
 }
@@ -53,12 +53,12 @@ impl Node {
     }
 
     /// Returns the diagnosed problem with the latest connection, if any.
-    pub(crate) fn trouble(&self) -> Option<Trouble> {
+    pub(crate) fn trouble(&self) -> Option<ConnectionProblem> {
         self.troubles.newest()
     }
 
     /// Returns the same node with a separate connection that performs a full TLS handshake.
-    pub(crate) fn apart(&self) -> Self {
+    pub(crate) fn with_new_connection(&self) -> Self {
         let connector = self.connector.as_ref().map(tls::without_sessions);
         let node = Self::new(&self.address, connector).expect("INVARIANT: the address was one before");
         node.distance_us.store(self.distance_us.load(Ordering::Relaxed), Ordering::Relaxed);

@@ -88,7 +88,7 @@ impl Error {
     pub(crate) fn answered(status: &Status) -> Self {
         let reason = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
         let kind = match status.code() {
-            _ if is_of_connection(status) => Kind::Unavailable,
+            _ if is_transport_error(status) => Kind::Unavailable,
             Code::InvalidArgument | Code::OutOfRange | Code::Unimplemented => Kind::Invalid,
             Code::NotFound => Kind::NotFound,
             Code::AlreadyExists => Kind::AlreadyExists,
@@ -112,7 +112,7 @@ impl Error {
 /// Returns whether the status was generated locally from a broken connection rather than sent by a node. Its code then
 /// describes the connection, not the call: a connection that a node closes because of too many cancelled calls reports
 /// `ResourceExhausted`, whatever the call's outcome.
-pub(crate) fn is_of_connection(status: &Status) -> bool {
+pub(crate) fn is_transport_error(status: &Status) -> bool {
     std::error::Error::source(status).is_some()
 }
 

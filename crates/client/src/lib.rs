@@ -9,12 +9,12 @@ mod age;
 mod calls;
 mod client;
 mod credential;
+mod diagnosis;
 mod endpoints;
 mod error;
 mod identity;
 mod plain;
 mod tls;
-mod trouble;
 mod watch;
 mod write;
 

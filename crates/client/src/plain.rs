@@ -12,14 +12,14 @@ use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
-use crate::trouble::{Trouble, Troubles};
+use crate::diagnosis::{ConnectionProblem, LastProblem};
 
 /// The first bytes of a TLS alert: the record type and the major version used by all TLS 1.3 records. No HTTP/2 frame
 /// starts this way, because it would exceed the initial maximum frame size.
 const ALERT: [u8; 2] = [21, 3];
 
 /// Returns a channel with unencrypted connections.
-pub(crate) fn channel(endpoint: &Endpoint, troubles: &Arc<Troubles>) -> Channel {
+pub(crate) fn channel(endpoint: &Endpoint, troubles: &Arc<LastProblem>) -> Channel {
     let troubles = Arc::clone(troubles);
     endpoint.connect_with_connector_lazy(service_fn(move |uri: Uri| {
         let troubles = Arc::clone(&troubles);
@@ -37,7 +37,7 @@ pub(crate) async fn connect(uri: &Uri) -> io::Result<TcpStream> {
 
 struct Plain {
     stream: TcpStream,
-    troubles: Arc<Troubles>,
+    troubles: Arc<LastProblem>,
     /// Whether nothing has been read yet.
     is_new: bool,
 }
@@ -52,7 +52,7 @@ impl AsyncRead for Plain {
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
         if std::mem::take(&mut self.is_new) {
             let wants_tls = buffer.filled()[before..].starts_with(&ALERT);
-            self.troubles.note(wants_tls.then_some(Trouble::WantsTls));
+            self.troubles.note(wants_tls.then_some(ConnectionProblem::WantsTls));
         }
         Poll::Ready(Ok(()))
     }

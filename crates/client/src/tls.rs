@@ -24,8 +24,8 @@ use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
 use crate::credential::Certificate;
+use crate::diagnosis::{ConnectionProblem, LastProblem};
 use crate::plain;
-use crate::trouble::{Trouble, Troubles};
 
 /// The timeout for opening a connection, including the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -112,14 +112,14 @@ pub(crate) fn without_sessions(connector: &TlsConnector) -> TlsConnector {
 }
 
 /// Returns a channel that connects through `connector`.
-pub(crate) fn channel(endpoint: &Endpoint, connector: TlsConnector, troubles: &Arc<Troubles>) -> Channel {
+pub(crate) fn channel(endpoint: &Endpoint, connector: TlsConnector, troubles: &Arc<LastProblem>) -> Channel {
     let troubles = Arc::clone(troubles);
     endpoint.connect_with_connector_lazy(service_fn(move |uri: Uri| {
         let (connector, troubles) = (connector.clone(), Arc::clone(&troubles));
         async move {
             let connected = tokio::time::timeout(CONNECT_TIMEOUT, connect(&connector, &uri)).await;
             let connected = connected.map_err(io::Error::from)?;
-            troubles.note(connected.as_ref().err().and_then(Trouble::of_handshake));
+            troubles.note(connected.as_ref().err().and_then(ConnectionProblem::of_handshake));
             connected.map(TokioIo::new)
         }
     }))

@@ -10,7 +10,7 @@ use portcullis_wire::v1::watch_client::WatchClient;
 use tokio::time::timeout;
 use tonic::{Code, Response, Status, Streaming};
 
-use crate::client::{Client, is_worth_another};
+use crate::client::{Client, is_retryable};
 use crate::error::Error;
 
 /// How long a stream may be silent, beyond the checkpoint interval, before the client switches to another node.
@@ -117,7 +117,7 @@ fn is_resumable(status: &Status) -> bool {
     let reason = Error::answered(status).reason().to_owned();
     // A connection that breaks mid-stream is reported as `Internal` without a reason.
     let is_broken = status.code() == Code::Internal && reason.is_empty();
-    is_worth_another(status) || is_broken || ELSEWHERE.contains(&reason.as_str())
+    is_retryable(status) || is_broken || ELSEWHERE.contains(&reason.as_str())
 }
 
 fn silence_max(request: &v1::WatchRequest) -> Duration {

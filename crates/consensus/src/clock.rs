@@ -42,9 +42,9 @@ pub trait Clock: Send + Sync + 'static {
 }
 
 /// Measures elapsed time with the wall clock. Used only by the mutant that breaks this rule.
-pub(crate) struct ByWall(pub(crate) Arc<dyn Clock>);
+pub(crate) struct WallAsElapsed(pub(crate) Arc<dyn Clock>);
 
-impl Clock for ByWall {
+impl Clock for WallAsElapsed {
     fn read(&self) -> Reading {
         let wall = Duration::from_millis(u64::try_from(self.0.wall().0).unwrap_or_default());
         Reading { boot: wall, raw: wall, monotonic: wall }

@@ -23,13 +23,13 @@ use portcullis_storage::tables::Tables;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::clock::{ByWall, Clock};
+use crate::backstep::BackstepGuard;
+use crate::clock::{Clock, WallAsElapsed};
 use crate::confirm::Confirmer;
 use crate::convert::{self, log_id, position, vote, wire_vote};
 use crate::followers::Followers;
-use crate::foresee::Foreseer;
-use crate::gate::Gate;
-use crate::leases::{LeaseStatus, Leases, Note, Origin, Unsettled, View, drive};
+use crate::hold_off::ElectionHoldOff;
+use crate::leases::{LeaseMessage, LeaseStatus, Leases, Origin, Unsettled, View, drive};
 use crate::log_sizes::LogSizes;
 use crate::log_store::{self, LogStore, leased};
 use crate::membership::{self, MembershipError};
@@ -37,13 +37,13 @@ use crate::network::{self, Network};
 use crate::peer::{ReadIndexAnswer, Request, Response, Transfer, TransferAnswer};
 use crate::read_index::{self, ReadError, ReadIndex};
 use crate::snapshot::Receiver;
+use crate::speculate::Speculator;
 use crate::state_machine::{self, StateMachine};
 use crate::status::{self, Status};
 use crate::tiebreak::Tiebreak;
 use crate::timing::Timing;
 use crate::transport::{Traffic, Transport, TransportError};
 use crate::types::{Peer, Raft, Runtime, Types};
-use crate::watched::Watched;
 
 /// The pause before a failed read index request is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -115,13 +115,13 @@ pub struct Group {
     pub(crate) raft: Raft,
     confirmer: Arc<Confirmer>,
     read_index: ReadIndex,
-    gate: Arc<Gate>,
+    gate: Arc<ElectionHoldOff>,
     tiebreak: Arc<Tiebreak>,
     published: watch::Receiver<u64>,
     receiver: Arc<Receiver>,
     transport: Arc<dyn Transport>,
     pub(crate) leases: Arc<Leases>,
-    pub(crate) foreseer: Arc<Foreseer>,
+    pub(crate) foreseer: Arc<Speculator>,
     pub(crate) followers: Arc<Followers>,
     pub(crate) log_sizes: Arc<LogSizes>,
     /// The log store's tables.
@@ -137,18 +137,18 @@ impl Group {
             let me = options.me.0;
             // All lease code must share one clock.
             let clock: Arc<dyn Clock> = if faults.has(Fault::LeaseByWallClock) {
-                Arc::new(ByWall(clock))
+                Arc::new(WallAsElapsed(clock))
             } else {
-                Arc::new(Watched::new(clock))
+                Arc::new(BackstepGuard::new(clock))
             };
             let votes_at_once = log.is_pristine() || faults.has(Fault::LeaseReadOfRaft);
-            let gate = Arc::new(Gate::new(Arc::clone(&clock), votes_at_once, options.timing.election_max));
+            let gate = Arc::new(ElectionHoldOff::new(Arc::clone(&clock), votes_at_once, options.timing.election_max));
             let config = config(&options).validate().map_err(|error| StartError::Timing(error.to_string()))?;
             let (published, shown) = watch::channel(store.applied().map_or(0, |id| id.index));
             let origin =
                 origin(options.me, &log, &store, faults).map_err(|error| StartError::Unreadable(error.to_string()))?;
             let leases = Leases::new(origin, Arc::clone(&clock), Arc::clone(&transport), points);
-            let foreseer = Arc::new(Foreseer::new(Arc::clone(&leases), store.reader()));
+            let foreseer = Arc::new(Speculator::new(Arc::clone(&leases), store.reader()));
             let receiver = Receiver::new(store.inbox(), Arc::clone(&leases));
             let machine = StateMachine::new(store, published, Arc::clone(&leases))?;
             let (tables, followers) = (log.tables(), Arc::<Followers>::default());
@@ -354,7 +354,7 @@ impl Group {
 
     /// Handles a one-way message from another member.
     pub fn receive(&self, from: NodeId, note: &[u8]) -> Result<(), AnswerError> {
-        let note: Note = codec::decode(note).map_err(convert::ConvertError::from)?;
+        let note: LeaseMessage = codec::decode(note).map_err(convert::ConvertError::from)?;
         self.leases.points.pass(Point::TransportNoteReceived);
         self.leases.receive(from.0, note);
         Ok(())
@@ -570,7 +570,7 @@ fn stopped<E>(_: RaftError<Types, E>) -> AnswerError {
 }
 
 /// Keeps a restarted node from campaigning until its election hold-off ends.
-fn hold_elections(raft: &Raft, gate: Arc<Gate>) {
+fn hold_elections(raft: &Raft, gate: Arc<ElectionHoldOff>) {
     if gate.is_open() {
         return;
     }

@@ -4,14 +4,14 @@
 //! Reads never use openraft's own read index or leader lease, which serve stale reads over a pipelined stream or after
 //! a restart; see [`read_index`].
 
+mod backstep;
 pub mod clock;
 mod confirm;
 mod convert;
 mod followers;
-mod foresee;
-mod gate;
 mod group;
 mod heartbeat;
+mod hold_off;
 mod leases;
 mod log_sizes;
 mod log_store;
@@ -26,17 +26,17 @@ mod raft_read;
 pub mod read_index;
 mod replication;
 mod snapshot;
+mod speculate;
 mod state_machine;
 mod status;
 mod tiebreak;
 mod timing;
 mod transport;
 mod types;
-mod watched;
 mod window;
 
 pub use group::{AnswerError, Application, CallError, Group, Options, Parts, StartError};
-pub use leases::{Awaited, Counted, LeaseCounts, LeaseStatus, Ticket, Unsettled, View};
+pub use leases::{Awaited, LeaseCounts, LeaseStatus, ReadWatermark, Ticket, Unsettled, View};
 pub use membership::MembershipError;
 pub use propose::{Ack, Acked, ProposeError, Proposed};
 pub use purge::PurgeError;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use portcullis_storage::state::{Header, Piece};
+use portcullis_storage::state::{Chunk, Header};
 
 use crate::octets;
 use crate::types::Peer;
@@ -160,7 +160,7 @@ pub(crate) struct SnapshotPart {
     pub(crate) vote: WireVote,
     pub(crate) header: Header,
     /// A chunk of rows; `None` asks for the receiver's progress.
-    pub(crate) piece: Option<Piece>,
+    pub(crate) piece: Option<Chunk>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

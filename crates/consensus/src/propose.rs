@@ -135,7 +135,7 @@ impl Group {
                 if let Some(taken_by) = taken_by
                     && (is_told || self.tell(taken_by, entry, sessions).await)
                 {
-                    self.leases.tell_committed(taken_by);
+                    self.leases.send_committed(taken_by);
                 }
             }
             let decided = decided(done.await);
@@ -184,7 +184,7 @@ impl Group {
         let Ok(Some(voters)) = voters.await else { return false };
         let is_small = |reply: &Reply| codec::encode(reply).len() <= LISTED_REPLY_BYTES_MAX;
         let Some(reply) = self.foreseer.foresee(entry).filter(is_small) else { return false };
-        self.leases.tell_listed(taken_by, Listing { entry, voters, sessions, reply })
+        self.leases.send_listing(taken_by, Listing { entry, voters, sessions, reply })
     }
 
     /// Starts tracking a write that is about to be sent to `leader`, so that this node can acknowledge it directly.

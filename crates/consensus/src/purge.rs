@@ -8,7 +8,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, timeout_at};
 
 use crate::group::Group;
-use crate::snapshot::at_the_disk;
+use crate::snapshot::run_blocking;
 use crate::types::RaftMetrics;
 
 /// The time allowed for the snapshot and the purge. After a timeout, the purge is retried.
@@ -41,7 +41,7 @@ impl Group {
             trigger.purge_log(upto).await.map_err(|_| PurgeError::Stopped)?;
             self.until(upto, deadline, |metrics| is_at(metrics.purged.map(|id| id.index))).await?;
             let tables = self.tables.clone();
-            let rewritten = at_the_disk(move || tables.rewrite()).await.map_err(|_| PurgeError::Stopped)?;
+            let rewritten = run_blocking(move || tables.rewrite()).await.map_err(|_| PurgeError::Stopped)?;
             rewritten.map_err(|error| PurgeError::Disk(error.to_string()))
         }
         .boxed()

@@ -11,7 +11,7 @@ use openraft::errors::{NetworkError, ReplicationClosed, StreamingError};
 use openraft::raft::SnapshotResponse;
 use portcullis_fault::Point;
 use portcullis_storage::codec;
-use portcullis_storage::state::{Header, Inbox, Incoming, Piece, ReceiveError, Received, Snapshot};
+use portcullis_storage::state::{Chunk, Header, Inbox, Incoming, ReceiveError, Received, Snapshot};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Mutex;
 use tokio::task::JoinError;
@@ -86,14 +86,14 @@ async fn send_pieces(
     }
 }
 
-async fn read_piece(snapshot: Snapshot, after: Option<Vec<u8>>) -> io::Result<Piece> {
-    let read = at_the_disk(move || snapshot.piece(after)).await;
+async fn read_piece(snapshot: Snapshot, after: Option<Vec<u8>>) -> io::Result<Chunk> {
+    let read = run_blocking(move || snapshot.piece(after)).await;
     read.map_err(io::Error::other)?.map_err(io::Error::other)
 }
 
 /// Runs blocking disk work without delaying heartbeats. A single-threaded runtime runs it inline, because a simulation
 /// is deterministic only if no other thread is involved.
-pub(crate) async fn at_the_disk<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
+pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::CurrentThread => Ok(work()),
         _ => tokio::task::spawn_blocking(work).await,
@@ -142,7 +142,7 @@ impl Receiver {
             *current = Some((sender, part.header, incoming));
             return Ok(SnapshotAnswer::Continue { after });
         };
-        let taken = at_the_disk(move || take_piece(incoming, &piece)).await;
+        let taken = run_blocking(move || take_piece(incoming, &piece)).await;
         match taken.map_err(|_| AnswerError::Stopped)?? {
             Taken::More(incoming) => {
                 let after = incoming.after().map(<[u8]>::to_vec);
@@ -171,7 +171,7 @@ enum Taken {
     All(Received),
 }
 
-fn take_piece(mut incoming: Incoming, piece: &Piece) -> Result<Taken, ReceiveError> {
+fn take_piece(mut incoming: Incoming, piece: &Chunk) -> Result<Taken, ReceiveError> {
     incoming.take(piece)?;
     if piece.last { incoming.finish().map(Taken::All) } else { Ok(Taken::More(incoming)) }
 }

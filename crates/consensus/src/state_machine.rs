@@ -90,7 +90,7 @@ impl StateMachine {
 
 impl RaftStateMachine<Types> for StateMachine {
     type SnapshotData = SnapshotData;
-    type SnapshotBuilder = Frozen;
+    type SnapshotBuilder = BuiltSnapshot;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         let applied = self.store.applied().map(loaded_id);
@@ -109,13 +109,13 @@ impl RaftStateMachine<Types> for StateMachine {
         self.show(&mut replies)
     }
 
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Frozen> {
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<BuiltSnapshot> {
         // There is nothing to snapshot before the first entry.
-        (force || self.store.applied().is_some()).then(|| Frozen(self.freeze()))
+        (force || self.store.applied().is_some()).then(|| BuiltSnapshot(self.freeze()))
     }
 
-    async fn get_snapshot_builder(&mut self) -> Frozen {
-        Frozen(self.freeze())
+    async fn get_snapshot_builder(&mut self) -> BuiltSnapshot {
+        BuiltSnapshot(self.freeze())
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
@@ -263,9 +263,9 @@ pub(crate) fn envelope(bytes: &[u8]) -> io::Result<Envelope> {
 }
 
 /// A snapshot builder that returns an already built snapshot.
-pub(crate) struct Frozen(io::Result<Snapshot>);
+pub(crate) struct BuiltSnapshot(io::Result<Snapshot>);
 
-impl RaftSnapshotBuilder<Types> for Frozen {
+impl RaftSnapshotBuilder<Types> for BuiltSnapshot {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, SnapshotData>> {

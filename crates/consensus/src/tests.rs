@@ -3,7 +3,7 @@
 mod deferred;
 mod direct;
 mod foreseen;
-mod frozen;
+mod golden;
 mod notes;
 mod stalled_answers;
 mod suite;

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::chain;
 use crate::entry::{Access, Answer, Entry, Kind};
-use crate::verify::{End, Flaw, Intact, Line, Verifier, next_line};
+use crate::verify::{End, Intact, Line, Verifier, VerifyError, next_line};
 
 /// The prefix of the `CloudEvents` event type.
 const TYPE: &str = "portcullis.decision-log";
@@ -34,7 +34,7 @@ pub struct Export<W> {
     format: Format,
     verifier: Verifier,
     /// The first verification error.
-    flaw: Option<Flaw>,
+    flaw: Option<VerifyError>,
     /// The node ID from the most recent segment.
     node: u64,
 }
@@ -60,7 +60,7 @@ impl<W: Write> Export<W> {
 
     /// Finishes the export, adding a seal at `time` if the log has none. The inner error is the first verification
     /// error.
-    pub fn finish(mut self, time: String) -> io::Result<(W, Result<Intact, Flaw>)> {
+    pub fn finish(mut self, time: String) -> io::Result<(W, Result<Intact, VerifyError>)> {
         if self.flaw.is_none() {
             let seal = self.verifier.seal(time);
             if let Some(line) = seal.strip_suffix(b"\n") {

@@ -25,7 +25,7 @@ const UNFINISHED: &str = "jsonl.gz.new";
 
 /// The retention limits. Whole segments are removed, oldest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Keep {
+pub struct Retention {
     /// The maximum age, measured from when a segment was sealed.
     pub age: Duration,
     /// The maximum disk usage in bytes.
@@ -34,7 +34,7 @@ pub struct Keep {
 
 /// The location of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct SegmentPath {
     folder: PathBuf,
     pub(crate) nth: u64,
 }
@@ -48,7 +48,7 @@ pub(crate) struct Tail {
     pub(crate) unsealed_since: Option<String>,
 }
 
-impl Place {
+impl SegmentPath {
     pub(crate) fn new(folder: &Path, nth: u64) -> Self {
         Self { folder: folder.to_owned(), nth }
     }
@@ -98,7 +98,7 @@ pub fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
 }
 
 /// Returns the segments in a directory, oldest first.
-pub fn segments(folder: &Path) -> io::Result<Vec<Place>> {
+pub fn segments(folder: &Path) -> io::Result<Vec<SegmentPath>> {
     let mut found = Vec::new();
     for file in fs::read_dir(folder)? {
         let name = file?.file_name();
@@ -111,7 +111,7 @@ pub fn segments(folder: &Path) -> io::Result<Vec<Place>> {
     }
     found.sort_unstable();
     found.dedup();
-    Ok(found.into_iter().map(|nth| Place::new(folder, nth)).collect())
+    Ok(found.into_iter().map(|nth| SegmentPath::new(folder, nth)).collect())
 }
 
 /// Removes files left by a process that was killed while sealing a segment, and finds the end of the last segment.
@@ -157,7 +157,7 @@ fn remove_if_there(path: &Path) -> io::Result<()> {
 
 /// Removes the oldest segments until the rest, plus one new segment, fit the retention limits. The last segment is
 /// never removed.
-pub(crate) fn prune(folder: &Path, keep: Keep, now: SystemTime) -> io::Result<()> {
+pub(crate) fn prune(folder: &Path, keep: Retention, now: SystemTime) -> io::Result<()> {
     let mut places = segments(folder)?;
     places.pop();
     let files: Vec<_> =

@@ -13,10 +13,10 @@ use metrics::{Counter, counter};
 use portcullis_model::{GrantId, GroupId, NodeId, TenantId, Timestamp};
 
 use crate::entry::Access;
-use crate::folder::Keep;
-use crate::noted::{Decided, Noted};
+use crate::folder::Retention;
 use crate::policy::Policy;
-use crate::standing::Standing;
+use crate::queued::{Decided, QueuedDecision};
+use crate::standing::StandingGrantCache;
 use crate::writer::Writer;
 
 /// The queue's capacity, which is a few tens of milliseconds of decisions at the peak rate.
@@ -37,7 +37,7 @@ pub struct Options {
     /// Which decisions to record in addition to those under elevated grants and denials caused by locks.
     pub policy: Policy,
     /// The retention limits.
-    pub keep: Keep,
+    pub keep: Retention,
 }
 
 /// A node's decision log. The default is disabled and has no cost.
@@ -46,13 +46,13 @@ pub struct Log(Option<Arc<Open>>);
 
 /// State shared between checks and the writer thread.
 pub(crate) struct Open {
-    pub(crate) standing: Standing,
+    pub(crate) standing: StandingGrantCache,
     /// The number of dropped decisions not yet reported in an entry.
     pub(crate) dropped: AtomicU64,
     pub(crate) stopped: AtomicBool,
     pub(crate) meter: Meter,
     policy: Policy,
-    queue: SyncSender<Noted>,
+    queue: SyncSender<QueuedDecision>,
     writer: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -72,7 +72,7 @@ impl Log {
             dropped: counter!("portcullis_decision_log_dropped_total", "group" => group),
         };
         let open = Arc::new(Open {
-            standing: Standing::new(),
+            standing: StandingGrantCache::new(),
             dropped: AtomicU64::new(0),
             stopped: AtomicBool::new(false),
             meter,
@@ -128,7 +128,7 @@ impl Open {
         if !wanted && grant.is_none_or(|grant| self.standing.has(tenant, grant)) {
             return;
         }
-        if self.queue.try_send(Noted::new(decided, now(), wanted)).is_err() {
+        if self.queue.try_send(QueuedDecision::new(decided, now(), wanted)).is_err() {
             self.lose(1);
         }
     }

@@ -24,12 +24,12 @@ struct Rule {
     permission: Option<PermissionPattern>,
     /// `None` matches all results.
     answer: Option<Answer>,
-    share: Share,
+    share: SampleRate,
 }
 
 /// A sampling rate: the number of decisions recorded out of 2^32.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Share(u64);
+struct SampleRate(u64);
 
 /// The reason a policy is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -80,7 +80,7 @@ impl Policy {
     }
 }
 
-impl Share {
+impl SampleRate {
     const ALL: Self = Self(1 << 32);
 
     fn has(self, draw: impl FnOnce() -> u32) -> bool {
@@ -115,12 +115,12 @@ impl FromStr for Rule {
             "conditional" => Ok(Answer::Conditional),
             _ => Err(PolicyError::Answer { given: given.to_owned() }),
         });
-        let share = share.map_or(Ok(Share::ALL), str::parse)?;
+        let share = share.map_or(Ok(SampleRate::ALL), str::parse)?;
         Ok(Self { permission, answer: answer.transpose()?, share })
     }
 }
 
-impl FromStr for Share {
+impl FromStr for SampleRate {
     type Err = PolicyError;
 
     fn from_str(given: &str) -> Result<Self, PolicyError> {

@@ -22,7 +22,7 @@ pub struct Moment {
 
 /// The result of a replayed check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Again {
+pub struct Replayed {
     /// The decision.
     pub decision: Answer,
     /// The missing parameters on which a conditional decision depends.
@@ -52,7 +52,7 @@ impl Recorded {
     }
 
     /// Compares the decision, logged at `time`, with its replay.
-    pub fn compare(&self, time: &str, again: &Again) -> Compared {
+    pub fn compare(&self, time: &str, again: &Replayed) -> Compared {
         if self.decision == again.decision && self.missing.iter().map(AsRef::as_ref).eq(&again.missing) {
             return Compared::Same;
         }
@@ -82,9 +82,9 @@ mod tests {
         Recorded { missing: Vec::new(), as_of: None, ..decision.unwrap() }
     }
 
-    fn again(decision: Answer, missing: &[&str], as_of: &str) -> Again {
+    fn again(decision: Answer, missing: &[&str], as_of: &str) -> Replayed {
         let missing = missing.iter().map(ToString::to_string).collect();
-        Again { decision, missing, as_of: Some(as_of.parse().unwrap()) }
+        Replayed { decision, missing, as_of: Some(as_of.parse().unwrap()) }
     }
 
     #[test]

@@ -9,14 +9,14 @@ use std::time::Instant;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use crate::folder::Place;
+use crate::folder::SegmentPath;
 
 /// The target size of a segment in uncompressed bytes.
 pub(crate) const SEGMENT_BYTES: u64 = 16 * 1_024 * 1_024;
 
 /// An open segment and its compressed copy.
 pub(crate) struct Segment {
-    pub(crate) place: Place,
+    pub(crate) place: SegmentPath,
     pub(crate) bytes: u64,
     pub(crate) begun: Instant,
     plain: File,
@@ -31,7 +31,7 @@ impl Segment {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             Ok(()) | Err(_) => {}
         }
-        let place = Place::new(folder, nth);
+        let place = SegmentPath::new(folder, nth);
         let create = |path: &Path| OpenOptions::new().append(true).create_new(true).mode(0o600).open(path);
         let plain = create(&place.plain())?;
         let packed = GzEncoder::new(create(&place.unfinished())?, Compression::fast());

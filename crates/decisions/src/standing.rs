@@ -14,13 +14,13 @@ use portcullis_model::{GrantId, TenantId};
 /// The number of slots, which take 128 KiB in total.
 const PLACES: usize = 16_384;
 
-pub(crate) struct Standing {
+pub(crate) struct StandingGrantCache {
     hasher: RandomState,
     /// The 64-bit hashes of the grants. Two grants collide with probability 2^-64.
     places: Box<[AtomicU64]>,
 }
 
-impl Standing {
+impl StandingGrantCache {
     pub(crate) fn new() -> Self {
         Self { hasher: RandomState::default(), places: (0..PLACES).map(|_| AtomicU64::new(0)).collect() }
     }
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn grants_stay_cached_until_the_cache_is_cleared() {
-        let (standing, tenant) = (Standing::new(), TenantId::default_tenant());
+        let (standing, tenant) = (StandingGrantCache::new(), TenantId::default_tenant());
         let grants: Vec<GrantId> = (0..100).map(|nth| format!("g{nth}").parse().unwrap()).collect();
         assert!(grants.iter().all(|grant| !standing.has(&tenant, grant)));
         for grant in &grants {

@@ -62,7 +62,7 @@ pub struct Intact {
 
 /// The reason a log failed verification. Line numbers start at 1 in the segment being read.
 #[derive(Debug, thiserror::Error)]
-pub enum Flaw {
+pub enum VerifyError {
     /// The log cannot be read.
     #[error("line {line}, which should hold entry {entry}, cannot be read")]
     Unreadable {
@@ -123,22 +123,22 @@ pub enum Flaw {
 
 impl Verifier {
     /// Verifies the next segment, or several concatenated segments.
-    pub fn read(&mut self, segment: impl BufRead) -> Result<(), Flaw> {
+    pub fn read(&mut self, segment: impl BufRead) -> Result<(), VerifyError> {
         self.entries(segment).try_for_each(|entry| entry.map(|_| ()))
     }
 
     /// Returns the verified entries of the next segment, or of several concatenated segments. Items after an error are
     /// meaningless.
-    pub fn entries(&mut self, mut segment: impl BufRead) -> impl Iterator<Item = Result<Entry, Flaw>> {
+    pub fn entries(&mut self, mut segment: impl BufRead) -> impl Iterator<Item = Result<Entry, VerifyError>> {
         self.turn_to_segment();
         let mut line = Vec::new();
         std::iter::from_fn(move || self.next(&mut segment, &mut line).transpose())
     }
 
-    fn next(&mut self, segment: &mut impl BufRead, text: &mut Vec<u8>) -> Result<Option<Entry>, Flaw> {
+    fn next(&mut self, segment: &mut impl BufRead, text: &mut Vec<u8>) -> Result<Option<Entry>, VerifyError> {
         let (entry, line) = (self.chain.next, self.line + 1);
         loop {
-            match next_line(segment, text).map_err(|source| Flaw::Unreadable { entry, line, source })? {
+            match next_line(segment, text).map_err(|source| VerifyError::Unreadable { entry, line, source })? {
                 Line::None => return Ok(None),
                 Line::Torn => self.torn = Some(line),
                 Line::Whole => return self.take(text).map(Some),
@@ -152,13 +152,13 @@ impl Verifier {
     }
 
     /// Verifies the end of the log and returns its summary.
-    pub fn finish(self, end: End) -> Result<Intact, Flaw> {
+    pub fn finish(self, end: End) -> Result<Intact, VerifyError> {
         let (sealed, entry) = (self.place == Place::Sealed, self.chain.next);
         if let Some(line) = self.torn.filter(|_| sealed || end == End::Sealed) {
-            return Err(Flaw::Malformed { entry, line });
+            return Err(VerifyError::Malformed { entry, line });
         }
         if !sealed && end == End::Sealed {
-            return Err(Flaw::CutOff { entry });
+            return Err(VerifyError::CutOff { entry });
         }
         Ok(Intact { sealed, hash: self.chain.told(), ..self.found })
     }
@@ -174,37 +174,41 @@ impl Verifier {
     }
 
     /// Verifies the next line, given without its newline.
-    pub(crate) fn take(&mut self, text: &[u8]) -> Result<Entry, Flaw> {
+    pub(crate) fn take(&mut self, text: &[u8]) -> Result<Entry, VerifyError> {
         self.line += 1;
         let (expected, line) = (self.chain.next, self.line);
-        let malformed = || Flaw::Malformed { entry: expected, line };
+        let malformed = || VerifyError::Malformed { entry: expected, line };
         let torn = self.torn.take();
         let (bytes, hash) = chain::split(text).ok_or_else(malformed)?;
         let entry: Entry = serde_json::from_slice(bytes).map_err(|_| malformed())?;
         let number = entry.number;
         // Only a killed node leaves a torn line, and its next segment records the gap.
         if let (Some(line), false) = (torn, matches!(entry.kind, Kind::Begin { missing_since: Some(_), .. })) {
-            return Err(Flaw::Malformed { entry: expected, line });
+            return Err(VerifyError::Malformed { entry: expected, line });
         }
         if self.place == Place::Nowhere {
-            let Kind::Begin { previous, .. } = &entry.kind else { return Err(Flaw::Outside { entry: number, line }) };
+            let Kind::Begin { previous, .. } = &entry.kind else {
+                return Err(VerifyError::Outside { entry: number, line });
+            };
             let hash = chain::parse(previous.as_bytes()).ok_or_else(malformed)?;
             (self.chain, self.found.from) = (Chain { next: number, hash }, number);
         } else if number != expected {
-            return Err(Flaw::Missing { entry: expected, found: number, line });
+            return Err(VerifyError::Missing { entry: expected, found: number, line });
         }
         let behind = self.chain.behind(bytes);
         if behind.hash != hash {
-            return Err(Flaw::Changed { entry: number, line });
+            return Err(VerifyError::Changed { entry: number, line });
         }
         self.found.entries += 1;
         self.place = match (&entry.kind, self.place) {
-            (Kind::Begin { missing_since: None, .. }, Place::Within) => return Err(Flaw::Unsealed { entry: number }),
+            (Kind::Begin { missing_since: None, .. }, Place::Within) => {
+                return Err(VerifyError::Unsealed { entry: number });
+            }
             (Kind::Begin { missing_since, .. }, _) => {
                 self.found.gaps += u64::from(missing_since.is_some());
                 Place::Within
             }
-            (_, Place::Nowhere | Place::Sealed) => return Err(Flaw::Outside { entry: number, line }),
+            (_, Place::Nowhere | Place::Sealed) => return Err(VerifyError::Outside { entry: number, line }),
             (Kind::Decision(_), Place::Within) => {
                 self.found.decisions += 1;
                 Place::Within

@@ -13,9 +13,9 @@ use portcullis_model::NodeId;
 
 use crate::chain::Chain;
 use crate::entry::{Access, Kind};
-use crate::folder::{self, Keep};
+use crate::folder::{self, Retention};
 use crate::log::{AccessOf, ConfirmedTime, Open, QUEUE_MAX, now};
-use crate::noted::Noted;
+use crate::queued::QueuedDecision;
 use crate::segment::{SEGMENT_BYTES, Segment};
 
 /// The queue polling interval. Decisions still queued when the process is killed are lost.
@@ -31,14 +31,14 @@ const TRY_AGAIN: Duration = Duration::from_secs(1);
 
 pub(crate) struct Writer {
     open: Arc<Open>,
-    noted: Receiver<Noted>,
+    noted: Receiver<QueuedDecision>,
     access_of: AccessOf,
     time: ConfirmedTime,
     /// Whether pruning by age is waiting for a confirmed time.
     is_pruning_due: bool,
     folder: PathBuf,
     node: NodeId,
-    keep: Keep,
+    keep: Retention,
     /// The head of the hash chain. It is unknown while no segment is open.
     chain: Chain,
     segment: Option<Segment>,
@@ -55,9 +55,9 @@ pub(crate) struct Writer {
 impl Writer {
     pub(crate) fn new(
         open: Arc<Open>,
-        noted: Receiver<Noted>,
+        noted: Receiver<QueuedDecision>,
         (access_of, time): (AccessOf, ConfirmedTime),
-        (folder, node, keep): (PathBuf, NodeId, Keep),
+        (folder, node, keep): (PathBuf, NodeId, Retention),
     ) -> Self {
         Self {
             open,
@@ -100,7 +100,7 @@ impl Writer {
 
     fn step(&mut self, is_last: bool) -> io::Result<()> {
         if self.segment.is_none() {
-            self.go_on()?;
+            self.resume()?;
         }
         // Take at most one queue's worth, because new decisions may arrive as fast as they are written.
         for _ in 0..QUEUE_MAX {
@@ -125,7 +125,7 @@ impl Writer {
     }
 
     /// Starts a new segment after the existing ones.
-    fn go_on(&mut self) -> io::Result<()> {
+    fn resume(&mut self) -> io::Result<()> {
         let tail = if self.folder.exists() { folder::tail(&self.folder)? } else { None };
         let (nth, unsealed_since) = match tail {
             Some(tail) => {
@@ -154,7 +154,7 @@ impl Writer {
         folder::prune(&self.folder, self.keep, now.unwrap_or(SystemTime::UNIX_EPOCH))
     }
 
-    fn take(&mut self, noted: Noted) {
+    fn take(&mut self, noted: QueuedDecision) {
         let access = noted.grant.as_ref().and_then(|grant| {
             if self.open.standing.has(&noted.tenant, grant) {
                 return Some(Access::Standing);

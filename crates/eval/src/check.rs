@@ -7,7 +7,7 @@ use portcullis_model::{Clock, Context, GrantId, Object, PermissionName, Subject}
 
 use crate::bounds::Bounds;
 use crate::budget::{Budget, Error};
-use crate::joined::Joined;
+use crate::joined::Evaluator;
 use crate::snapshot::Snapshot;
 use crate::value::Value;
 use crate::walk::Scratch;
@@ -25,14 +25,14 @@ pub struct Query<'a> {
 
 /// The evaluation context: the current time and the caveat context. Can be created from a clock alone.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Circumstances<'a> {
+pub struct EvaluationContext<'a> {
     /// The current time. Without it, access that expires is never certain.
     pub clock: Option<Clock>,
     /// The request context for caveats.
     pub context: Option<&'a Context>,
 }
 
-impl From<Option<Clock>> for Circumstances<'_> {
+impl From<Option<Clock>> for EvaluationContext<'_> {
     fn from(clock: Option<Clock>) -> Self {
         Self { clock, context: None }
     }
@@ -74,7 +74,7 @@ impl Outcome {
 pub fn check<'a, S: Snapshot>(
     snapshot: &'a S,
     query: Query<'a>,
-    circumstances: impl Into<Circumstances<'a>>,
+    circumstances: impl Into<EvaluationContext<'a>>,
     budget: &Budget<'_>,
 ) -> Result<Outcome, Error> {
     check_with(&mut Scratch::default(), snapshot, query, circumstances, budget)
@@ -85,12 +85,12 @@ pub fn check_with<'a, S: Snapshot>(
     scratch: &mut Scratch,
     snapshot: &'a S,
     query: Query<'a>,
-    circumstances: impl Into<Circumstances<'a>>,
+    circumstances: impl Into<EvaluationContext<'a>>,
     budget: &Budget<'_>,
 ) -> Result<Outcome, Error> {
     let circumstances = circumstances.into();
     let (ends, memory) = ((query.subject, query.resource), std::mem::take(&mut scratch.members));
-    let mut joined = Joined::in_memory(snapshot, ends, circumstances, budget, memory);
+    let mut joined = Evaluator::in_memory(snapshot, ends, circumstances, budget, memory);
     let value = joined.value(scratch, query.permission)?;
     let outcome = joined.outcome(&value);
     scratch.members = joined.into_memory();

@@ -9,14 +9,14 @@ use portcullis_model::{CaveatName, Clock, Context, SUBJECT_RISK, Subject, Timest
 
 use crate::bounds::Bounds;
 use crate::budget::Error;
-use crate::check::Circumstances;
+use crate::check::EvaluationContext;
 use crate::snapshot::{Edge, QualifierKey, Scored, Snapshot};
 use crate::value::Value;
 
 /// The inputs to caveat evaluation, and a cache of its results.
 pub(crate) struct Conditions<'a> {
     subject: &'a Subject,
-    circumstances: Circumstances<'a>,
+    circumstances: EvaluationContext<'a>,
     /// Cached results, so that rows reaching the same group by several paths are evaluated once. There are few of them.
     known: Vec<(QualifierKey, Held)>,
     /// Errors of failed caveats, keyed by the placeholder that represents each among the missing parameters.
@@ -46,7 +46,7 @@ const KNOWN_MAX: usize = 64;
 pub(crate) const FAILURE: char = '!';
 
 impl<'a> Conditions<'a> {
-    pub(crate) fn new(subject: &'a Subject, circumstances: Circumstances<'a>) -> Self {
+    pub(crate) fn new(subject: &'a Subject, circumstances: EvaluationContext<'a>) -> Self {
         Self { subject, circumstances, known: Vec::new(), failures: BTreeMap::new(), ends: false }
     }
 

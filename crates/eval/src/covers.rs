@@ -7,9 +7,9 @@ use portcullis_model::{Object, PermissionPattern, Role, RoleId, Subject};
 
 use crate::bounds::Bounds;
 use crate::budget::{Budget, Error};
-use crate::check::Circumstances;
+use crate::check::EvaluationContext;
 use crate::conditions::before;
-use crate::joined::{Joined, Order};
+use crate::joined::{Evaluator, Order};
 use crate::snapshot::{RoleKey, Snapshot};
 use crate::value::Value;
 use crate::walk::Scratch;
@@ -22,11 +22,11 @@ pub fn covers<'a, S: Snapshot>(
     subject: &'a Subject,
     role: &RoleId,
     scope: &'a Object,
-    circumstances: impl Into<Circumstances<'a>>,
+    circumstances: impl Into<EvaluationContext<'a>>,
     budget: &Budget<'_>,
 ) -> Result<Bounds, Error> {
     let circumstances = circumstances.into();
-    let mut joined = Joined::new(snapshot, (subject, scope), circumstances, budget);
+    let mut joined = Evaluator::new(snapshot, (subject, scope), circumstances, budget);
     let (mut held, mut scratch): (Vec<(RoleKey, Value)>, _) = (Vec::new(), Scratch::default());
     let free = Value::YES.without(joined.locked(&mut scratch)?).held();
     joined.by_grants(&mut scratch, Order::AsStored, |row, joined| {

@@ -9,7 +9,7 @@ use portcullis_model::{Object, PermissionName};
 use portcullis_schema::Mode;
 
 use crate::budget::{Budget, Error, Meter};
-use crate::joined::known_outside;
+use crate::joined::require_listed_by_role;
 use crate::members::UNKNOWN;
 use crate::program::{Expr, ItemKey, Kind, Program};
 use crate::snapshot::{NodeKey, ObjectKey, RelationKey, Snapshot};
@@ -50,7 +50,7 @@ pub fn expand<S: Snapshot>(
         .program()
         .and_then(|program| Some((program, program.item_named(&resource.object_type, permission.as_str())?)));
     let Some((program, item)) = item else {
-        known_outside(snapshot, &resource.object_type, permission)?;
+        require_listed_by_role(snapshot, &resource.object_type, permission)?;
         return Ok(None);
     };
     let mut expansion = Expansion { snapshot, program, meter: Meter::new(budget), path: Vec::new() };

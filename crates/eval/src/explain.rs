@@ -10,9 +10,9 @@ use portcullis_model::{GrantId, PermissionPattern, RoleId, Subject};
 
 use crate::bounds::Bounds;
 use crate::budget::{Budget, Error};
-use crate::check::{Circumstances, Outcome, Query};
+use crate::check::{EvaluationContext, Outcome, Query};
 use crate::conditions::before;
-use crate::joined::{Joined, Order};
+use crate::joined::{Evaluator, Order};
 use crate::snapshot::{GrantRow, LockRow, NodeKey, RelationKey, Snapshot};
 use crate::value::Value;
 use crate::walk::{self, Reached, Scratch};
@@ -54,16 +54,16 @@ pub struct Path {
 pub fn explain<'a, S: Snapshot>(
     snapshot: &'a S,
     query: Query<'a>,
-    circumstances: impl Into<Circumstances<'a>>,
+    circumstances: impl Into<EvaluationContext<'a>>,
     budget: &Budget<'_>,
 ) -> Result<Explanation, Error> {
     let (circumstances, mut scratch) = (circumstances.into(), Scratch::default());
-    let mut joined = Joined::new(snapshot, (query.subject, query.resource), circumstances, budget);
+    let mut joined = Evaluator::new(snapshot, (query.subject, query.resource), circumstances, budget);
     let by_schema = joined.by_schema(query.permission)?;
     let mut value = by_schema.clone();
     let mut rows = Vec::new();
     joined.by_grants(&mut scratch, Order::ByName, |row, joined| {
-        let judged = Judged {
+        let judged = EvaluatedGrant {
             row,
             joined,
             held: snapshot.holds(row.role, &query.resource.object_type, query.permission),
@@ -78,8 +78,8 @@ pub fn explain<'a, S: Snapshot>(
     let winner = rows.iter().find(|judged| judged.value().is_yes()).filter(|_| locked.is_no());
     let (path, mut steps, mut truncated) = match winner {
         Some(winner) if !by_schema.is_yes() => {
-            let path = path_over(snapshot, query, &joined.way_to(&scratch, winner.row.subject), &scratch, &winner.row);
-            let steps = won(&path, describe(snapshot, &winner.row));
+            let path = path_over(snapshot, query, &joined.path_to(&scratch, winner.row.subject), &scratch, &winner.row);
+            let steps = allow_steps(&path, describe(snapshot, &winner.row));
             (Some(path), steps, false)
         }
         // If only a lock prevents the allow, no other reason is needed.
@@ -88,12 +88,13 @@ pub fn explain<'a, S: Snapshot>(
             let told = joined.reasons(query.permission, STEPS_MAX)?;
             // With a schema, grants are mentioned only if there are any.
             let is_told = by_schema.is_yes() || (told.is_some() && rows.is_empty());
-            let (steps, truncated) = if is_told { (Vec::new(), false) } else { lost(snapshot, query, &scratch, &rows) };
+            let (steps, truncated) =
+                if is_told { (Vec::new(), false) } else { deny_steps(snapshot, query, &scratch, &rows) };
             (None, told.into_iter().flatten().chain(steps).collect(), truncated)
         }
     };
     steps.splice(0..0, told_of_locks);
-    let value = joined.lessened(value, locked);
+    let value = joined.apply_locks(value, locked);
     let outcome = joined.outcome(&value)?;
     let outcome = Outcome { grant: path.as_ref().map(|path| path.grant.clone()), ..outcome };
     truncated |= steps.len() > STEPS_MAX;
@@ -103,7 +104,7 @@ pub fn explain<'a, S: Snapshot>(
 
 /// Returns whether locks cover the subject or the resource, and the steps that describe each lock and its path, in
 /// order of lock ID.
-fn locks<S: Snapshot>(joined: &mut Joined<'_, '_, S>, snapshot: &S) -> Result<(Value, Vec<String>), Error> {
+fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S) -> Result<(Value, Vec<String>), Error> {
     let mut scratch = Scratch::default();
     let (mut locked, mut told) = (Value::NO, Vec::new());
     let mut found = Vec::new();
@@ -114,7 +115,7 @@ fn locks<S: Snapshot>(joined: &mut Joined<'_, '_, S>, snapshot: &S) -> Result<(V
     for (row, covers) in found.drain(..) {
         // A lock on an object covers the object and its usersets directly, so there is no path.
         let is_group = row.target.relation != RelationKey::NONE;
-        let way = if is_group { joined.way_to(&scratch, row.target) } else { Vec::new() };
+        let way = if is_group { joined.path_to(&scratch, row.target) } else { Vec::new() };
         let way = way.windows(2).map(|pair| format!("{} is in {}", snapshot.name(pair[0]), snapshot.name(pair[1])));
         told.push((row, covers.clone(), way.chain([describe_lock(snapshot, &row, &covers)]).collect::<Vec<_>>()));
     }
@@ -123,7 +124,7 @@ fn locks<S: Snapshot>(joined: &mut Joined<'_, '_, S>, snapshot: &S) -> Result<(V
         false
     })?;
     for (row, covers) in found {
-        let way = scratch.scopes.way_to(row.target);
+        let way = scratch.scopes.path_to(row.target);
         let way = way.windows(2).rev();
         let way = way.map(|pair| format!("{} is the parent of {}", snapshot.name(pair[1]), snapshot.name(pair[0])));
         let steps = iter::once(describe_lock(snapshot, &row, &covers)).chain(way).collect();
@@ -153,14 +154,14 @@ fn describe_lock<S: Snapshot>(snapshot: &S, row: &LockRow, covers: &Value) -> St
 }
 
 /// A grant that connects the subject to the resource, and the results of evaluating it.
-struct Judged {
+struct EvaluatedGrant {
     row: GrantRow,
     joined: Value,
     held: Bounds,
     now: Bounds,
 }
 
-impl Judged {
+impl EvaluatedGrant {
     fn value(&self) -> Value {
         self.joined.clone().and(self.held.into()).and(self.now.into())
     }
@@ -174,7 +175,7 @@ fn path_over<S: Snapshot>(
     row: &GrantRow,
 ) -> Path {
     let names = |nodes: &[NodeKey]| -> Vec<Arc<str>> { nodes.iter().map(|node| snapshot.name(*node)).collect() };
-    let mut scopes = names(&scratch.scopes.way_to(NodeKey::object(row.scope)));
+    let mut scopes = names(&scratch.scopes.path_to(NodeKey::object(row.scope)));
     scopes.reverse();
     Path {
         subjects: names(subjects),
@@ -215,7 +216,7 @@ fn inheritance<S: Snapshot>(snapshot: &S, query: Query<'_>, role: RoleId) -> Vec
     chain
 }
 
-fn won(path: &Path, grant: String) -> Vec<String> {
+fn allow_steps(path: &Path, grant: String) -> Vec<String> {
     let mut steps = Vec::new();
     steps.extend(path.subjects.windows(2).map(|pair| format!("{} is in {}", pair[0], pair[1])));
     steps.push(grant);
@@ -224,7 +225,12 @@ fn won(path: &Path, grant: String) -> Vec<String> {
     steps
 }
 
-fn lost<S: Snapshot>(snapshot: &S, query: Query<'_>, scratch: &Scratch, rows: &[Judged]) -> (Vec<String>, bool) {
+fn deny_steps<S: Snapshot>(
+    snapshot: &S,
+    query: Query<'_>,
+    scratch: &Scratch,
+    rows: &[EvaluatedGrant],
+) -> (Vec<String>, bool) {
     let mut truncated = false;
     // Always list the names from the request, because a snapshot may or may not still have them interned.
     let mut names = |reached: &Reached, own: Vec<String>| {
@@ -249,9 +255,9 @@ fn lost<S: Snapshot>(snapshot: &S, query: Query<'_>, scratch: &Scratch, rows: &[
         let grant = describe(snapshot, &judged.row);
         let (object_type, permission) = (&query.resource.object_type, query.permission);
         match judged {
-            Judged { held: Bounds::NO, .. } => format!("{grant} does not hold {object_type}#{permission}"),
-            Judged { now: Bounds::MAYBE, .. } => format!("{grant} may have ended"),
-            Judged { .. } => format!("{grant} depends on a pending change"),
+            EvaluatedGrant { held: Bounds::NO, .. } => format!("{grant} does not hold {object_type}#{permission}"),
+            EvaluatedGrant { now: Bounds::MAYBE, .. } => format!("{grant} may have ended"),
+            EvaluatedGrant { .. } => format!("{grant} depends on a pending change"),
         }
     }));
     (steps, truncated)

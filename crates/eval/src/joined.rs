@@ -10,9 +10,9 @@ use std::sync::Arc;
 use portcullis_model::{Object, PermissionName, Subject, TypeName};
 
 use crate::budget::{Budget, Error, Meter};
-use crate::check::{Circumstances, Outcome};
+use crate::check::{EvaluationContext, Outcome};
 use crate::conditions::{Conditions, before};
-use crate::members::{Asked, Members, Memory, UNKNOWN};
+use crate::members::{CheckedSubject, Members, Memory, UNKNOWN};
 use crate::reasons::Reasons;
 use crate::snapshot::{Edge, GrantHandle, GrantRow, NodeKey, RelationKey, Snapshot};
 use crate::trace::{Step, StepAnswer, StepKind, Tracer};
@@ -22,12 +22,12 @@ use crate::walk::{self, Reached, Scratch};
 pub use locked::locked;
 
 /// The evaluator for one subject and one resource in one snapshot.
-pub(crate) struct Joined<'a, 'b, S> {
+pub(crate) struct Evaluator<'a, 'b, S> {
     snapshot: &'a S,
     subject: &'a Subject,
     resource: &'a Object,
-    asked: Asked,
-    circumstances: Circumstances<'a>,
+    asked: CheckedSubject,
+    circumstances: EvaluationContext<'a>,
     side: Side<'a, 'b, S>,
     /// Whether a grant with an expiry was examined.
     ends: bool,
@@ -43,15 +43,15 @@ pub(crate) struct Joined<'a, 'b, S> {
 #[expect(clippy::large_enum_variant, reason = "there is one for each evaluation, on the stack")]
 enum Side<'a, 'b, S> {
     /// Without a schema, all groups are found by walking upwards from the subject.
-    Plain(Asked, Meter<'b>),
+    Plain(CheckedSubject, Meter<'b>),
     BySchema(Members<'a, 'b, S>),
 }
 
-impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
+impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
     pub(crate) fn new(
         snapshot: &'a S,
         (subject, resource): (&'a Subject, &'a Object),
-        circumstances: Circumstances<'a>,
+        circumstances: EvaluationContext<'a>,
         budget: &'b Budget<'b>,
     ) -> Self {
         Self::in_memory(snapshot, (subject, resource), circumstances, budget, Memory::default())
@@ -61,13 +61,13 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
     pub(crate) fn in_memory(
         snapshot: &'a S,
         (subject, resource): (&'a Subject, &'a Object),
-        circumstances: Circumstances<'a>,
+        circumstances: EvaluationContext<'a>,
         budget: &'b Budget<'b>,
         memory: Memory,
     ) -> Self {
         let wildcard = walk::wildcard_of(subject).and_then(|object_type| snapshot.wildcard(object_type));
         let wildcard = wildcard.map(NodeKey::object);
-        let asked = Asked { subject: snapshot.subject(subject), wildcard };
+        let asked = CheckedSubject { subject: snapshot.subject(subject), wildcard };
         Self::asking(snapshot, (subject, asked, resource), circumstances, budget, memory)
     }
 
@@ -75,17 +75,17 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
     pub(crate) fn for_anyone(
         snapshot: &'a S,
         (wildcard, resource): (&'a Subject, &'a Object),
-        circumstances: Circumstances<'a>,
+        circumstances: EvaluationContext<'a>,
         budget: &'b Budget<'b>,
     ) -> Self {
-        let asked = Asked { subject: None, wildcard: snapshot.subject(wildcard) };
+        let asked = CheckedSubject { subject: None, wildcard: snapshot.subject(wildcard) };
         Self::asking(snapshot, (wildcard, asked, resource), circumstances, budget, Memory::default())
     }
 
     fn asking(
         snapshot: &'a S,
-        (subject, asked, resource): (&'a Subject, Asked, &'a Object),
-        circumstances: Circumstances<'a>,
+        (subject, asked, resource): (&'a Subject, CheckedSubject, &'a Object),
+        circumstances: EvaluationContext<'a>,
         budget: &'b Budget<'b>,
         memory: Memory,
     ) -> Self {
@@ -112,7 +112,7 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
     }
 
     /// Switches to another resource and resets the visit budget. Cached results for the subject are kept.
-    pub(crate) fn turn_to(&mut self, resource: &'a Object) {
+    pub(crate) fn switch_resource(&mut self, resource: &'a Object) {
         self.resource = resource;
         match &mut self.side {
             Side::Plain(_, meter) => meter.visited = 0,
@@ -142,13 +142,13 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
         // Locks cannot change a deny.
         if !value.is_no() && self.snapshot.has_locks() {
             let locked = self.locked(scratch)?;
-            value = self.lessened(value, locked);
+            value = self.apply_locks(value, locked);
         }
         Ok(value)
     }
 
     /// Applies locks to a result.
-    pub(crate) fn lessened(&mut self, value: Value, locked: Value) -> Value {
+    pub(crate) fn apply_locks(&mut self, value: Value, locked: Value) -> Value {
         self.is_lessened = !value.is_no() && !locked.is_no();
         value.without(locked)
     }
@@ -166,7 +166,7 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
         let (subject, resource) = (self.subject, self.resource);
         let Side::BySchema(members) = &mut self.side else { return Ok(Value::NO) };
         let Some(item) = members.program.item_named(&resource.object_type, permission.as_str()) else {
-            known_outside(self.snapshot, &resource.object_type, permission)?;
+            require_listed_by_role(self.snapshot, &resource.object_type, permission)?;
             return Ok(Value::NO);
         };
         let object = self.snapshot.object(resource).unwrap_or(UNKNOWN);
@@ -179,7 +179,7 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
             Subject::Object(_) | Subject::Userset { .. } | Subject::Wildcard(_) => None,
         };
         let itself = itself.map(|relation| NodeKey { relation, object });
-        members.ask_about(Asked { subject: itself.or(self.asked.subject), ..self.asked });
+        members.switch_subject(CheckedSubject { subject: itself.or(self.asked.subject), ..self.asked });
         members.item(object, item)
     }
 
@@ -191,7 +191,7 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
         let Some(item) = item else { return Ok(None) };
         let object = self.snapshot.object(self.resource).unwrap_or(UNKNOWN);
         let name = format!("{}#{permission}", self.resource);
-        Reasons::tell(members, self.subject.to_string(), (object, name, item), most).map(Some)
+        Reasons::explain(members, self.subject.to_string(), (object, name, item), most).map(Some)
     }
 
     /// Traces the schema's result in at most `most` steps, and returns whether the trace was truncated. A permission
@@ -254,10 +254,10 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
 
     /// Returns the membership chain from the subject, or the wildcard of its type, to the subject of a connecting
     /// grant.
-    pub(crate) fn way_to(&self, scratch: &Scratch, node: NodeKey) -> Vec<NodeKey> {
+    pub(crate) fn path_to(&self, scratch: &Scratch, node: NodeKey) -> Vec<NodeKey> {
         match &self.side {
-            Side::Plain(..) => scratch.subjects.way_to(node),
-            Side::BySchema(members) => match members.way_to(node) {
+            Side::Plain(..) => scratch.subjects.path_to(node),
+            Side::BySchema(members) => match members.path_to(node) {
                 // Membership through a permission is explained separately.
                 way if way.is_empty() => {
                     members.asked.subject.into_iter().filter(|own| *own != node).chain([node]).collect()
@@ -302,7 +302,7 @@ impl<'a, 'b, S: Snapshot> Joined<'a, 'b, S> {
 }
 
 /// Checks that some role lists a permission that is not in the schema.
-pub(crate) fn known_outside<S: Snapshot>(
+pub(crate) fn require_listed_by_role<S: Snapshot>(
     snapshot: &S,
     object_type: &TypeName,
     permission: &PermissionName,

@@ -20,13 +20,13 @@ mod budget;
 mod check;
 mod conditions;
 mod covers;
-mod deputy;
 mod expand;
 mod explain;
 mod joined;
-mod known;
+mod key_binding;
 mod lookup;
 mod members;
+mod memo;
 pub mod memory;
 mod permissions;
 mod program;
@@ -39,15 +39,15 @@ mod walk;
 
 pub use bounds::Bounds;
 pub use budget::{Budget, Error};
-pub use check::{Circumstances, Outcome, Query, check, check_with};
+pub use check::{EvaluationContext, Outcome, Query, check, check_with};
 pub use covers::covers;
-pub use deputy::{Deputy, deputy};
 pub use expand::{Expanded, Parts, expand};
 pub use explain::{Explanation, Path, explain};
 pub use joined::locked;
+pub use key_binding::{KeyBinding, deputy};
 pub use lookup::{
-    Basis, ResourceQuery, SubjectCandidates, SubjectQuery, Verdict, check_anyone, check_resources, check_subjects,
-    resource_candidates, subject_candidates,
+    DependencySet, ResourceQuery, SubjectCandidates, SubjectQuery, Verdict, check_anyone, check_resources,
+    check_subjects, resource_candidates, subject_candidates,
 };
 pub use permissions::{Held, permissions};
 pub use program::{Keys, Program};

@@ -7,8 +7,8 @@
 //!
 //! Uncertain results are omitted: those that a change not yet visible, or a possible expiry, could remove.
 
-mod basis;
 mod climb;
+mod dependency_set;
 mod descent;
 mod plan;
 
@@ -18,14 +18,14 @@ use std::sync::Arc;
 use portcullis_model::{Object, ObjectKey as ObjectId, PermissionName, RelationName, Subject, TypeName};
 
 use crate::budget::{Budget, Error};
-use crate::check::Circumstances;
-use crate::joined::Joined;
+use crate::check::EvaluationContext;
+use crate::joined::Evaluator;
 use crate::snapshot::Snapshot;
 use crate::value::Value;
 use crate::walk::Scratch;
 
-pub use basis::Basis;
 pub use climb::resource_candidates;
+pub use dependency_set::DependencySet;
 pub use descent::subject_candidates;
 
 /// On which resources of a type does `subject` have `permission`?
@@ -89,16 +89,16 @@ pub fn check_resources<S: Snapshot>(
     snapshot: &S,
     query: ResourceQuery<'_>,
     candidates: &[ObjectId],
-    circumstances: Circumstances<'_>,
+    circumstances: EvaluationContext<'_>,
     budget: &Budget<'_>,
 ) -> Result<Vec<Verdict>, Error> {
     let object = |id: &ObjectId| Object { object_type: query.object_type.clone(), key: id.clone() };
     let resources: Vec<Object> = candidates.iter().map(object).collect();
     let Some(first) = resources.first() else { return Ok(Vec::new()) };
     let (mut scratch, subject) = (Scratch::default(), query.subject);
-    let mut joined = Joined::new(snapshot, (subject, first), circumstances, budget);
+    let mut joined = Evaluator::new(snapshot, (subject, first), circumstances, budget);
     let verdict = |resource| {
-        joined.turn_to(resource);
+        joined.switch_resource(resource);
         let value = joined.value(&mut scratch, query.permission)?;
         verdict(&joined, &value)
     };
@@ -110,13 +110,13 @@ pub fn check_subjects<S: Snapshot>(
     snapshot: &S,
     query: SubjectQuery<'_>,
     candidates: &[ObjectId],
-    circumstances: Circumstances<'_>,
+    circumstances: EvaluationContext<'_>,
     budget: &Budget<'_>,
 ) -> Result<Vec<Verdict>, Error> {
     let mut scratch = Scratch::default();
     let verdict = |id| {
         let subject = query.subject(id);
-        let mut joined = Joined::new(snapshot, (&subject, query.resource), circumstances, budget);
+        let mut joined = Evaluator::new(snapshot, (&subject, query.resource), circumstances, budget);
         let value = joined.value(&mut scratch, query.permission)?;
         verdict(&joined, &value)
     };
@@ -128,16 +128,16 @@ pub fn check_subjects<S: Snapshot>(
 pub fn check_anyone<S: Snapshot>(
     snapshot: &S,
     query: SubjectQuery<'_>,
-    circumstances: Circumstances<'_>,
+    circumstances: EvaluationContext<'_>,
     budget: &Budget<'_>,
 ) -> Result<Verdict, Error> {
     let wildcard = Subject::Wildcard(query.subject_type.clone());
-    let mut joined = Joined::for_anyone(snapshot, (&wildcard, query.resource), circumstances, budget);
+    let mut joined = Evaluator::for_anyone(snapshot, (&wildcard, query.resource), circumstances, budget);
     let value = joined.value(&mut Scratch::default(), query.permission)?;
     verdict(&joined, &value)
 }
 
-fn verdict<S: Snapshot>(joined: &Joined<'_, '_, S>, value: &Value) -> Result<Verdict, Error> {
+fn verdict<S: Snapshot>(joined: &Evaluator<'_, '_, S>, value: &Value) -> Result<Verdict, Error> {
     if let Some(failure) = joined.failure(value) {
         return Err(failure);
     }

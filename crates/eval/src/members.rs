@@ -16,7 +16,7 @@ use portcullis_schema::Mode;
 
 use crate::budget::{Error, Meter};
 use crate::conditions::{Conditions, Held};
-use crate::known::Known;
+use crate::memo::Memo;
 use crate::program::{Arrow, Expr, ItemKey, Kind, Leads, Program};
 use crate::snapshot::{Edge, NodeKey, ObjectKey, RelationKey, Snapshot};
 use crate::value::Value;
@@ -32,12 +32,12 @@ pub(crate) const UNKNOWN: ObjectKey = ObjectKey(u32::MAX);
 
 /// The subject being checked and the wildcard of its type. Each is `None` if no stored data mentions it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Asked {
+pub(crate) struct CheckedSubject {
     pub(crate) subject: Option<NodeKey>,
     pub(crate) wildcard: Option<NodeKey>,
 }
 
-impl Asked {
+impl CheckedSubject {
     pub(crate) fn nodes(self) -> impl Iterator<Item = NodeKey> {
         self.subject.into_iter().chain(self.wildcard)
     }
@@ -47,7 +47,7 @@ impl Asked {
 pub(crate) struct Members<'a, 'b, S> {
     pub(crate) snapshot: &'a S,
     pub(crate) program: &'a Program,
-    pub(crate) asked: Asked,
+    pub(crate) asked: CheckedSubject,
     pub(crate) conditions: Conditions<'a>,
     pub(crate) meter: Meter<'b>,
     groups: Groups,
@@ -73,7 +73,7 @@ enum Groups {
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     reached: Reached,
-    known: Known,
+    known: Memo,
     /// The stack of subproblems being evaluated, outermost first.
     path: Vec<(ObjectKey, ItemKey)>,
 }
@@ -82,7 +82,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
     pub(crate) fn new(
         snapshot: &'a S,
         program: &'a Program,
-        asked: Asked,
+        asked: CheckedSubject,
         conditions: Conditions<'a>,
         meter: Meter<'b>,
     ) -> Self {
@@ -102,7 +102,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
     }
 
     /// Switches to another subject, or to the same subject under another key.
-    pub(crate) fn ask_about(&mut self, asked: Asked) {
+    pub(crate) fn switch_subject(&mut self, asked: CheckedSubject) {
         if self.asked != asked {
             self.asked = asked;
             self.groups = Groups::NotCollected;
@@ -203,9 +203,13 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
 
     /// Returns the membership chain from the subject, or the wildcard of its type, to a group. Empty if groups were not
     /// collected.
-    pub(crate) fn way_to(&self, node: NodeKey) -> Vec<NodeKey> {
+    pub(crate) fn path_to(&self, node: NodeKey) -> Vec<NodeKey> {
         let reached = &self.memory.reached;
-        if self.groups == Groups::Collected && !reached.value(node).is_no() { reached.way_to(node) } else { Vec::new() }
+        if self.groups == Groups::Collected && !reached.value(node).is_no() {
+            reached.path_to(node)
+        } else {
+            Vec::new()
+        }
     }
 
     /// Returns whether the subject is a direct subject of a relation, or a member of one of its usersets.

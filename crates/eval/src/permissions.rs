@@ -7,9 +7,9 @@ use portcullis_model::{Object, PermissionName, Subject};
 
 use crate::bounds::Bounds;
 use crate::budget::{Budget, Error};
-use crate::check::Circumstances;
+use crate::check::EvaluationContext;
 use crate::conditions::before;
-use crate::joined::{Joined, Order};
+use crate::joined::{Evaluator, Order};
 use crate::snapshot::{RoleKey, Snapshot};
 use crate::value::Value;
 use crate::walk::Scratch;
@@ -33,11 +33,11 @@ pub fn permissions<'a, S: Snapshot>(
     snapshot: &'a S,
     subject: &'a Subject,
     resource: &'a Object,
-    circumstances: impl Into<Circumstances<'a>>,
+    circumstances: impl Into<EvaluationContext<'a>>,
     budget: &Budget<'_>,
 ) -> Result<Held, Error> {
     let circumstances = circumstances.into();
-    let mut joined = Joined::new(snapshot, (subject, resource), circumstances, budget);
+    let mut joined = Evaluator::new(snapshot, (subject, resource), circumstances, budget);
     let mut scratch = Scratch::default();
     let locked = joined.locked(&mut scratch)?;
     // There are many grants but few roles, so the grants are merged by role first.

@@ -25,7 +25,7 @@ pub(crate) struct Reasons<'m, 'a, 'b, S> {
 
 impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
     /// Returns at most `most` steps, plus one to signal truncation.
-    pub(crate) fn tell(
+    pub(crate) fn explain(
         members: &'m mut Members<'a, 'b, S>,
         subject: String,
         (object, name, item): (ObjectKey, String, ItemKey),
@@ -137,7 +137,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
             if edge.node.relation == RelationKey::NONE {
                 continue;
             }
-            let way = self.members.way_to(edge.node);
+            let way = self.members.path_to(edge.node);
             for pair in way.windows(2) {
                 let step = format!("{} is in {}", snapshot.name(pair[0]), snapshot.name(pair[1]));
                 self.say(depth + 1, &step);

@@ -46,11 +46,11 @@ use portcullis_schema::{Problems, compile};
 
 use crate::bounds::Bounds;
 use crate::budget::{Budget, Error};
-use crate::check::{Circumstances, Outcome, Query, check};
+use crate::check::{EvaluationContext, Outcome, Query, check};
 use crate::covers::covers;
-use crate::deputy::{Deputy, deputy};
 use crate::expand::{Expanded, Parts, expand};
 use crate::explain::explain;
+use crate::key_binding::{KeyBinding, deputy};
 use crate::memory::Fact;
 use crate::permissions::permissions;
 use crate::snapshot::Snapshot;
@@ -76,13 +76,13 @@ pub enum PlayError {
         /// The line number, starting at 1.
         line: usize,
         /// The parse error.
-        source: Misfit,
+        source: ArgumentError,
     },
 }
 
 /// The kind of argument that failed to parse.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Misfit {
+pub enum ArgumentError {
     /// A name, a time or an object.
     #[error(transparent)]
     Name(#[from] NameError),
@@ -100,7 +100,7 @@ pub enum Misfit {
 /// Runs a script and returns it with the actual output filled in. `load` builds a snapshot from all facts so far.
 pub fn play<S: Snapshot>(script: &str, load: impl Fn(&[Fact]) -> S) -> Result<String, PlayError> {
     let mut stage =
-        Stage { clock: None, context: None, limits: Limits::default(), facts: Vec::new(), world: load(&[]) };
+        ScriptState { clock: None, context: None, limits: Limits::default(), facts: Vec::new(), world: load(&[]) };
     let (mut played, mut schema) = (String::new(), String::new());
     for (number, line) in (1..).zip(script.lines()) {
         if let Some(text) = line.strip_prefix('|') {
@@ -111,7 +111,7 @@ pub fn play<S: Snapshot>(script: &str, load: impl Fn(&[Fact]) -> S) -> Result<St
         }
         if !schema.is_empty() {
             let compiled = compile(&std::mem::take(&mut schema));
-            let spoilt = |problems: Problems| Misfit::Schema(problems.to_string());
+            let spoilt = |problems: Problems| ArgumentError::Schema(problems.to_string());
             let compiled =
                 compiled.map_err(|problems| PlayError::Word { line: number - 1, source: spoilt(problems) })?;
             stage.facts.push(Fact::Schema(compiled));
@@ -126,8 +126,8 @@ pub fn play<S: Snapshot>(script: &str, load: impl Fn(&[Fact]) -> S) -> Result<St
         let known = stage.facts.len();
         match stage.line(said) {
             Ok(answer) => played.push_str(&answer),
-            Err(Spoilt::Unclear) => return Err(PlayError::Unknown { line: number, text: line.to_owned() }),
-            Err(Spoilt::Word(source)) => return Err(PlayError::Word { line: number, source }),
+            Err(LineError::Unclear) => return Err(PlayError::Unknown { line: number, text: line.to_owned() }),
+            Err(LineError::Word(source)) => return Err(PlayError::Word { line: number, source }),
         }
         if stage.facts.len() > known {
             stage.world = load(&stage.facts);
@@ -138,7 +138,7 @@ pub fn play<S: Snapshot>(script: &str, load: impl Fn(&[Fact]) -> S) -> Result<St
 }
 
 /// The state set up by the lines so far.
-struct Stage<S> {
+struct ScriptState<S> {
     clock: Option<Clock>,
     context: Option<Context>,
     limits: Limits,
@@ -155,21 +155,21 @@ struct Limits {
 }
 
 /// The reason that a line is rejected.
-enum Spoilt {
+enum LineError {
     /// The line matches no command.
     Unclear,
-    Word(Misfit),
+    Word(ArgumentError),
 }
 
-impl<E: Into<Misfit>> From<E> for Spoilt {
+impl<E: Into<ArgumentError>> From<E> for LineError {
     fn from(error: E) -> Self {
         Self::Word(error.into())
     }
 }
 
-impl<S: Snapshot> Stage<S> {
+impl<S: Snapshot> ScriptState<S> {
     /// Runs a line and returns the output to append to it.
-    fn line(&mut self, line: &str) -> Result<String, Spoilt> {
+    fn line(&mut self, line: &str) -> Result<String, LineError> {
         let words: Vec<&str> = line.split_whitespace().collect();
         match words.as_slice() {
             [] => {}
@@ -182,8 +182,8 @@ impl<S: Snapshot> Stage<S> {
             }
             ["lock", id, target, words @ ..] => self.facts.push(Fact::Lock(Box::new(lock(id, target, words)?))),
             ["risk", subject, score] => {
-                let score = score.parse::<u32>().map_err(|_| Spoilt::Unclear)?;
-                let score = RiskScore::try_from(score).map_err(|_| Spoilt::Unclear)?;
+                let score = score.parse::<u32>().map_err(|_| LineError::Unclear)?;
+                let score = RiskScore::try_from(score).map_err(|_| LineError::Unclear)?;
                 self.facts.push(Fact::Risk(Risk { subject: subject.parse()?, score, scored_at: Timestamp(0) }));
             }
             ["relationship", _, ..] => self.facts.push(Fact::Tuple(after(line, "relationship").parse()?)),
@@ -192,18 +192,18 @@ impl<S: Snapshot> Stage<S> {
             ["clock", "none"] => self.clock = None,
             ["clock", time, error] => {
                 self.clock =
-                    Some(Clock { reading: time.parse()?, error_ms: error.parse().map_err(|_| Spoilt::Unclear)? });
+                    Some(Clock { reading: time.parse()?, error_ms: error.parse().map_err(|_| LineError::Unclear)? });
             }
             ["budget", "default"] => self.limits = Limits::default(),
             ["budget", "late"] => self.limits.late = true,
-            ["budget", "depth", most] => self.limits.depth = Some(most.parse().map_err(|_| Spoilt::Unclear)?),
-            ["budget", "visited", most] => self.limits.visited = Some(most.parse().map_err(|_| Spoilt::Unclear)?),
+            ["budget", "depth", most] => self.limits.depth = Some(most.parse().map_err(|_| LineError::Unclear)?),
+            ["budget", "visited", most] => self.limits.visited = Some(most.parse().map_err(|_| LineError::Unclear)?),
             [question, words @ ..] => return Ok(format!(" {ARROW} {}", self.answer(question, words)?)),
         }
         Ok(String::new())
     }
 
-    fn answer(&self, question: &str, words: &[&str]) -> Result<String, Spoilt> {
+    fn answer(&self, question: &str, words: &[&str]) -> Result<String, LineError> {
         let late = self.limits.late;
         let is_late = || late;
         let default = Budget::new(&is_late);
@@ -212,7 +212,7 @@ impl<S: Snapshot> Stage<S> {
             visited: self.limits.visited.unwrap_or(default.visited),
             ..default
         };
-        let now = Circumstances { clock: self.clock, context: self.context.as_ref() };
+        let now = EvaluationContext { clock: self.clock, context: self.context.as_ref() };
         let answered = match (question, words) {
             ("lookup", [subject, resource]) => {
                 let (subject, resource): (Subject, Object) = (subject.parse()?, resource.parse()?);
@@ -255,10 +255,10 @@ impl<S: Snapshot> Stage<S> {
                 covers(&self.world, &subject, &role, &scope, now, &budget).map(|held| verdict(held).to_owned())
             }
             ("deputy", [key, purpose]) => {
-                let PermissionPattern::One(purpose) = purpose.parse()? else { return Err(Spoilt::Unclear) };
-                let clock = self.clock.ok_or(Spoilt::Unclear)?;
+                let PermissionPattern::One(purpose) = purpose.parse()? else { return Err(LineError::Unclear) };
+                let clock = self.clock.ok_or(LineError::Unclear)?;
                 Ok(deputy(&self.world, &key.parse()?, &purpose, clock).map_or("nobody".to_owned(), |deputy| {
-                    let Deputy { of, counts, serves, end: _ } = deputy;
+                    let KeyBinding { of, counts, serves, end: _ } = deputy;
                     format!("{of}: counts {}, serves {}", verdict(counts), verdict(serves))
                 }))
             }
@@ -267,7 +267,7 @@ impl<S: Snapshot> Stage<S> {
                 expand(&self.world, &resource, &permission, &budget)
                     .map(|expanded| expanded.map_or("no part of the schema".to_owned(), |expanded| tree(&expanded, 0)))
             }
-            _ => return Err(Spoilt::Unclear),
+            _ => return Err(LineError::Unclear),
         };
         Ok(answered.unwrap_or_else(|error| format!("ERROR {}", name(&error))))
     }
@@ -422,7 +422,7 @@ fn admin() -> Result<Actor, NameError> {
     Ok(Actor { caller: "user:admin".parse()?, on_behalf_of: None, verified: Verified::Assumed })
 }
 
-fn ending(words: &[&str]) -> Result<(Option<Timestamp>, GrantState), Spoilt> {
+fn ending(words: &[&str]) -> Result<(Option<Timestamp>, GrantState), LineError> {
     let (end, words) = match words {
         ["until", time, words @ ..] => (Some(time.parse::<Timestamp>()?), words),
         words => (None, words),
@@ -432,7 +432,7 @@ fn ending(words: &[&str]) -> Result<(Option<Timestamp>, GrantState), Spoilt> {
         ["scheduled"] => GrantState::Scheduled,
         ["ended"] => GrantState::Ended { at: Timestamp(0) },
         ["revoked"] => GrantState::Revoked { at: Timestamp(0), by: admin()?, reason: None },
-        _ => return Err(Spoilt::Unclear),
+        _ => return Err(LineError::Unclear),
     };
     Ok((end, state))
 }

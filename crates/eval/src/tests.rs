@@ -1,20 +1,20 @@
 //! Cases that the scripts and the random fixtures do not cover.
 
 mod basis;
+mod fixtures;
 mod interval;
 mod lookups;
 mod oracle;
 mod schemas;
 mod scripts;
 mod traces;
-mod worlds;
 
 use portcullis_model::{GrantId, GrantState};
 
 use crate::memory::{Fact, Memory};
 use crate::script::{grant, lock, role};
 use crate::{Bounds, Budget, Error, Query, Scratch, check, check_with, explain, trace};
-use worlds::{CLOCK, in_time, load};
+use fixtures::{CLOCK, in_time, load};
 
 fn is_in(group: &str, subject: &str) -> Fact {
     Fact::Tuple(format!("{group}#member@{subject}").parse().unwrap())

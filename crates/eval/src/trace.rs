@@ -15,9 +15,9 @@ use portcullis_model::{CaveatName, GrantId, LockId, Timestamp, Value as Said};
 use portcullis_schema::Mode;
 
 use crate::budget::{Budget, Error};
-use crate::check::{Circumstances, Outcome, Query};
+use crate::check::{EvaluationContext, Outcome, Query};
 use crate::conditions::{FAILURE, Held, before};
-use crate::joined::{Joined, Order};
+use crate::joined::{Evaluator, Order};
 use crate::members::Members;
 use crate::program::{Arrow, Expr, ItemKey, Kind};
 use crate::snapshot::{Edge, LockRow, NodeKey, ObjectKey, Snapshot};
@@ -105,11 +105,11 @@ pub struct CaveatStep {
 pub fn trace<'a, S: Snapshot>(
     snapshot: &'a S,
     query: Query<'a>,
-    circumstances: impl Into<Circumstances<'a>>,
+    circumstances: impl Into<EvaluationContext<'a>>,
     budget: &Budget<'_>,
 ) -> Result<Traced, Error> {
     let circumstances = circumstances.into();
-    let mut joined = Joined::new(snapshot, (query.subject, query.resource), circumstances, budget);
+    let mut joined = Evaluator::new(snapshot, (query.subject, query.resource), circumstances, budget);
     let (mut value, mut grant) = (joined.by_schema(query.permission)?, None);
     let (mut step, truncated) = joined.traced(query.permission, STEPS_MAX)?;
     if !value.is_yes() {
@@ -133,7 +133,7 @@ pub fn trace<'a, S: Snapshot>(
                 object: snapshot.name(NodeKey::object(row.scope)),
                 name: snapshot.role_id(row.role).as_str().into(),
                 kind: StepKind::Grant(id),
-                answer: told(&by_grant),
+                answer: step_answer(&by_grant),
                 caveats: Vec::new(),
                 expires: row.end,
                 repeated: false,
@@ -141,12 +141,12 @@ pub fn trace<'a, S: Snapshot>(
             });
             value = value.or(by_grant);
         }
-        step.answer = told(&value);
+        step.answer = step_answer(&value);
     }
     if !value.is_no() && snapshot.has_locks() {
         let locked = locks(&mut joined, snapshot, &mut step.steps)?;
-        value = joined.lessened(value, locked);
-        step.answer = told(&value);
+        value = joined.apply_locks(value, locked);
+        step.answer = step_answer(&value);
     }
     let outcome = Outcome { grant: grant.filter(|_| value.is_yes()), ..joined.outcome(&value)? };
     Ok(Traced { outcome, step, truncated })
@@ -154,7 +154,7 @@ pub fn trace<'a, S: Snapshot>(
 
 /// Adds a step for each lock that covers the subject or the resource, stopping after one that certainly does. Returns
 /// whether any does.
-fn locks<S: Snapshot>(joined: &mut Joined<'_, '_, S>, snapshot: &S, steps: &mut Vec<Step>) -> Result<Value, Error> {
+fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S, steps: &mut Vec<Step>) -> Result<Value, Error> {
     let (mut scratch, mut found) = (Scratch::default(), Vec::new());
     let mut visit = |row: LockRow, covers: Value| {
         found.push((snapshot.lock(row.handle).map(|lock| lock.id.clone()), row.target, covers));
@@ -172,7 +172,7 @@ fn locks<S: Snapshot>(joined: &mut Joined<'_, '_, S>, snapshot: &S, steps: &mut 
             object: snapshot.name(NodeKey::object(target.object)),
             name: "lock".into(),
             kind: StepKind::Lock(id),
-            answer: told(&Value::YES.without(covers.clone())),
+            answer: step_answer(&Value::YES.without(covers.clone())),
             caveats: Vec::new(),
             expires: None,
             repeated: false,
@@ -196,7 +196,7 @@ pub(crate) struct Tracer<'m, 'a, 'b, S> {
 
 /// The parts of a step collected so far.
 #[derive(Default)]
-struct Made {
+struct StepParts {
     steps: Vec<Step>,
     caveats: Vec<CaveatStep>,
     expires: Option<Timestamp>,
@@ -223,7 +223,7 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
         let known = known.filter(|(known, _)| *known == value && !item.wavers).map(|(_, expires)| *expires);
         let is_asked = self.members.asked.subject == Some(node);
         let is_loop = self.members.is_being_answered(question);
-        let mut so_far = Made { expires: known.flatten(), ..Made::default() };
+        let mut so_far = StepParts { expires: known.flatten(), ..StepParts::default() };
         self.truncated |= self.left == 0 || self.depth == DEPTH_MAX;
         self.left = self.left.saturating_sub(1);
         if !self.truncated && !is_asked && !is_loop && known.is_none() {
@@ -245,7 +245,7 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
                 Kind::Permission(_) => StepKind::Permission,
                 Kind::Group | Kind::Relation(_) => StepKind::Relation,
             },
-            answer: told(&value),
+            answer: step_answer(&value),
             caveats: so_far.caveats,
             expires: so_far.expires,
             repeated: is_loop || known.is_some(),
@@ -259,7 +259,7 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
         object: ObjectKey,
         object_name: &Arc<str>,
         key: ItemKey,
-        so_far: &mut Made,
+        so_far: &mut StepParts,
     ) -> Result<Value, Error> {
         let (value, step) = self.item(object, object_name, key)?;
         so_far.expires = earliest(so_far.expires, step.expires);
@@ -269,7 +269,13 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
         Ok(value)
     }
 
-    fn expr(&mut self, object: ObjectKey, name: &Arc<str>, expr: &Expr, so_far: &mut Made) -> Result<Value, Error> {
+    fn expr(
+        &mut self,
+        object: ObjectKey,
+        name: &Arc<str>,
+        expr: &Expr,
+        so_far: &mut StepParts,
+    ) -> Result<Value, Error> {
         match expr {
             Expr::Nil | Expr::Itself => self.members.expr_value(object, expr),
             Expr::Computed(item) => self.below(object, name, *item, so_far),
@@ -308,7 +314,7 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
         name: &Arc<str>,
         arrow: &Arrow,
         nth: usize,
-        so_far: &mut Made,
+        so_far: &mut StepParts,
     ) -> Result<Value, Error> {
         let snapshot = self.members.snapshot;
         let Some((relation, mode)) = arrow.steps.get(nth) else {
@@ -338,7 +344,7 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
         })
     }
 
-    fn relation(&mut self, node: NodeKey, so_far: &mut Made) -> Result<Value, Error> {
+    fn relation(&mut self, node: NodeKey, so_far: &mut StepParts) -> Result<Value, Error> {
         let snapshot = self.members.snapshot;
         let mut value = Value::NO;
         for subject in self.members.asked.nodes() {
@@ -377,7 +383,7 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
     }
 
     /// Records the caveat of a relationship, and its expiry if the relationship may hold.
-    fn note(&self, edge: &Edge, held: &Held, so_far: &mut Made) {
+    fn note(&self, edge: &Edge, held: &Held, so_far: &mut StepParts) {
         let snapshot = self.members.snapshot;
         let Some(qualifier) = edge.qualifier.map(|key| snapshot.qualifier(key)) else { return };
         if !held.clone().value().is_no() {
@@ -396,13 +402,13 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
                 name: caveat.name.clone(),
                 expression,
                 context,
-                answer: told(&held.caveat),
+                answer: step_answer(&held.caveat),
             });
         }
     }
 }
 
-fn told(value: &Value) -> StepAnswer {
+fn step_answer(value: &Value) -> StepAnswer {
     let names = value.missing.iter().flat_map(|names| names.iter()).filter(|name| !name.starts_with(FAILURE));
     match value {
         _ if value.is_yes() => StepAnswer::Yes,

@@ -20,7 +20,7 @@ pub(crate) enum Truth {
 }
 
 impl Truth {
-    fn turned(self) -> Self {
+    fn negated(self) -> Self {
         match self {
             Self::No => Self::Yes,
             Self::Conditional => Self::Conditional,
@@ -68,7 +68,7 @@ impl Value {
 
     /// Returns `self && !other`.
     pub(crate) fn without(self, other: Self) -> Self {
-        let (lower, upper) = (other.upper.turned(), other.lower.turned());
+        let (lower, upper) = (other.upper.negated(), other.lower.negated());
         self.and(Self { lower, upper, ..other })
     }
 

@@ -59,7 +59,7 @@ impl Reached {
     }
 
     /// Returns the path from a start node to a reached node, including both.
-    pub(crate) fn way_to(&self, node: NodeKey) -> Vec<NodeKey> {
+    pub(crate) fn path_to(&self, node: NodeKey) -> Vec<NodeKey> {
         let mut position = self.position(node).expect("INVARIANT: paths are requested only for reached nodes");
         let mut way = vec![node];
         while self.from[position].0 != position {

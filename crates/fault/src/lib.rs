@@ -14,4 +14,4 @@ mod points;
 pub use fault::{Fault, Faults};
 pub use plan::{Act, Plan, PlanError};
 pub use point::{Kind, NoSuchPoint, Point};
-pub use points::{Deed, Failed, Hook, Points};
+pub use points::{Failed, Hook, HookAction, Points};

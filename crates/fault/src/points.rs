@@ -9,11 +9,11 @@ use crate::point::Point;
 /// Observes every failpoint that a node passes. The hook itself performs any crash.
 pub trait Hook: Send + Sync {
     /// Called at a failpoint, before the node continues.
-    fn pass(&self, point: Point) -> Deed;
+    fn pass(&self, point: Point) -> HookAction;
 }
 
 /// The action that a hook chooses at a failpoint.
-pub enum Deed {
+pub enum HookAction {
     /// The node continues.
     Nothing,
     /// The current operation fails, if the failpoint supports it ([`Kind::Fails`](crate::Kind::Fails)).
@@ -56,7 +56,7 @@ impl std::fmt::Debug for Points {
 #[cfg(feature = "planted-faults")]
 impl Points {
     /// Whether this build supports a hook.
-    pub const CAN_BE_TOLD: bool = true;
+    pub const HAS_HOOKS: bool = true;
 
     /// Installs a hook that observes every failpoint.
     pub fn told(hook: Arc<dyn Hook>) -> Self {
@@ -73,8 +73,8 @@ impl Points {
     /// Passes a failpoint at which the operation can fail.
     pub fn fail(&self, point: Point) -> Result<(), Failed> {
         match self.hook.as_ref().map(|hook| hook.pass(point)) {
-            Some(Deed::Fail) => Err(Failed(point)),
-            Some(Deed::Nothing | Deed::Wait(_)) | None => Ok(()),
+            Some(HookAction::Fail) => Err(Failed(point)),
+            Some(HookAction::Nothing | HookAction::Wait(_)) | None => Ok(()),
         }
     }
 
@@ -82,7 +82,7 @@ impl Points {
     pub fn wait(&self, point: Point) -> impl Future<Output = ()> + Send + use<> {
         let deed = self.hook.as_ref().map(|hook| hook.pass(point));
         async move {
-            if let Some(Deed::Wait(wait)) = deed {
+            if let Some(HookAction::Wait(wait)) = deed {
                 wait.await;
             }
         }
@@ -93,7 +93,7 @@ impl Points {
 #[expect(clippy::unused_self, reason = "test builds use `self` to call the hook")]
 impl Points {
     /// Whether this build supports a hook.
-    pub const CAN_BE_TOLD: bool = false;
+    pub const HAS_HOOKS: bool = false;
 
     /// Ignores the hook.
     pub fn told(_: Arc<dyn Hook>) -> Self {

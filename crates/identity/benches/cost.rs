@@ -2,11 +2,11 @@
 //!
 //! Run `cargo bench -p portcullis-identity`, adding `--profile dev` during development.
 
+#[expect(dead_code, reason = "the tests use the rest")]
+#[path = "../tests/identity/fixture.rs"]
+mod fixture;
 #[path = "../tests/identity/keys.rs"]
 mod keys;
-#[expect(dead_code, reason = "the tests use the rest")]
-#[path = "../tests/identity/world.rs"]
-mod world;
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 use portcullis_identity::api_key::{ApiKey, RANDOM_BYTES};
 use portcullis_identity::jwt::Verifier;
 
+use crate::fixture::{Draft, NOW, give, verifier_of};
 use crate::keys::{ED25519, P256, P384, RSA, Signer};
-use crate::world::{Draft, NOW, give, verifier_of};
 
 /// The number of rounds.
 const ROUNDS: usize = 51;
@@ -62,7 +62,7 @@ fn token(algorithm: &str, id: &str, signer: &Signer) -> String {
 }
 
 fn verifier(cached_tokens: usize) -> Verifier {
-    let verifier = verifier_of(world::ISSUERS, cached_tokens);
+    let verifier = verifier_of(fixture::ISSUERS, cached_tokens);
     give(&verifier, 0, &keys::set(&[("rsa", &RSA[0]), ("p256", &P256[0]), ("p384", &P384[0]), ("ed", &ED25519[0])]));
     verifier
 }

@@ -12,7 +12,7 @@ use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificat
 
 pub use rules::{Rules, RulesError, Unmapped};
 
-use crate::Shown;
+use crate::Sanitized;
 use crate::spiffe::{SpiffeError, SpiffeId};
 
 /// The maximum certificate size in bytes.
@@ -54,7 +54,7 @@ pub enum CertificateError {
         /// The number of URIs.
         count: usize,
         /// The first URI.
-        first: Shown,
+        first: Sanitized,
     },
     /// The URI has the SPIFFE scheme but is not a valid SPIFFE ID.
     #[error("the certificate has a malformed SPIFFE id: issue it with a valid one")]
@@ -80,7 +80,7 @@ pub enum CertificateError {
     )]
     Name {
         /// The name.
-        name: Shown,
+        name: Sanitized,
     },
 }
 
@@ -98,7 +98,7 @@ impl Names {
         let spiffe = match uris.as_slice() {
             [uri] if SpiffeId::is_claimed(uri) => Some(uri.parse::<SpiffeId>().map_err(CertificateError::Spiffe)?),
             [] | [_] => None,
-            [first, ..] => return Err(CertificateError::Uris { count: uris.len(), first: Shown::new(first) }),
+            [first, ..] => return Err(CertificateError::Uris { count: uris.len(), first: Sanitized::new(first) }),
         };
         if let Some(id) = spiffe.as_ref().filter(|_| may_sign(&certificate)) {
             return Err(CertificateError::Authority { id: id.clone() });
@@ -152,7 +152,7 @@ fn common_name(certificate: &X509Certificate<'_>) -> Result<Option<String>, Cert
     match names.as_slice() {
         [] => Ok(None),
         [name] => {
-            let name = name.as_str().map_err(|_| CertificateError::Name { name: Shown::new("") })?;
+            let name = name.as_str().map_err(|_| CertificateError::Name { name: Sanitized::new("") })?;
             Ok(Some(printable(name)?.to_owned()))
         }
         names => Err(CertificateError::CommonNames { count: names.len() }),
@@ -161,7 +161,7 @@ fn common_name(certificate: &X509Certificate<'_>) -> Result<Option<String>, Cert
 
 fn printable(name: &str) -> Result<&str, CertificateError> {
     let fit = !name.is_empty() && !name.contains(char::is_control);
-    if fit { Ok(name) } else { Err(CertificateError::Name { name: Shown::new(name) }) }
+    if fit { Ok(name) } else { Err(CertificateError::Name { name: Sanitized::new(name) }) }
 }
 
 /// Returns whether the certificate can act as a CA. An unparsable extension is treated as if it can.

@@ -13,7 +13,7 @@
 //! 8. Validity period, allowing for the clock's error bound.
 //! 9. The subject's not-before time, which invalidates tokens issued earlier.
 //!
-//! Only a [`Keeper`] fetches keys, and only from the configured location. An unknown key triggers a refresh at most
+//! Only a [`JwksRefresher`] fetches keys, and only from the configured location. An unknown key triggers a refresh at most
 //! once every 30 seconds.
 
 mod algorithm;
@@ -31,7 +31,7 @@ mod verifier;
 
 pub use algorithm::Algorithm;
 pub use error::{Error, Kind};
-pub use fetch::{FetchError, Keeper, TIME_LIMIT};
+pub use fetch::{FetchError, JwksRefresher, TIME_LIMIT};
 pub use issuers::{Issuer, Issuers, IssuersError, KeySource};
 pub use json::JsonError;
 pub use jwks::{KEYS_MAX, KeyName, KeySet, RSA_BITS_MAX, RSA_BITS_MIN, SET_BYTES_MAX, SetError};

@@ -22,7 +22,7 @@
 //! * **Caller input is only data.** A key ID is compared with the IDs of the issuer's keys and is never used as a path
 //!   or URL. Keys and key URLs embedded in a token are ignored.
 //! * **No secrets in messages.** `Debug`, `Display` and errors never contain an API key's secret or a token.
-//!   Caller-supplied text is truncated and escaped to printable ASCII ([`Shown`]).
+//!   Caller-supplied text is truncated and escaped to printable ASCII ([`Sanitized`]).
 //! * **Time, randomness and input are arguments.** Only `jwt/fetch.rs` reads files or opens connections; a table in
 //!   `xtask/src/layering.rs` enforces this for the other files. The crate as a whole is not listed as pure, because its
 //!   cryptography and TLS dependencies read randomness and clocks.
@@ -51,9 +51,9 @@ pub mod limiter;
 pub mod template;
 
 mod identity;
-mod shown;
+mod sanitized;
 mod spiffe;
 
 pub use identity::{Identity, Method};
-pub use shown::Shown;
+pub use sanitized::Sanitized;
 pub use spiffe::{SpiffeError, SpiffeId};

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// The limits on failures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Tolerance {
+pub struct FailureLimits {
     /// The number of failures that one source may have in a burst.
     pub burst: u32,
     /// The time after which one more failure is allowed.
@@ -23,7 +23,7 @@ pub struct Tolerance {
     pub sources: usize,
 }
 
-impl Default for Tolerance {
+impl Default for FailureLimits {
     /// Allows a burst of ten, then one failure every six seconds. Tracks 65,536 sources, which take about 10 MB.
     fn default() -> Self {
         Self { burst: 10, interval: Duration::from_secs(6), sources: 65_536 }
@@ -37,7 +37,7 @@ pub struct Source(u128);
 /// Tracks the failures of all sources. Times are monotonic, from an arbitrary start.
 #[derive(Clone, Debug)]
 pub struct Limiter {
-    tolerance: Tolerance,
+    tolerance: FailureLimits,
     forgiven: BTreeMap<Source, Duration>,
     /// INVARIANT: holds the same pairs as `forgiven`, ordered by time.
     order: BTreeSet<(Duration, Source)>,
@@ -53,7 +53,7 @@ pub struct TooMany {
 
 impl Limiter {
     /// Creates an empty limiter.
-    pub fn new(tolerance: Tolerance) -> Self {
+    pub fn new(tolerance: FailureLimits) -> Self {
         Self { tolerance, forgiven: BTreeMap::new(), order: BTreeSet::new() }
     }
 
@@ -130,7 +130,7 @@ mod tests {
     }
 
     fn limiter(burst: u32, sources: usize) -> Limiter {
-        Limiter::new(Tolerance { burst, interval: ms(100), sources })
+        Limiter::new(FailureLimits { burst, interval: ms(100), sources })
     }
 
     /// Tries as often as allowed, and fails each time.

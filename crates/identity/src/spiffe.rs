@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::Shown;
+use crate::Sanitized;
 
 const SCHEME: &str = "spiffe://";
 
@@ -26,13 +26,13 @@ pub enum SpiffeError {
     #[error("`{uri}` is not a SPIFFE id: it must begin with `spiffe://`")]
     Scheme {
         /// The URI.
-        uri: Shown,
+        uri: Sanitized,
     },
     /// The ID is too long.
     #[error("the SPIFFE id `{uri}` is {length} bytes long: the maximum is 2048, and 255 for the trust domain")]
     TooLong {
         /// The URI.
-        uri: Shown,
+        uri: Sanitized,
         /// The length in bytes.
         length: usize,
     },
@@ -42,7 +42,7 @@ pub enum SpiffeError {
     )]
     TrustDomain {
         /// The URI.
-        uri: Shown,
+        uri: Sanitized,
     },
     /// The path is missing, so the ID names a trust domain and not a workload; or a segment is empty, is `.` or `..`,
     /// or contains invalid characters.
@@ -51,7 +51,7 @@ pub enum SpiffeError {
     )]
     Path {
         /// The URI.
-        uri: Shown,
+        uri: Sanitized,
     },
 }
 
@@ -81,7 +81,7 @@ impl FromStr for SpiffeId {
     type Err = SpiffeError;
 
     fn from_str(uri: &str) -> Result<Self, SpiffeError> {
-        let shown = || Shown::new(uri);
+        let shown = || Sanitized::new(uri);
         let rest = uri.strip_prefix(SCHEME).ok_or_else(|| SpiffeError::Scheme { uri: shown() })?;
         let (trust_domain, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         if uri.len() > ID_BYTES_MAX || trust_domain.len() > TRUST_DOMAIN_BYTES_MAX {

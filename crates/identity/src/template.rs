@@ -9,7 +9,7 @@ use std::str::FromStr;
 use portcullis_model::{NameError, Object, ObjectKey, TypeName};
 use serde::Deserialize;
 
-use crate::Shown;
+use crate::Sanitized;
 
 /// Maps named values to an object.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -69,7 +69,7 @@ pub enum Malformed {
 
 /// The reason values cannot be mapped to an object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unfit {
+pub enum FillError {
     /// A value is missing.
     #[error("`{place}` is missing: configure the issuer to add it, or map another name")]
     Missing {
@@ -91,7 +91,7 @@ pub enum Unfit {
         /// The name of the value.
         place: String,
         /// The value.
-        value: Shown,
+        value: Sanitized,
         /// The separator after the placeholder.
         separator: String,
     },
@@ -102,7 +102,7 @@ pub enum Unfit {
     )]
     NoObject {
         /// The invalid result.
-        object: Shown,
+        object: Sanitized,
     },
 }
 
@@ -116,15 +116,15 @@ impl Template {
     }
 
     /// Substitutes values for the placeholders and returns the object.
-    pub fn fill<'v>(&self, value: impl Fn(&str) -> Option<&'v str>) -> Result<Object, Unfit> {
+    pub fn fill<'v>(&self, value: impl Fn(&str) -> Option<&'v str>) -> Result<Object, FillError> {
         let mut key = String::new();
         for (nth, piece) in self.pieces.iter().enumerate() {
             match piece {
                 Piece::Literal(text) => key.push_str(text),
                 Piece::Place(name) => {
-                    let value = value(name).ok_or_else(|| Unfit::Missing { place: name.clone() })?;
+                    let value = value(name).ok_or_else(|| FillError::Missing { place: name.clone() })?;
                     if value.is_empty() {
-                        return Err(Unfit::Empty { place: name.clone() });
+                        return Err(FillError::Empty { place: name.clone() });
                     }
                     if let (Some(Piece::Literal(separator)), true) = (self.pieces.get(nth + 1), self.goes_on(nth + 1)) {
                         separated(name, value, separator)?;
@@ -136,7 +136,7 @@ impl Template {
         // `NameError` would quote the whole caller-controlled name.
         match ObjectKey::new(&key) {
             Ok(key) => Ok(Object { object_type: self.object_type.clone(), key }),
-            Err(_) => Err(Unfit::NoObject { object: Shown::new(&format!("{}:{key}", self.object_type)) }),
+            Err(_) => Err(FillError::NoObject { object: Sanitized::new(&format!("{}:{key}", self.object_type)) }),
         }
     }
 
@@ -148,12 +148,12 @@ impl Template {
 
 /// Checks that the separator first occurs where the value ends, including occurrences that overlap the end of the
 /// value.
-fn separated(name: &str, value: &str, separator: &str) -> Result<(), Unfit> {
+fn separated(name: &str, value: &str, separator: &str) -> Result<(), FillError> {
     if format!("{value}{separator}").find(separator) == Some(value.len()) {
         return Ok(());
     }
     let separator = separator.to_owned();
-    Err(Unfit::Separator { place: name.to_owned(), value: Shown::new(value), separator })
+    Err(FillError::Separator { place: name.to_owned(), value: Sanitized::new(value), separator })
 }
 
 impl FromStr for Template {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::clock::{Reading, Wait};
-use crate::terms::Terms;
+use crate::configuration::LeaseBounds;
 
 /// The promise carried by a granted vote, and when it arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -30,13 +30,13 @@ impl Fence {
     /// Creates a fence that starts when the node became leader. `terms` must bound the applied configuration, all
     /// unsettled ones, and the configuration in any entry of the leader's log. `holding` must contain all voters and
     /// every node on any roster under which leases may remain.
-    pub fn new(became: &Reading, terms: Terms, holding: BTreeSet<u64>) -> Self {
+    pub fn new(became: &Reading, terms: LeaseBounds, holding: BTreeSet<u64>) -> Self {
         Self { wait: Wait::new(became, terms.fence()), holding }
     }
 
     /// Creates a fence that is shortened as far as the promises of all voters that elected this leader allow. Returns
     /// `None` if there are no promises.
-    pub fn promised(promises: &[Promise], terms: Terms, holding: BTreeSet<u64>) -> Option<Self> {
+    pub fn promised(promises: &[Promise], terms: LeaseBounds, holding: BTreeSet<u64>) -> Option<Self> {
         let silent = |vote: &Promise| terms.drift.shortest(vote.silent);
         let waits = promises.iter().map(|vote| Wait::with_credit(&vote.received, silent(vote), terms.fence()));
         Some(Self { wait: waits.reduce(Wait::and)?, holding })
@@ -81,7 +81,7 @@ mod tests {
     }
 
     /// Lease bounds whose fence is 2.02 s, including the drift margin.
-    fn terms() -> Terms {
+    fn terms() -> LeaseBounds {
         Parameters::local().terms()
     }
 

@@ -141,7 +141,7 @@ impl Gateway {
     }
 
     /// Enables the mutants in `faults`.
-    pub fn broken_by(self, faults: Faults) -> Self {
+    pub fn with_mutants(self, faults: Faults) -> Self {
         Self { faults, ..self }
     }
 }

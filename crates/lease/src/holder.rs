@@ -330,7 +330,7 @@ impl Holder {
     }
 
     /// Enables the mutants in `faults`.
-    pub fn broken_by(self, faults: Faults) -> Self {
+    pub fn with_mutants(self, faults: Faults) -> Self {
         Self { faults, ..self }
     }
 

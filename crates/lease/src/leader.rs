@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use portcullis_fault::{Fault, Faults};
 
-use crate::authority::Authority;
 use crate::clock::{Reading, Wait};
+use crate::confirmation::LeadershipConfirmation;
 use crate::fence::Fence;
 use crate::gateway::Listed;
 use crate::grant::{Grant, Refusal, Release, Request};
@@ -27,7 +27,7 @@ pub struct Leader {
     parameters: Parameters,
     fence: Fence,
     roster: BTreeSet<u64>,
-    authority: Authority,
+    authority: LeadershipConfirmation,
     /// The leader's log. Its own View has registered all of it, because registration is part of the append.
     log: LogShape,
     /// The newest entry known to be committed.
@@ -60,7 +60,7 @@ impl Leader {
             parameters,
             fence,
             roster,
-            authority: Authority::default(),
+            authority: LeadershipConfirmation::default(),
             log,
             committed: Position::default(),
             visible,
@@ -355,8 +355,8 @@ impl Leader {
     }
 
     /// Enables the mutants in `faults`.
-    pub fn broken_by(self, faults: Faults) -> Self {
-        Self { authority: self.authority.broken_by(faults), faults, ..self }
+    pub fn with_mutants(self, faults: Faults) -> Self {
+        Self { authority: self.authority.with_mutants(faults), faults, ..self }
     }
 
     /// Returns the holders that keep `index` from being declared visible, with their remaining session times.

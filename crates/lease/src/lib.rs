@@ -6,7 +6,7 @@
 //! with the voters proves its leadership, and a new leader declares nothing visible until all leases from earlier
 //! leaders must have expired.
 //!
-//! The rules are numbered R1 to R12, and each is cited where it is implemented: R2 in [`round`] and [`Authority`]; R3,
+//! The rules are numbered R1 to R12, and each is cited where it is implemented: R2 in [`round`] and [`LeadershipConfirmation`]; R3,
 //! R5 and R8 in [`Leader`]; R5b in [`Gateway`]; R1, R4, R6 and R9 in [`Holder`]; R7 in [`read`].
 //!
 //! Leader and holder are plain values. They take messages, log events and clock readings, and return messages and
@@ -14,8 +14,9 @@
 //! the same types that run in production.
 
 mod agreement;
-mod authority;
 mod clock;
+mod configuration;
+mod confirmation;
 mod fence;
 mod gateway;
 mod grant;
@@ -27,14 +28,14 @@ mod quarantine;
 pub mod read;
 pub mod round;
 mod session;
-mod terms;
 #[cfg(test)]
 mod translation;
 mod voter;
 
 pub use agreement::{Agreement, Disagreement};
-pub use authority::Authority;
 pub use clock::{Limit, Reading, Wait};
+pub use configuration::{AssumedBounds, Configuration, LeaseBounds, Roster};
+pub use confirmation::LeadershipConfirmation;
 pub use fence::{Fence, Promise};
 pub use gateway::{Gateway, Listed, Stored};
 pub use grant::{Grant, Refusal, Release, Request};
@@ -44,5 +45,4 @@ pub use log::{Epoch, LogShape, Position};
 pub use parameters::{Drift, Parameters, ParametersError};
 pub use portcullis_fault::{Fault, Faults};
 pub use quarantine::{FORGIVEN_AFTER, RETURN_AFTER, RETURN_AFTER_MAX, SLOW_MAX};
-pub use terms::{Configuration, Outlook, Roster, Terms};
 pub use voter::Voter;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::terms::Terms;
+use crate::configuration::LeaseBounds;
 
 /// The clock drift bound: the elapsed times measured by two machines differ by at most this many parts per million.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -192,8 +192,8 @@ impl Parameters {
     }
 
     /// Returns the bounds of the leases granted with these parameters.
-    pub fn terms(&self) -> Terms {
-        Terms { length: self.length, drift: self.drift }
+    pub fn terms(&self) -> LeaseBounds {
+        LeaseBounds { length: self.length, drift: self.drift }
     }
 }
 

@@ -62,11 +62,11 @@ pub struct Began {
 
 /// Begins a read. The returned View may serve it immediately if no pending entry could change the result.
 pub fn begin<P: Published>(published: &P) -> Result<(Began, P::View), NotLeased> {
-    begin_broken_by(published, Faults::default())
+    begin_with_mutants(published, Faults::default())
 }
 
 /// Like [`begin`], with the mutants in `faults` enabled.
-pub fn begin_broken_by<P: Published>(published: &P, faults: Faults) -> Result<(Began, P::View), NotLeased> {
+pub fn begin_with_mutants<P: Published>(published: &P, faults: Faults) -> Result<(Began, P::View), NotLeased> {
     let early_clock = faults.has(Fault::ClockBeforeExpiry).then(|| published.now());
     let early_view = faults.has(Fault::ViewBeforeExpiry).then(|| published.view());
     let expiry = published.expiry();
@@ -110,12 +110,12 @@ impl Began {
 /// Revalidates a read just before its response is sent. In the returned View, no entry above the base that the result
 /// was computed from may affect the data that it depends on. If one does, or there is no lease, the read must restart.
 pub fn emit<P: Published>(published: &P) -> Result<P::View, NotLeased> {
-    emit_broken_by(published, Faults::default())
+    emit_with_mutants(published, Faults::default())
 }
 
 /// Like [`emit`], with the mutants in `faults` enabled.
-pub fn emit_broken_by<P: Published>(published: &P, faults: Faults) -> Result<P::View, NotLeased> {
-    begin_broken_by(published, faults).map(|(_, view)| view)
+pub fn emit_with_mutants<P: Published>(published: &P, faults: Faults) -> Result<P::View, NotLeased> {
+    begin_with_mutants(published, faults).map(|(_, view)| view)
 }
 
 #[cfg(test)]

@@ -64,7 +64,7 @@ impl Voter {
     }
 
     /// Enables the mutants in `faults`.
-    pub fn broken_by(self, faults: Faults) -> Self {
+    pub fn with_mutants(self, faults: Faults) -> Self {
         Self { faults, ..self }
     }
 }

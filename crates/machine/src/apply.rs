@@ -4,12 +4,12 @@ use portcullis_model::{Clock, Revision, TenantId, Verified, limit};
 
 use crate::command::{Context, Stop};
 use crate::{
-    Change, Effect, Envelope, Idempotency, MemoryKey, Outcome, Read, Refusal, Remembered, State, Unreadable,
+    Change, Effect, Envelope, Idempotency, IdempotencyRecordKey, Outcome, Read, Refusal, Remembered, State, Unreadable,
     VERSION_SUPPORTED, administrators, diagnostics, restriction, rights, since,
 };
 
 /// Maximum number of idempotency records that one command evicts, which bounds its latency.
-const FORGET_MAX: usize = 16;
+const EVICTIONS_MAX: usize = 16;
 
 /// The result of applying a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
 
     let memory_key = envelope.idempotency.as_ref().map(|idempotency| memory_key(&envelope, idempotency));
     let repeated = match &memory_key {
-        Some(key) => state.remembered(key)?.filter(|old| !is_outdated(old, clock)),
+        Some(key) => state.remembered(key)?.filter(|old| !is_expired(old, clock)),
         None => None,
     };
     let mut effects = forget(state, &envelope.tenant, clock)?;
@@ -89,7 +89,8 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
             };
             // Not recorded, because the request is authorized again and retried under the same key.
             let is_final = !matches!(result, Err(Refusal::RightsChanged(_)));
-            if let (Some(idempotency), true) = (idempotency, is_final && remembers(state, &envelope.tenant, &effects)?)
+            if let (Some(idempotency), true) =
+                (idempotency, is_final && can_store_record(state, &envelope.tenant, &effects)?)
             {
                 effects.push(remember(&envelope, idempotency, revision, clock, stored.clone()));
             }
@@ -115,7 +116,7 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
             None => Refusal::NotInitialised,
         }));
     }
-    if envelope.version >= since::SYSTEM_ONLY && command.is_of_system() && *tenant != TenantId::system() {
+    if envelope.version >= since::SYSTEM_ONLY && command.is_system_command() && *tenant != TenantId::system() {
         return Err(Stop::Refused(Refusal::TenantNotSystem(tenant.clone())));
     }
     for precondition in &envelope.preconditions {
@@ -146,12 +147,16 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
     Ok((outcome, effects))
 }
 
-fn memory_key(envelope: &Envelope, idempotency: &Idempotency) -> MemoryKey {
-    MemoryKey { tenant: envelope.tenant.clone(), caller: envelope.actor.caller.clone(), key: idempotency.key.clone() }
+fn memory_key(envelope: &Envelope, idempotency: &Idempotency) -> IdempotencyRecordKey {
+    IdempotencyRecordKey {
+        tenant: envelope.tenant.clone(),
+        caller: envelope.actor.caller.clone(),
+        key: idempotency.key.clone(),
+    }
 }
 
 /// Returns whether the tenant can store an idempotency record: it exists after this command.
-fn remembers<S: State>(state: &S, tenant: &TenantId, effects: &[Effect]) -> Read<bool> {
+fn can_store_record<S: State>(state: &S, tenant: &TenantId, effects: &[Effect]) -> Read<bool> {
     let dropped = effects.iter().any(|effect| matches!(effect, Effect::DropTenant(gone) if gone == tenant));
     let created = effects.iter().any(|effect| matches!(effect, Effect::PutTenant(new) if new.id == *tenant));
     Ok(!dropped && (created || state.has_tenant(tenant)?))
@@ -173,7 +178,7 @@ fn remember(
     }
 }
 
-fn is_outdated(old: &Remembered, clock: Clock) -> bool {
+fn is_expired(old: &Remembered, clock: Clock) -> bool {
     clock.reading.0.saturating_sub(old.at.0) >= limit::IDEMPOTENCY_RETENTION_MS
 }
 
@@ -181,13 +186,13 @@ fn is_outdated(old: &Remembered, clock: Clock) -> bool {
 fn forget<S: State>(state: &S, tenant: &TenantId, clock: Clock) -> Read<Vec<Effect>> {
     let too_many = (state.remembered_count(tenant)? + 1).saturating_sub(limit::IDEMPOTENCY_KEYS_MAX);
     // Most commands have nothing to evict, so check only the oldest record first.
-    let has_to = state.oldest_remembered(tenant, 1)?.iter().any(|(_, old)| too_many > 0 || is_outdated(old, clock));
-    let oldest = if has_to { state.oldest_remembered(tenant, FORGET_MAX)? } else { Vec::new() };
+    let has_to = state.oldest_remembered(tenant, 1)?.iter().any(|(_, old)| too_many > 0 || is_expired(old, clock));
+    let oldest = if has_to { state.oldest_remembered(tenant, EVICTIONS_MAX)? } else { Vec::new() };
     let outdated = oldest
         .into_iter()
         .enumerate()
-        .take_while(|(nth, (_, old))| is_outdated(old, clock) || u64::try_from(*nth).is_ok_and(|nth| nth < too_many));
-    let forget = |(_, (key, old)): (usize, (MemoryKey, Remembered))| Effect::Forget {
+        .take_while(|(nth, (_, old))| is_expired(old, clock) || u64::try_from(*nth).is_ok_and(|nth| nth < too_many));
+    let forget = |(_, (key, old)): (usize, (IdempotencyRecordKey, Remembered))| Effect::Forget {
         tenant: key.tenant,
         caller: key.caller,
         key: key.key,

@@ -60,7 +60,7 @@ impl Erasure {
         if !self.rename(&mut content) {
             return None;
         }
-        forget(&mut content);
+        clear_identifying_fields(&mut content);
         let erased = Deserializer::new(content).deserialize();
         Some(erased.expect("INVARIANT: what stands for a name is one, and what goes could have been left out"))
     }
@@ -137,12 +137,12 @@ fn text_of<'a, 'b>(value: &'a mut Value<'b>) -> Option<&'a mut Cow<'b, str>> {
 }
 
 /// Clears the fields that could identify the subject indirectly.
-fn forget(value: &mut Value<'_>) {
+fn clear_identifying_fields(value: &mut Value<'_>) {
     each(value, &mut |field, inner| match inner {
         Value::Option(text) if TEXTS.contains(&field) => *text = None,
         Value::Struct(of) if CONTEXTS.contains(&field) => of.data = Data::NewType { value: Value::Map(Vec::new()) },
         Value::Tuple(bytes) if DIGESTS.contains(&field) => bytes.fill(Value::Number(Number::U8(0))),
-        inner => forget(inner),
+        inner => clear_identifying_fields(inner),
     });
 }
 

@@ -4,30 +4,38 @@
 //! byte-identical. Time, randomness and identity arrive in the [`Envelope`], stamped once by the leader. The crate is
 //! independent of storage: it reads through [`State`], and its caller applies the [`Effect`]s.
 //!
-//! INVARIANT: a command changes only what its [`Footprint`] declares. [`apply`] asserts this in every build, because
+//! INVARIANT: a command changes only what its [`WriteSet`] declares. [`apply`] asserts this in every build, because
 //! readers rely on the declared write sets of pending commands.
 
 mod administrators;
 mod apply;
+mod audit;
 mod change;
+mod cluster;
 pub mod command;
+mod credentials;
 mod diagnostics;
 mod effect;
 pub mod elevation;
 mod envelope;
 pub mod erasure;
 mod expansion;
-mod footprint;
 mod locked;
+mod locks;
 pub mod memory;
 mod outcome;
 mod precondition;
+mod rbac;
 mod refusal;
+mod relationships;
 mod restriction;
 mod rights;
 pub mod script;
 mod state;
+mod tenants;
+mod webhooks;
 pub mod witnessed;
+mod write_set;
 
 pub use apply::{Applied, Fault, apply};
 pub use change::Change;
@@ -35,12 +43,12 @@ pub use command::Command;
 pub use effect::{Effect, Remembered, StoredSchema, WebhookEffect};
 pub use envelope::{Envelope, Head, Idempotency, Stamp, VERSION_SUPPORTED, since};
 pub use expansion::expansion;
-pub use footprint::{Footprint, Touch};
 pub use outcome::Outcome;
 pub use precondition::{Precondition, Target};
 pub use refusal::{Refusal, RefusalKind};
 pub use restriction::Restriction;
-pub use state::{MemoryKey, Read, RoleUser, State, Unreadable};
+pub use state::{IdempotencyRecordKey, Read, RoleUser, State, Unreadable};
+pub use write_set::{Touch, WriteSet};
 
 #[cfg(test)]
 mod tests;

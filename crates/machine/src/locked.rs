@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use portcullis_model::{Lock, Object, Relationship, Subject, SubjectFilter, TenantId, TupleFilter};
 
-use crate::command::schemaless::{MEMBER, PARENT};
+use crate::relationships::schemaless::{MEMBER, PARENT};
 use crate::{Read, State};
 
 /// Maximum number of groups or scopes to follow. A subject that reaches the limit is treated as locked.
@@ -22,13 +22,13 @@ impl<S: State> Locked<'_, S> {
     /// Returns whether any lock covers the subject or the object.
     pub(crate) fn covers(&self, subject: &Object, object: &Object) -> Read<bool> {
         let subjects = vec![Subject::Object(subject.clone()), Subject::Wildcard(subject.object_type.clone())];
-        Ok(self.meets(subjects, groups_of, group)?
-            || self.meets(vec![Subject::Object(object.clone())], parents_of, parent)?)
+        Ok(self.reaches_lock(subjects, groups_of, group)?
+            || self.reaches_lock(vec![Subject::Object(object.clone())], parents_of, parent)?)
     }
 
     /// Returns whether a lock targets any node reachable from `reached`. `next` selects a node's relationships, and
     /// `end` returns the node that each leads to.
-    fn meets(
+    fn reaches_lock(
         &self,
         mut reached: Vec<Subject>,
         next: fn(&Subject) -> TupleFilter,

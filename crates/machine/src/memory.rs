@@ -13,7 +13,7 @@ use portcullis_model::{
 use portcullis_schema::{Schema, compile};
 
 use crate::elevation::{Group, Put};
-use crate::{Change, Effect, MemoryKey, Read, Remembered, RoleUser, State, StoredSchema, WebhookEffect};
+use crate::{Change, Effect, IdempotencyRecordKey, Read, Remembered, RoleUser, State, StoredSchema, WebhookEffect};
 
 /// The state of a machine, in memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,20 +55,20 @@ struct Contents {
     webhooks: BTreeMap<WebhookId, Webhook>,
     progress: BTreeMap<WebhookId, WebhookProgress>,
     dead_letters: BTreeMap<(WebhookId, EventPlace), DeadLetter>,
-    remembered: BTreeMap<MemoryKey, Remembered>,
-    remembered_by_age: BTreeSet<(Revision, MemoryKey)>,
+    remembered: BTreeMap<IdempotencyRecordKey, Remembered>,
+    remembered_by_age: BTreeSet<(Revision, IdempotencyRecordKey)>,
 }
 
 impl Memory {
     /// Applies the effects of a change.
-    pub fn carry_out(&mut self, change: &Change) {
+    pub fn apply_change(&mut self, change: &Change) {
         self.last_stamp = change.at;
         for effect in &change.effects {
-            self.carry_out_one(effect);
+            self.apply_effect(effect);
         }
     }
 
-    fn carry_out_one(&mut self, effect: &Effect) {
+    fn apply_effect(&mut self, effect: &Effect) {
         match effect {
             Effect::Cluster(cluster) => self.cluster = Some(*cluster),
             Effect::ActiveVersion(version) => self.active_version = Some(*version),
@@ -126,11 +126,11 @@ impl Memory {
             Effect::Elevation { tenant, put } => self.contents_mut(tenant).put(put),
             Effect::Webhook { tenant, id, effect } => self.contents_mut(tenant).change_webhook(id, effect),
             Effect::Remember { tenant, caller, key, remembered } => {
-                let key = MemoryKey { tenant: tenant.clone(), caller: caller.clone(), key: key.clone() };
+                let key = IdempotencyRecordKey { tenant: tenant.clone(), caller: caller.clone(), key: key.clone() };
                 self.contents_mut(tenant).remember(key, (**remembered).clone());
             }
             Effect::Forget { tenant, caller, key, revision } => {
-                let key = MemoryKey { tenant: tenant.clone(), caller: caller.clone(), key: key.clone() };
+                let key = IdempotencyRecordKey { tenant: tenant.clone(), caller: caller.clone(), key: key.clone() };
                 let contents = self.contents_mut(tenant);
                 contents.remembered.remove(&key);
                 contents.remembered_by_age.remove(&(*revision, key));
@@ -230,7 +230,7 @@ impl Contents {
         }
     }
 
-    fn remember(&mut self, key: MemoryKey, remembered: Remembered) {
+    fn remember(&mut self, key: IdempotencyRecordKey, remembered: Remembered) {
         let revision = remembered.revision;
         if let Some(old) = self.remembered.insert(key.clone(), remembered) {
             self.remembered_by_age.remove(&(old.revision, key.clone()));
@@ -423,7 +423,7 @@ impl State for Memory {
         Ok(theirs.filter_map(|grant| grant.state.ended_at()).max())
     }
 
-    fn use_to_judge(&self, tenant: &TenantId, who: &Object) -> Read<Option<RequestId>> {
+    fn unreviewed_emergency(&self, tenant: &TenantId, who: &Object) -> Read<Option<RequestId>> {
         let requests = self.contents(tenant).into_iter().flat_map(|contents| contents.requests.values());
         let mut to_judge = requests.filter(|request| request.awaits_judgement() && request.beneficiary == *who);
         Ok(to_judge.next().map(|request| request.id.clone()))
@@ -470,7 +470,7 @@ impl State for Memory {
         Ok(letters.filter(|((of, _), _)| of == webhook).map(|(_, letter)| letter.clone()).collect())
     }
 
-    fn remembered(&self, key: &MemoryKey) -> Read<Option<Remembered>> {
+    fn remembered(&self, key: &IdempotencyRecordKey) -> Read<Option<Remembered>> {
         Ok(self.contents(&key.tenant).and_then(|contents| contents.remembered.get(key).cloned()))
     }
 
@@ -478,7 +478,7 @@ impl State for Memory {
         Ok(self.contents(tenant).map_or(0, |contents| contents.remembered.len() as u64))
     }
 
-    fn oldest_remembered(&self, tenant: &TenantId, most: usize) -> Read<Vec<(MemoryKey, Remembered)>> {
+    fn oldest_remembered(&self, tenant: &TenantId, most: usize) -> Read<Vec<(IdempotencyRecordKey, Remembered)>> {
         let Some(contents) = self.contents(tenant) else {
             return Ok(Vec::new());
         };

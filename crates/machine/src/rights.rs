@@ -15,15 +15,16 @@ use crate::{Effect, Read, Refusal, State, since};
 /// Returns the tenants in which the effects may reduce access. In `system`, that means callers' rights.
 pub(crate) fn reduced_in<S: State>(state: &S, tenant: &TenantId, effects: &[Effect]) -> Read<BTreeSet<TenantId>> {
     let system = TenantId::system();
-    let mut reduced: BTreeSet<&TenantId> = effects.iter().filter_map(|effect| takes_away(effect, &system)).collect();
-    if !reduced.contains(tenant) && adds_against(state, tenant, effects)? {
+    let mut reduced: BTreeSet<&TenantId> =
+        effects.iter().filter_map(|effect| reduced_tenant(effect, &system)).collect();
+    if !reduced.contains(tenant) && additions_reduce_access(state, tenant, effects)? {
         reduced.insert(tenant);
     }
     Ok(reduced.into_iter().cloned().collect())
 }
 
 /// Returns the tenant in which an effect may reduce access, regardless of the state.
-fn takes_away<'a>(effect: &'a Effect, system: &'a TenantId) -> Option<&'a TenantId> {
+fn reduced_tenant<'a>(effect: &'a Effect, system: &'a TenantId) -> Option<&'a TenantId> {
     match effect {
         Effect::PutGrant { tenant, grant } => (!grant.state.gives()).then_some(tenant),
         Effect::PutRole { tenant, role } => (role.created != role.modified).then_some(tenant),
@@ -68,7 +69,7 @@ fn takes_away<'a>(effect: &'a Effect, system: &'a TenantId) -> Option<&'a Tenant
 
 /// Returns whether added relationships may reduce access: by extending what a lock covers, by matching a permission's
 /// exclusion, or by narrowing an existing relationship.
-fn adds_against<S: State>(state: &S, tenant: &TenantId, effects: &[Effect]) -> Read<bool> {
+fn additions_reduce_access<S: State>(state: &S, tenant: &TenantId, effects: &[Effect]) -> Read<bool> {
     if added(tenant, effects).next().is_none() {
         return Ok(false);
     }

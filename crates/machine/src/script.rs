@@ -61,7 +61,7 @@ mod access_review;
 mod alert;
 mod answer;
 mod elevation;
-mod question;
+mod query;
 mod request;
 mod webhook;
 
@@ -93,7 +93,7 @@ impl Machine for Memory {
 
     fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
         let applied = apply(self, revision, envelope)?;
-        self.carry_out(&applied.change);
+        self.apply_change(&applied.change);
         Ok(applied)
     }
 
@@ -133,7 +133,7 @@ pub enum PlayError {
 
 /// Runs a script on the machine that `make` creates, and returns the script with the actual results.
 pub fn play<M: Machine>(script: &str, make: impl FnOnce() -> M) -> Result<String, PlayError> {
-    let mut stage = Stage { machine: make(), next: Revision(1), moment: Moment::default(), own: Vec::new() };
+    let mut stage = Runner { machine: make(), next: Revision(1), moment: Settings::default(), own: Vec::new() };
     let mut played = String::new();
     for (line, text) in (1..).zip(script.lines()) {
         // Indented lines are part of an earlier result, which is regenerated.
@@ -142,9 +142,9 @@ pub fn play<M: Machine>(script: &str, make: impl FnOnce() -> M) -> Result<String
         }
         let said = text.split_once(ARROW).map_or(text, |(said, _)| said).trim_end();
         let answer = stage.line(said).map_err(|spoilt| match spoilt {
-            Spoilt::Unclear => PlayError::Unknown { line, text: text.to_owned() },
-            Spoilt::Word(source) => PlayError::Word { line, source },
-            Spoilt::Unreadable(source) => PlayError::Unreadable { line, source },
+            LineError::Unclear => PlayError::Unknown { line, text: text.to_owned() },
+            LineError::Word(source) => PlayError::Word { line, source },
+            LineError::Unreadable(source) => PlayError::Unreadable { line, source },
         })?;
         played.push_str(said);
         played.push_str(&answer);
@@ -155,42 +155,42 @@ pub fn play<M: Machine>(script: &str, make: impl FnOnce() -> M) -> Result<String
 
 /// Why a line could not be run.
 #[derive(Debug)]
-enum Spoilt {
+enum LineError {
     /// The line is not recognised.
     Unclear,
     Word(TupleError),
     Unreadable(Unreadable),
 }
 
-impl From<NameError> for Spoilt {
+impl From<NameError> for LineError {
     fn from(source: NameError) -> Self {
         Self::Word(source.into())
     }
 }
 
-impl From<TupleError> for Spoilt {
+impl From<TupleError> for LineError {
     fn from(source: TupleError) -> Self {
         Self::Word(source)
     }
 }
 
-impl From<Unreadable> for Spoilt {
+impl From<Unreadable> for LineError {
     fn from(source: Unreadable) -> Self {
         Self::Unreadable(source)
     }
 }
 
 /// The state of a running script.
-struct Stage<M> {
+struct Runner<M> {
     machine: M,
     next: Revision,
-    moment: Moment,
+    moment: Settings,
     /// Settings for the next command only.
     own: Vec<String>,
 }
 
 /// The settings that apply to subsequent commands.
-struct Moment {
+struct Settings {
     version: u32,
     tenant: TenantId,
     actor: Actor,
@@ -199,7 +199,7 @@ struct Moment {
     lists_effects: bool,
 }
 
-impl Default for Moment {
+impl Default for Settings {
     fn default() -> Self {
         Self {
             version: VERSION_SUPPORTED,
@@ -220,9 +220,9 @@ struct Answer {
     effects: Vec<String>,
 }
 
-impl<M: Machine> Stage<M> {
+impl<M: Machine> Runner<M> {
     /// Runs a line, and returns the text to append to it.
-    fn line(&mut self, line: &str) -> Result<String, Spoilt> {
+    fn line(&mut self, line: &str) -> Result<String, LineError> {
         let words: Vec<&str> = line.split_whitespace().collect();
         match words.as_slice() {
             [] => {}
@@ -232,7 +232,7 @@ impl<M: Machine> Stage<M> {
                 self.own.push(line.to_owned());
             }
             ["show", question @ ..] => {
-                return Ok(format!(" {ARROW} {}", question::ask(self.machine.state(), &self.moment.tenant, question)?));
+                return Ok(format!(" {ARROW} {}", query::ask(self.machine.state(), &self.moment.tenant, question)?));
             }
             ["for", range, ..] => return self.many(range, line),
             words => {
@@ -244,7 +244,7 @@ impl<M: Machine> Stage<M> {
         Ok(String::new())
     }
 
-    fn one(&mut self, command: &str) -> Result<String, Spoilt> {
+    fn one(&mut self, command: &str) -> Result<String, LineError> {
         let own = std::mem::take(&mut self.own);
         let Answer { revision, said, effects } = self.command(command, &own)?;
         let revision = revision.map_or(String::new(), |revision| format!("{revision}: "));
@@ -254,11 +254,11 @@ impl<M: Machine> Stage<M> {
     }
 
     /// Repeats a command, and counts consecutive equal results.
-    fn many(&mut self, range: &str, line: &str) -> Result<String, Spoilt> {
+    fn many(&mut self, range: &str, line: &str) -> Result<String, LineError> {
         let own = std::mem::take(&mut self.own);
         let command = line.split_once(range).map_or("", |(_, command)| command);
         let mut answers: Vec<(u64, String)> = Vec::new();
-        for n in numbers(range).ok_or(Spoilt::Unclear)? {
+        for n in numbers(range).ok_or(LineError::Unclear)? {
             let own: Vec<String> = own.iter().map(|line| numbered(line, n)).collect();
             let said = self.command(&numbered(command, n), &own)?.said;
             match answers.last_mut() {
@@ -276,7 +276,7 @@ impl<M: Machine> Stage<M> {
         })
     }
 
-    fn command(&mut self, text: &str, own: &[String]) -> Result<Answer, Spoilt> {
+    fn command(&mut self, text: &str, own: &[String]) -> Result<Answer, LineError> {
         let request = Request::read(text, own)?;
         let revision = self.next;
         let envelope = request.envelope(&self.moment);
@@ -298,9 +298,9 @@ impl<M: Machine> Stage<M> {
     }
 }
 
-impl Moment {
+impl Settings {
     /// Applies a setting, and returns whether the words were one.
-    fn set(&mut self, words: &[&str]) -> Result<bool, Spoilt> {
+    fn set(&mut self, words: &[&str]) -> Result<bool, LineError> {
         match words {
             ["in", tenant] => self.tenant = tenant.parse()?,
             ["as", words @ ..] => self.actor = actor(words)?,
@@ -318,7 +318,7 @@ impl Moment {
     }
 }
 
-fn actor(words: &[&str]) -> Result<Actor, Spoilt> {
+fn actor(words: &[&str]) -> Result<Actor, LineError> {
     let (verified, words) = match words {
         ["internal", words @ ..] => (Verified::Internal, words),
         ["token", words @ ..] => (Verified::Token, words),
@@ -327,13 +327,13 @@ fn actor(words: &[&str]) -> Result<Actor, Spoilt> {
     let (caller, on_behalf_of): (&str, Option<Subject>) = match words {
         [caller] => (caller, None),
         [caller, "for", other] => (caller, Some(other.parse()?)),
-        _ => return Err(Spoilt::Unclear),
+        _ => return Err(LineError::Unclear),
     };
     Ok(Actor { caller: caller.parse()?, on_behalf_of, verified })
 }
 
-fn number<T: std::str::FromStr>(word: &str) -> Result<T, Spoilt> {
-    word.parse().map_err(|_| Spoilt::Unclear)
+fn number<T: std::str::FromStr>(word: &str) -> Result<T, LineError> {
+    word.parse().map_err(|_| LineError::Unclear)
 }
 
 /// Substitutes the counter into a repeated line.

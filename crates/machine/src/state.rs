@@ -22,7 +22,7 @@ pub struct Unreadable(#[source] pub Box<dyn std::error::Error + Send + Sync>);
 
 /// The key of an idempotency record. Idempotency keys are scoped to a tenant and a caller.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct MemoryKey {
+pub struct IdempotencyRecordKey {
     /// The command's tenant.
     pub tenant: TenantId,
     /// The caller.
@@ -130,7 +130,7 @@ pub trait State {
     /// When the subject's last grant under an entitlement ended.
     fn last_held(&self, tenant: &TenantId, entitlement: &EntitlementId, who: &Object) -> Read<Option<Timestamp>>;
     /// An unreviewed emergency access of the subject, if there is one.
-    fn use_to_judge(&self, tenant: &TenantId, who: &Object) -> Read<Option<RequestId>>;
+    fn unreviewed_emergency(&self, tenant: &TenantId, who: &Object) -> Read<Option<RequestId>>;
     /// The registration of an external subject.
     fn external(&self, tenant: &TenantId, subject: &Object) -> Read<Option<External>>;
     /// Whether `who` sponsors an external subject.
@@ -159,9 +159,9 @@ pub trait State {
     /// A webhook's dead letters, in log order.
     fn dead_letters(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<Vec<DeadLetter>>;
     /// The idempotency record for a key.
-    fn remembered(&self, key: &MemoryKey) -> Read<Option<Remembered>>;
+    fn remembered(&self, key: &IdempotencyRecordKey) -> Read<Option<Remembered>>;
     /// The number of idempotency records in a tenant.
     fn remembered_count(&self, tenant: &TenantId) -> Read<u64>;
     /// Up to `most` idempotency records of a tenant, oldest first.
-    fn oldest_remembered(&self, tenant: &TenantId, most: usize) -> Read<Vec<(MemoryKey, Remembered)>>;
+    fn oldest_remembered(&self, tenant: &TenantId, most: usize) -> Read<Vec<(IdempotencyRecordKey, Remembered)>>;
 }

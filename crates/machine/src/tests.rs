@@ -40,7 +40,7 @@ fn granted([id, subject, role, scope]: [&str; 4], state: GrantState) -> Grant {
 /// A state after `effects`.
 fn state(effects: Vec<Effect>) -> Memory {
     let mut state = Memory::default();
-    state.carry_out(&Change {
+    state.apply_change(&Change {
         revision: Revision(1),
         tenant: TenantId::system(),
         actor: admin(),

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use portcullis_consensus::{Ack, Timing, Traffic, Transport, TransportError};
 use portcullis_machine::command::End;
 use portcullis_model::{Actor, BuiltInRole, Context, KeyId, NodeId, Object, Right, Subject, TenantId, Verified, limit};
-use portcullis_node::{Action, Claim, ClockSync, Config, Databases, Draft, Node, Request, Seams};
+use portcullis_node::{Action, ClockSync, Config, Credential, Databases, Dependencies, Node, Request, WriteRequest};
 use tokio::time::Instant;
 
 /// Number of measured rounds.
@@ -55,11 +55,11 @@ async fn main() {
     // `cargo test --benches` only checks that the benchmark runs.
     let rounds = if std::env::args().any(|argument| argument == "--bench") { ROUNDS } else { 1 };
     let folder = tempfile::tempdir().unwrap();
-    let node = Node::start(config(folder.path().to_owned()), Seams::system(Arc::new(Nobody))).await.unwrap();
+    let node = Node::start(config(folder.path().to_owned()), Dependencies::system(Arc::new(Nobody))).await.unwrap();
     let root: Object = "user:root".parse().unwrap();
     node.initialise(None, Some(root.clone()), Instant::now() + PATIENCE).await.unwrap();
     let key = key_of(&node, &root).await;
-    let token = Claim::Proven {
+    let token = Credential::Proven {
         subject: root,
         groups: Vec::new(),
         verified: Verified::Token,
@@ -85,7 +85,7 @@ async fn main() {
         for _ in 0..rounds {
             let started = Instant::now();
             for _ in 0..COUNT {
-                assert!(node.admit_remembered(black_box(&remembered)).is_some());
+                assert!(node.admit_cached(black_box(&remembered)).is_some());
             }
             times.push(started.elapsed() / COUNT);
         }
@@ -95,7 +95,7 @@ async fn main() {
 }
 
 /// Grants an API key all rights of its holder.
-async fn key_of(node: &Node, holder: &Object) -> Claim {
+async fn key_of(node: &Node, holder: &Object) -> Credential {
     let (id, key) = (KeyId::from_bytes([7; KeyId::BYTES]), "api_key:measured".parse::<Object>().unwrap());
     let action = Action::CreateGrant {
         id: None,
@@ -105,7 +105,7 @@ async fn key_of(node: &Node, holder: &Object) -> Claim {
         start: None,
         end: End::Never,
     };
-    let draft = Draft {
+    let draft = WriteRequest {
         tenant: TenantId::system(),
         actor: Actor { caller: Subject::Object(holder.clone()), on_behalf_of: None, verified: Verified::Assumed },
         reason: None,
@@ -115,7 +115,7 @@ async fn key_of(node: &Node, holder: &Object) -> Claim {
         action,
     };
     node.write(draft, Instant::now() + PATIENCE).await.unwrap();
-    Claim::Key(id, key)
+    Credential::Key(id, key)
 }
 
 fn config(data_dir: std::path::PathBuf) -> Config {

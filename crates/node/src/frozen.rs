@@ -15,18 +15,18 @@ use portcullis_model::{
     Actor, Alert, AlertRule, Authority, ClusterId, EventKind, Fingerprint, GrantFilter, KeyId, NodeId, Quota, Revision,
     Timestamp, Verified,
 };
-use portcullis_storage::freeze::Frozen;
+use portcullis_storage::golden::GoldenFile;
 
-use crate::draft::{Action, Draft};
-use crate::health::{Alarm, LowDisk};
+use crate::admin::recovery::Recovery;
+use crate::auth::credential_status::CredentialStatus;
 use crate::internal::{About, Answer, Change, Message};
 use crate::node::Lease;
-use crate::proofs::Proofs;
-use crate::quota::OverQuota;
-use crate::recovery::Recovery;
+use crate::quotas::quota::OverQuota;
+use crate::tasks::health::{Alarm, LowDisk};
+use crate::write::write_request::{Action, WriteRequest};
 
-fn draft(action: Action) -> Draft {
-    Draft {
+fn draft(action: Action) -> WriteRequest {
+    WriteRequest {
         tenant: "t".parse().unwrap(),
         actor: Actor {
             caller: "user:a".parse().unwrap(),
@@ -273,7 +273,7 @@ fn answer_after(previous: Option<&Answer>) -> Option<Answer> {
         Some(Answer::NotLeader) => Answer::Unknown,
         Some(Answer::Unknown) => Answer::Failed("why".to_owned()),
         Some(Answer::Failed(_)) => Answer::MayLead(true),
-        Some(Answer::MayLead(_)) => Answer::Proofs(Proofs {
+        Some(Answer::MayLead(_)) => Answer::Proofs(CredentialStatus {
             certificate_ends: Some(Timestamp(2_000)),
             key_uses: vec![(KeyId::from_bytes([9; 10]), Timestamp(300))],
             recovery: Some(Recovery { admin: "user:a".parse().unwrap(), key: "api_key:k".parse().unwrap() }),
@@ -294,7 +294,7 @@ fn answer_after(previous: Option<&Answer>) -> Option<Answer> {
 
 #[test]
 fn messages_are_frozen() {
-    let mut frozen = Frozen::new(include_str!("../frozen/internal-v1.txt"));
+    let mut frozen = GoldenFile::new(include_str!("../frozen/internal-v1.txt"));
     frozen.chain("Message", message_after);
     frozen.chain("Change", change_after);
     frozen.chain("Action", action_after);

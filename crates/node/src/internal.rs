@@ -5,18 +5,18 @@ use portcullis_machine::command::AdmitByToken;
 use portcullis_model::{ClusterId, IdempotencyKey, NodeId, Region, Revision, TenantId};
 use serde::{Deserialize, Serialize};
 
-use crate::draft::Draft;
-use crate::health::{Alarm, LowDisk};
+use crate::auth::credential_status::CredentialStatus;
 use crate::node::Lease;
-use crate::proofs::Proofs;
-use crate::quota::OverQuota;
-use crate::replication::ReplicationReport;
+use crate::quotas::quota::OverQuota;
+use crate::tasks::health::{Alarm, LowDisk};
+use crate::tasks::replication::ReplicationReport;
+use crate::write::write_request::WriteRequest;
 
 /// A message from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Message {
     /// Asks the leader to propose a write. With a ticket, the sender may acknowledge the write directly.
-    Write(Box<Draft>, Option<Ticket>),
+    Write(Box<WriteRequest>, Option<Ticket>),
     /// Asks the leader to change the cluster.
     Administer(Change),
     /// Requests the receiver's status.
@@ -103,7 +103,7 @@ pub(crate) enum Answer {
     /// Whether this node takes part in elections.
     MayLead(bool),
     /// This node's credential status.
-    Proofs(Proofs),
+    Proofs(CredentialStatus),
     /// Rejected: the tenant has exhausted a quota, and the write adds data.
     OverQuota(OverQuota),
     /// Rejected: the tenant has too many writes in flight.

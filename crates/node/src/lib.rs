@@ -1,89 +1,53 @@
 //! A running node without any transport: the operations that listeners expose, as async functions.
 //!
 //! A node owns its data folder, its Raft group member and its clocks. Checks and lists are served from the local
-//! replica, at a version that meets the requested freshness (`view.rs`). Writes are forwarded to the leader.
+//! replica, at a version that meets the requested freshness (`read::view`). Writes are forwarded to the leader.
 
-mod access_reviews;
-mod accounts;
-mod address;
-mod administer;
-mod bucket;
-mod check;
-mod compare;
+mod admin;
+mod auth;
 mod config;
-mod decide;
-mod draft;
-mod elevation;
 mod entropy;
-mod erasure;
-mod evidence;
-mod expand;
-mod handover;
-mod health;
-mod identity;
 mod internal;
-mod lane;
-mod list;
-mod lookup;
-mod moment;
 mod node;
-mod over;
-mod past;
-mod placement;
-mod proofs;
-mod quorum;
-mod quota;
-mod recovery;
-mod replication;
-mod retention;
-mod rights;
-mod settle;
-mod signals;
+mod quotas;
+mod read;
 mod start;
-mod supervise;
-mod suspended;
+mod tasks;
 mod time;
-mod timekeeper;
-mod trace;
-mod turnstile;
-mod upgrade;
-mod view;
-mod walled;
+mod type_erased;
 mod watch;
-mod webhooks;
 mod write;
-mod write_budget;
 
 #[cfg(test)]
 mod frozen;
 
-pub use address::Occupant;
-pub use administer::{AdministerError, Newcomer};
-pub use check::{Answer, CheckError, Decision, Pair, Permissions, Question, Why};
+pub use admin::address::Occupant;
+pub use admin::administer::{AdministerError, Newcomer};
+pub use admin::recovery::Recovery;
+pub use auth::rights::{Admission, CachedAdmission, Credential, Holding, Request, RightsError};
 pub use config::{ClockSync, Config, Databases};
-pub use decide::DecideError;
-pub use draft::{Action, Draft};
-pub use elevation::{Concern, MembershipError, Origin, Reviewer};
 pub use entropy::{Entropy, SystemEntropy};
-pub use erasure::{Erasing, ErasureError};
-pub use evidence::{Evidence, EvidenceError, Since};
-pub use health::{Alarm, LowDisk};
-pub use list::{Listed, Source};
-pub use lookup::{
-    Asked, Beginning, Cursor, CursorError, Found, Held, Lookback, LookbackError, Lookup, Point, Sought, Spell, When,
-    Who,
-};
 pub use node::{Lease, MemberStatus, Node};
-pub use quota::{Measured, OverQuota};
-pub use recovery::Recovery;
-pub use replication::{ReplicationAlarm, ReplicationReport};
-pub use rights::{Admission, Claim, Holding, Remembered, Request, RightsError};
-pub use start::{Seams, StartError};
+pub use quotas::quota::{Measured, OverQuota};
+pub use read::audit_log::{AuditLog, AuditLogError, Since};
+pub use read::check::{Answer, CheckError, CheckQuery, Decision, ExplainedDecision, Pair, Permissions};
+pub use read::decide::DecideError;
+pub use read::elevation::{Concern, MembershipError, Origin, Reviewer};
+pub use read::list::{Listed, Source};
+pub use read::lookup::{
+    AccessInterval, Asked, Beginning, Cursor, CursorError, Found, Held, Lookback, LookbackError, Lookup, LookupQuery,
+    Point, When, Who,
+};
+pub use read::trace::Traced;
+pub use read::view::{Freshness, Served, ServedBy, ViewError};
+pub use start::{Dependencies, StartError};
+pub use tasks::erasure::{Erasing, ErasureError};
+pub use tasks::health::{Alarm, LowDisk};
+pub use tasks::replication::{ReplicationAlarm, ReplicationReport};
+pub use tasks::webhooks::{Confirmation, WebhookStatus};
 pub use time::{TimeFinding, TimeReport};
-pub use trace::Traced;
-pub use turnstile::Crowded;
-pub use view::{Freshness, Served, ServedBy, ViewError};
-pub use walled::Walled;
-pub use watch::{ChangeKind, Commit, Records, Told, Wanted, WatchError, Watched, Watcher};
-pub use webhooks::{Confirmation, Standing};
-pub use write::{WriteError, Written};
+pub use type_erased::TypeErased;
+pub use watch::{ChangeKind, Commit, Records, WatchError, WatchEvent, WatchFilter, Watched, Watcher};
+pub use write::fair_queue::Overloaded;
+pub use write::propose::{WriteError, Written};
+pub use write::write_request::{Action, WriteRequest};

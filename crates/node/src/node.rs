@@ -16,21 +16,21 @@ use portcullis_storage::state::{Reader, Sum};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{SetOnce, watch};
 
-use crate::accounts::Accounts;
+use crate::admin::identity::Identity;
+use crate::admin::recovery::Pending;
+use crate::auth::credential_status::Uses;
 use crate::config::Config;
 use crate::entropy::Entropy;
-use crate::health::{Alarm, Health};
-use crate::identity::Identity;
 use crate::internal::{About, Answer, Message};
-use crate::lane::Lane;
-use crate::past::Remade;
-use crate::proofs::Uses;
-use crate::recovery::Pending;
-use crate::replication::RaisedAlarms;
+use crate::quotas::accounts::Accounts;
+use crate::read::past::HistoricalViewCache;
+use crate::read::worker_pool::WorkerPool;
+use crate::tasks::health::{Alarm, Health};
+use crate::tasks::replication::RaisedAlarms;
 use crate::time::Time;
-use crate::turnstile::Turnstile;
 use crate::watch::Watchers;
-use crate::write_budget::WriteBudget;
+use crate::write::fair_queue::FairQueue;
+use crate::write::write_budget::WriteBudget;
 
 /// A running node.
 pub struct Node {
@@ -47,7 +47,7 @@ pub struct Node {
     /// Failpoints.
     pub(crate) points: Points,
     /// The historical view cache.
-    pub(crate) remade: Remade,
+    pub(crate) remade: HistoricalViewCache,
     /// The active watchers.
     pub(crate) watchers: Watchers,
     /// A pending administrator recovery.
@@ -57,9 +57,9 @@ pub struct Node {
     /// Per-tenant usage counters.
     pub(crate) accounts: Accounts,
     /// The worker pool for expensive evaluations.
-    pub(crate) lane: Arc<Lane>,
+    pub(crate) lane: Arc<WorkerPool>,
     /// The fair queue for write proposals, while this node leads.
-    pub(crate) writers: Arc<Turnstile>,
+    pub(crate) writers: Arc<FairQueue>,
     /// Bounds the bytes of writes that are not yet visible, while this node leads.
     pub(crate) write_budget: Arc<WriteBudget>,
     /// The replication alarms, while this node leads.
@@ -67,7 +67,7 @@ pub struct Node {
     /// Injected faults (mutants). Empty outside tests.
     pub(crate) faults: Faults,
     /// The fatal error, set if the replica has diverged or the node was removed.
-    pub(crate) astray: SetOnce<String>,
+    pub(crate) fatal_error: SetOnce<String>,
     /// Whether it was started to join an existing cluster, and so must not create one.
     pub(crate) must_join: AtomicBool,
     /// Whether a call from its own id has arrived; see [`Self::probe_own_address`].
@@ -155,7 +155,7 @@ impl Node {
 
     /// Returns whether a node is cut off: its id is retired and it is not a voter. A node whose removal was interrupted
     /// still votes, and may be the only electable one.
-    pub fn is_shut_out(&self, node: NodeId) -> portcullis_machine::Read<bool> {
+    pub fn is_excluded(&self, node: NodeId) -> portcullis_machine::Read<bool> {
         let votes = |member: &NodeStatus| member.id == node && member.role != NodeRole::Learner;
         Ok(self.is_retired(node)? && !self.group.status().nodes.iter().any(votes))
     }
@@ -166,11 +166,11 @@ impl Node {
     }
 
     /// Stops serving permanently. [`Self::failed`] returns the reason, and the process should exit.
-    pub fn give_up(&self, why: String) {
+    pub fn fail_permanently(&self, why: String) {
         self.group.release_lease();
         // Keep the first reason.
-        if self.astray.set(why).is_ok() {
-            tracing::error!(why = self.astray.get(), "this node has stopped serving");
+        if self.fatal_error.set(why).is_ok() {
+            tracing::error!(why = self.fatal_error.get(), "this node has stopped serving");
         }
     }
 
@@ -220,7 +220,7 @@ impl Node {
     /// Returns when a member's certificate expires, if nodes use certificates.
     async fn certificate_ends_of(&self, node: &NodeStatus) -> Option<Timestamp> {
         let own = self.certificate_ends()?;
-        if node.id == self.id() { Some(own) } else { self.ask_for_proofs(node).await?.certificate_ends }
+        if node.id == self.id() { Some(own) } else { self.fetch_credential_status(node).await?.certificate_ends }
     }
 
     async fn member_status(&self, node: NodeStatus) -> MemberStatus {
@@ -260,7 +260,7 @@ impl Node {
         }
     }
 
-    pub(crate) async fn ask_about(&self, node: &NodeStatus) -> Option<About> {
+    pub(crate) async fn fetch_status(&self, node: &NodeStatus) -> Option<About> {
         self.query_about(node).await.ok()
     }
 
@@ -296,7 +296,7 @@ impl Node {
         let node = Arc::clone(self);
         let application: portcullis_consensus::Application = Arc::new(move |from, body| {
             let node = Arc::clone(&node);
-            async move { codec::encode(&node.answer_message(from, &body).await) }.boxed()
+            async move { codec::encode(&node.handle_message(from, &body).await) }.boxed()
         });
         self.group.answer(from, message, &application).await
     }
@@ -307,7 +307,7 @@ impl Node {
         self.group.receive(from, note)
     }
 
-    async fn answer_message(&self, from: NodeId, body: &[u8]) -> Answer {
+    async fn handle_message(&self, from: NodeId, body: &[u8]) -> Answer {
         if from == self.id() {
             self.was_called_by_own_id.store(true, Ordering::Release);
         }
@@ -330,7 +330,7 @@ impl Node {
     pub async fn failed(&self) -> String {
         tokio::select! {
             why = self.group.failed() => why,
-            why = self.astray.wait() => why.clone(),
+            why = self.fatal_error.wait() => why.clone(),
         }
     }
 }

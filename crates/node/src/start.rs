@@ -17,28 +17,28 @@ use tokio::runtime::Handle;
 use tokio::sync::{SetOnce, watch};
 use tokio::time::Instant;
 
-use crate::accounts::Accounts;
-use crate::compare::keep_comparing;
+use crate::admin::identity::Identity;
+use crate::admin::recovery::Pending;
+use crate::auth::credential_status::Uses;
 use crate::config::{Config, Databases};
 use crate::entropy::{Entropy, SystemEntropy};
-use crate::erasure::leave_nothing;
-use crate::health::{Health, look_around};
-use crate::identity::Identity;
-use crate::lane::Lane;
 use crate::node::Node;
-use crate::past::Remade;
-use crate::placement::follow_leader_preference;
-use crate::proofs::Uses;
-use crate::recovery::Pending;
-use crate::replication::{RaisedAlarms, monitor_links, monitor_replication};
-use crate::retention::keep_history_short;
-use crate::settle::settle_leases;
+use crate::quotas::accounts::Accounts;
+use crate::read::past::HistoricalViewCache;
+use crate::read::worker_pool::WorkerPool;
+use crate::tasks::compare::keep_comparing;
+use crate::tasks::erasure::purge_erased_subjects;
+use crate::tasks::health::{Health, monitor_health};
+use crate::tasks::placement::follow_leader_preference;
+use crate::tasks::replication::{RaisedAlarms, monitor_links, monitor_replication};
+use crate::tasks::retention::keep_history_short;
+use crate::tasks::scheduler::run_scheduler;
+use crate::tasks::settle::settle_leases;
 use crate::time::{Time, confirm_time, reset_after_first_sync};
-use crate::timekeeper::keep_time;
-use crate::turnstile::Turnstile;
 use crate::watch::Watchers;
-use crate::write;
-use crate::write_budget::WriteBudget;
+use crate::write::fair_queue::FairQueue;
+use crate::write::propose;
+use crate::write::write_budget::WriteBudget;
 
 /// How often a node proves its freshness, so that stale reads can report their age.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
@@ -54,7 +54,7 @@ const INTACT_FAILURES: [(&str, &str); 6] = [
 ];
 
 /// A node's injected dependencies.
-pub struct Seams {
+pub struct Dependencies {
     /// The transport to other nodes.
     pub transport: Arc<dyn Transport>,
     /// The clocks.
@@ -63,7 +63,7 @@ pub struct Seams {
     pub entropy: Arc<dyn Entropy>,
     /// How the log is written.
     pub writing: log::Writing,
-    /// The worker pool for expensive evaluations, with [`Node::long_threads`] threads. Without one, they run on the
+    /// The worker pool for expensive evaluations, with [`Node::worker_threads`] threads. Without one, they run on the
     /// caller's task.
     pub long: Option<Handle>,
     /// Injected faults (mutants). Empty outside tests.
@@ -72,7 +72,7 @@ pub struct Seams {
     pub points: Points,
 }
 
-impl Seams {
+impl Dependencies {
     /// Uses the system's clocks and randomness, and a dedicated log writer thread.
     pub fn system(transport: Arc<dyn Transport>) -> Self {
         let (clock, entropy) = (Arc::new(SystemClock), Arc::new(SystemEntropy));
@@ -130,9 +130,9 @@ pub enum StartError {
 
 impl Node {
     /// Opens the data folder and starts the node. It serves requests once it belongs to a cluster that has a leader.
-    pub fn start(config: Config, seams: Seams) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
+    pub fn start(config: Config, seams: Dependencies) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
         async move {
-            let Seams { transport, clock, entropy, writing, long, faults, points } = seams;
+            let Dependencies { transport, clock, entropy, writing, long, faults, points } = seams;
             let (log, store) = open(&config, writing, faults, &points)?;
             let cluster = log.cluster().map(ClusterId);
             let adopter = log.adopter();
@@ -147,7 +147,7 @@ impl Node {
                 Parts { log, store, transport, clock: Arc::clone(&clock), seed, faults, points: points.clone() };
             let group = Group::start(options, parts).await?;
             let (last_fresh, _) = watch::channel(clock.read());
-            let writers = Turnstile::new(write::places(config.timing));
+            let writers = FairQueue::new(propose::places(config.timing));
             let node = Arc::new(Self {
                 identity,
                 group,
@@ -161,15 +161,15 @@ impl Node {
                 uses: Uses::read(&config.data_dir),
                 recovery: Pending::read(&config.data_dir),
                 config,
-                remade: Remade::default(),
+                remade: HistoricalViewCache::default(),
                 watchers: Watchers::default(),
                 accounts: Accounts::new(),
-                lane: Arc::new(Lane::new(long)),
+                lane: Arc::new(WorkerPool::new(long)),
                 writers,
                 write_budget: WriteBudget::new(),
                 replication_alarms: RaisedAlarms::default(),
                 faults,
-                astray: SetOnce::new(),
+                fatal_error: SetOnce::new(),
                 must_join: AtomicBool::new(false),
                 was_called_by_own_id: AtomicBool::new(false),
                 removal: tokio::sync::Mutex::new(()),
@@ -180,10 +180,10 @@ impl Node {
                 reset_after_first_sync(Arc::downgrade(&node)),
             );
             node.spawn_essential("time confirmation", time.map(drop).boxed());
-            node.spawn_essential("scheduler", keep_time(Arc::downgrade(&node)).boxed());
+            node.spawn_essential("scheduler", run_scheduler(Arc::downgrade(&node)).boxed());
             node.spawn_essential("history retention", keep_history_short(Arc::downgrade(&node)).boxed());
-            node.spawn_essential("erasure", leave_nothing(Arc::downgrade(&node)).boxed());
-            node.spawn_essential("health", look_around(Arc::downgrade(&node)).boxed());
+            node.spawn_essential("erasure", purge_erased_subjects(Arc::downgrade(&node)).boxed());
+            node.spawn_essential("health", monitor_health(Arc::downgrade(&node)).boxed());
             node.spawn_essential("leader preference", follow_leader_preference(Arc::downgrade(&node)).boxed());
             node.spawn_essential("replication monitor", monitor_replication(Arc::downgrade(&node)).boxed());
             node.spawn_essential("link monitor", monitor_links(Arc::downgrade(&node)).boxed());

@@ -20,9 +20,9 @@ use portcullis_machine::since;
 use portcullis_model::{Clock, Timestamp};
 use tokio::sync::{Notify, watch};
 
-use crate::draft::Action;
-use crate::health::Alarm;
 use crate::node::Node;
+use crate::tasks::health::Alarm;
+use crate::write::write_request::Action;
 use estimate::{Certainty, Estimate, Range, Round, Sample};
 pub(crate) use reset::reset_after_first_sync;
 pub use reset::{TimeFinding, TimeReport};
@@ -273,7 +273,7 @@ async fn compare(node: &Node) {
 
 async fn sample(node: &Node, peer: &NodeStatus) -> Option<Sample> {
     let asked = node.boot_ms();
-    let about = node.ask_about(peer).await?;
+    let about = node.fetch_status(peer).await?;
     let wall = about.wall_ms.clamp(0, Timestamp::MAX.0);
     let offset = Range::at(wall - node.boot_ms()).with(Range::at(wall - asked));
     let is_unsteady = |alarm: &Alarm| matches!(alarm, Alarm::ClockDeviates { .. } | Alarm::TimeUnconfirmed { .. });

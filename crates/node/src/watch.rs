@@ -6,10 +6,10 @@
 //!
 //! INVARIANT: only published changes are delivered, and only visible entries are published (R12).
 
-mod bells;
+mod filter;
+mod notifier;
 mod records;
 mod tail;
-mod wanted;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,13 +24,13 @@ use portcullis_model::{Actor, Context, Reason, Revision, TenantId, Timestamp, To
 use tokio::time::Instant;
 
 use crate::node::Node;
-use crate::quota::{OverQuota, Watching};
-use crate::view::ViewError;
-use bells::{Bells, Ear};
+use crate::quotas::quota::{OverQuota, Watching};
+use crate::read::view::ViewError;
+pub(crate) use filter::concerned;
+pub use filter::{ChangeKind, WatchFilter};
+use notifier::{Subscription, WatchNotifier};
 pub use records::Records;
 use tail::Tail;
-pub(crate) use wanted::concerned;
-pub use wanted::{ChangeKind, Wanted};
 
 /// How long a node may fail to prove its freshness before it ends its watches. It may be partitioned, and they would
 /// silently miss changes.
@@ -44,14 +44,14 @@ pub struct Watched {
     /// The watched tenant.
     pub tenant: TenantId,
     /// The watch filter.
-    pub wanted: Wanted,
+    pub wanted: WatchFilter,
     /// The interval between checkpoints.
     pub checkpoint_every: Duration,
 }
 
 /// A watch event.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum WatchEvent {
     /// The changes of one command.
     Commit(Commit),
     /// All changes up to this revision have been delivered.
@@ -75,7 +75,7 @@ pub struct Commit {
     pub effects: Vec<Effect>,
 }
 
-impl Told {
+impl WatchEvent {
     /// Returns the revision from which to resume without gaps or duplicates.
     pub fn position(&self) -> Revision {
         match self {
@@ -115,7 +115,7 @@ pub enum WatchError {
 #[derive(Default)]
 pub(crate) struct Watchers {
     count: AtomicUsize,
-    bells: Bells,
+    bells: WatchNotifier,
     tail: Tail,
 }
 
@@ -141,7 +141,7 @@ impl Node {
         let place = Place::take(self, &watched.tenant)?;
         self.points.wait(Point::WatchBegun).await;
         // Subscribe first, so that every later change wakes the watcher.
-        let ear = bells::hear(self, &watched.tenant);
+        let ear = notifier::hear(self, &watched.tenant);
         let served = match since {
             Some(token) => self.at_least(token, deadline).await?,
             None => self.prove_fresh(deadline).await?,
@@ -210,7 +210,7 @@ pub struct Watcher {
     reached: Revision,
     /// Whether the tenant was seen to exist.
     exists: bool,
-    ear: Ear,
+    ear: Subscription,
     next_checkpoint: Instant,
     place: Place,
 }
@@ -222,11 +222,11 @@ impl Watcher {
     }
 
     /// Waits for the next event. The first event is a checkpoint. Cancel-safe.
-    pub async fn next(&mut self) -> Result<Told, WatchError> {
+    pub async fn next(&mut self) -> Result<WatchEvent, WatchError> {
         loop {
             if let Some(commit) = self.look_at_read()? {
                 self.place.node.points.pass(Point::WatchBeforeCommit);
-                return Ok(Told::Commit(commit));
+                return Ok(WatchEvent::Commit(commit));
             }
             let quiet = self.place.node.watchers.bells.quiet();
             if self.ear.is_quiet().map_err(|_| ViewError::from(ReadError::Stopped))? {
@@ -237,7 +237,7 @@ impl Watcher {
                 self.place.node.check_not_stale()?;
                 self.next_checkpoint = Instant::now() + self.watched.checkpoint_every;
                 self.place.node.points.pass(Point::WatchBeforeCheckpoint);
-                return Ok(Told::Checkpoint(self.position));
+                return Ok(WatchEvent::Checkpoint(self.position));
             }
             if self.ear.is_caught_up() {
                 self.ear.wait(self.next_checkpoint.min(Instant::now() + LOOK_EVERY)).await;

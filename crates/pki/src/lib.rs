@@ -13,10 +13,10 @@ pub mod tls;
 
 mod cluster_key;
 mod join_token;
+mod node_credentials;
 mod node_name;
-mod papers;
 
 pub use cluster_key::{ClusterKey, OpenError};
 pub use join_token::{JoinSecret, JoinSecretError};
+pub use node_credentials::{NodeCredentials, NodeCredentialsError, PendingKey, pem};
 pub use node_name::{NodeName, NodeNameError};
-pub use papers::{Applicant, Papers, PapersError, pem};

@@ -369,7 +369,7 @@ pub(crate) enum Lookup {
         #[arg(value_name = "TYPE")]
         object_type: TypeName,
         #[command(flatten)]
-        part: Part,
+        part: LookupOptions,
     },
     /// List the subjects of a type that have a permission on an object.
     Subjects {
@@ -380,7 +380,7 @@ pub(crate) enum Lookup {
         /// Type of the subjects to list: `user`, or `group#member` for usersets.
         subject_type: String,
         #[command(flatten)]
-        part: Part,
+        part: LookupOptions,
     },
     /// List a subject's permissions on an object.
     Permissions {
@@ -398,7 +398,7 @@ pub(crate) enum Lookup {
 
 /// The context, pagination and consistency options of a lookup.
 #[derive(Args, Debug)]
-pub(crate) struct Part {
+pub(crate) struct LookupOptions {
     /// Caveat context, such as `{"ip": "10.0.0.1"}`.
     #[arg(long, value_name = "JSON")]
     pub context: Option<String>,

@@ -17,7 +17,7 @@ pub(crate) fn get(settings: &Settings) -> anyhow::Result<Callers> {
                  setting, or enable authentication"
             );
         }
-        return Ok(Callers::believed());
+        return Ok(Callers::unauthenticated());
     }
     if settings.authzed_key.value.is_some() {
         bail!("authzed-key: each caller authenticates with its own API key (`key create`): remove the setting");

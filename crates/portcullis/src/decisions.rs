@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use portcullis_decisions::{Access, Keep, Log, Options, folder};
+use portcullis_decisions::{Access, Log, Options, Retention, folder};
 use portcullis_node::{Config, Node, Origin};
 
 use crate::settings::Settings;
@@ -33,7 +33,7 @@ pub(crate) fn options(settings: &Settings, config: &Config) -> anyhow::Result<Op
         folder: config.data_dir.join(folder::NAME),
         node: config.id,
         policy: rules.parse().context("decision-log")?,
-        keep: Keep { age: Duration::from_secs(days.saturating_mul(DAY_S)), bytes: mib.saturating_mul(MIB) },
+        keep: Retention { age: Duration::from_secs(days.saturating_mul(DAY_S)), bytes: mib.saturating_mul(MIB) },
     }))
 }
 

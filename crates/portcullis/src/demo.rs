@@ -31,7 +31,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::dev::cluster::{Cluster, Plan};
 use crate::dev::regions::Region;
-use crate::{confined, dev};
+use crate::{dev, hardening};
 use checkers::Checkers;
 use dataset::Dataset;
 
@@ -54,7 +54,7 @@ pub(crate) struct Flags {
 
 /// Runs the demo. The exit status is 1 if a node gave a wrong answer.
 pub(crate) async fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
-    confined::confine_files();
+    hardening::confine_files();
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut hangup = signal(SignalKind::hangup())?;

@@ -19,7 +19,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::{Global, Output};
 use crate::secret::Secret;
-use crate::{confined, output};
+use crate::{hardening, output};
 use cluster::{Cluster, NodeInfo, Plan};
 use control::Request;
 use regions::Region;
@@ -113,7 +113,7 @@ async fn change_links(global: &Global, isolated: &[u64]) -> anyhow::Result<()> {
 /// Runs the cluster until Ctrl-C.
 async fn run_cluster(flags: &Flags) -> anyhow::Result<()> {
     let plan = plan(flags)?;
-    confined::confine_files();
+    hardening::confine_files();
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let temporary;

@@ -25,7 +25,7 @@ mod told {
     use anyhow::Context;
     use nix::sys::signal::{Signal, kill, raise};
     use nix::unistd::Pid;
-    use portcullis_fault::{Act, Deed, Hook, Kind, Plan, Point, Points};
+    use portcullis_fault::{Act, Hook, HookAction, Kind, Plan, Point, Points};
     use portcullis_node::{Entropy, SystemEntropy};
 
     use super::VARIABLE;
@@ -47,7 +47,7 @@ mod told {
     }
 
     impl Hook for Tripwires {
-        fn pass(&self, point: Point) -> Deed {
+        fn pass(&self, point: Point) -> HookAction {
             let path = self.0.join(point.name());
             if let Ok(contents) = std::fs::read(&path)
                 && std::fs::remove_file(&path).is_ok()
@@ -56,34 +56,34 @@ mod told {
                 // A signal sent to the process instead of this thread could let the thread run on briefly.
                 raise(Signal::SIGSTOP).expect("INVARIANT: a process may stop itself");
             }
-            Deed::Nothing
+            HookAction::Nothing
         }
     }
 
     impl Hook for Plans {
-        fn pass(&self, point: Point) -> Deed {
-            let Some(plan) = self.0.iter().find(|plan| plan.point == point).filter(|plan| strikes(plan)) else {
-                return Deed::Nothing;
+        fn pass(&self, point: Point) -> HookAction {
+            let Some(plan) = self.0.iter().find(|plan| plan.point == point).filter(|plan| should_trigger(plan)) else {
+                return HookAction::Nothing;
             };
             match plan.act {
-                Act::Error => Deed::Fail,
-                Act::Sleep(time) if point.kind() == Kind::Waits => Deed::Wait(Box::pin(tokio::time::sleep(time))),
+                Act::Error => HookAction::Fail,
+                Act::Sleep(time) if point.kind() == Kind::Waits => HookAction::Wait(Box::pin(tokio::time::sleep(time))),
                 Act::Sleep(time) => {
                     std::thread::sleep(time);
-                    Deed::Nothing
+                    HookAction::Nothing
                 }
                 Act::Exit => {
                     tracing::warn!(%point, "this node ends here on purpose");
                     crate::logging::flush();
                     // Skips the graceful shutdown.
                     kill(Pid::this(), Signal::SIGKILL).expect("INVARIANT: a process may end itself");
-                    Deed::Nothing
+                    HookAction::Nothing
                 }
             }
         }
     }
 
-    fn strikes(plan: &Plan) -> bool {
+    fn should_trigger(plan: &Plan) -> bool {
         let [a, b, c, d, ..] = SystemEntropy.bytes();
         u32::from_be_bytes([a, b, c, d]) % 1_000_000 < plan.chance_ppm
     }

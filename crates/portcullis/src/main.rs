@@ -4,15 +4,15 @@ mod args;
 mod bench;
 mod callers;
 mod command;
-mod confined;
 mod decisions;
 mod demo;
 mod dev;
 mod failpoints;
+mod hardening;
 mod logging;
+mod mutants;
+mod node_credentials;
 mod output;
-mod papers;
-mod planted;
 mod secret;
 mod serve;
 mod settings;
@@ -79,7 +79,7 @@ fn runtime(name: &str) -> anyhow::Result<Runtime> {
 /// Creates the runtime for long evaluations, whose threads have the lowest priority under CPU contention.
 fn long_runtime() -> anyhow::Result<Runtime> {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    runtime.enable_all().thread_name("long").worker_threads(Node::long_threads());
+    runtime.enable_all().thread_name("long").worker_threads(Node::worker_threads());
     // On Linux, priority is per thread. If it cannot be set, long evaluations take more CPU time from short ones.
     let niceness = rustix::process::getpriority_process(None).unwrap_or_default() + LONG_NICENESS;
     runtime.on_thread_start(move || {

@@ -89,7 +89,7 @@ fn csv(header: &[&str], rows: &[Vec<String>]) -> String {
 fn records<Row: IntoIterator<Item: AsRef<str>>>(rows: impl IntoIterator<Item = Row>) -> String {
     let mut writer = csv::Writer::from_writer(Vec::new());
     for row in rows {
-        let cells = row.into_iter().map(|cell| inert(cell.as_ref()));
+        let cells = row.into_iter().map(|cell| escape_formula(cell.as_ref()));
         writer.write_record(cells).expect("INVARIANT: rows are as long as their header");
     }
     let written = writer.into_inner().expect("INVARIANT: writing to memory cannot fail");
@@ -98,7 +98,7 @@ fn records<Row: IntoIterator<Item: AsRef<str>>>(rows: impl IntoIterator<Item = R
 
 /// Escapes a cell that a spreadsheet would evaluate as a formula. Reasons are written by requesters and opened by
 /// reviewers.
-fn inert(cell: &str) -> String {
+fn escape_formula(cell: &str) -> String {
     let is_formula = cell.len() > 1 && cell.starts_with(['=', '+', '-', '@', '\t', '\r']);
     if is_formula { format!("'{cell}") } else { cell.to_owned() }
 }

@@ -15,8 +15,8 @@ use metrics_exporter_prometheus::PrometheusBuilder;
 use portcullis_client::{Client, Options, Trust, v1};
 use portcullis_consensus::Timing;
 use portcullis_model::{ClusterId, NodeId};
-use portcullis_node::{ClockSync, Config, Databases, Node, Seams};
-use portcullis_pki::Papers;
+use portcullis_node::{ClockSync, Config, Databases, Dependencies, Node};
+use portcullis_pki::NodeCredentials;
 use portcullis_pki::tls::Credentials;
 use portcullis_server::{GrpcTransport, Listeners, Serving, Signals, Webhooks, check_insecure, renew};
 use portcullis_webhook::{Allowed, Range};
@@ -24,7 +24,7 @@ use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::settings::{self, Flags, Settings};
-use crate::{callers, confined, decisions, failpoints, logging, output, papers, planted};
+use crate::{callers, decisions, failpoints, hardening, logging, mutants, node_credentials, output};
 
 const MIB: u64 = 1_024 * 1_024;
 /// Timeout of one join attempt.
@@ -59,16 +59,21 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
     let listeners = open_listeners(&settings).await?;
     let config = config(&settings, &listeners)?;
     let recorded = decisions::options(&settings, &config)?;
-    let papers = papers::get(&settings, &config).await?;
+    let papers = node_credentials::get(&settings, &config).await?;
     let credentials = papers.clone().map(Credentials::new).transpose()?;
     let transport = match &credentials {
         Some(credentials) => GrpcTransport::proving(config.id, credentials.clone()),
         None => GrpcTransport::new(config.id),
     };
     transport.set_muted(true);
-    let faults = planted::faults()?;
+    let faults = mutants::faults()?;
     let points = failpoints::points()?;
-    let seams = Seams { faults, points, long: Some(long.clone()), ..Seams::system(Arc::clone(&transport) as Arc<_>) };
+    let seams = Dependencies {
+        faults,
+        points,
+        long: Some(long.clone()),
+        ..Dependencies::system(Arc::clone(&transport) as Arc<_>)
+    };
     // From here on the node may hold a lease, and writes would have to wait for its expiry if a signal killed the
     // process.
     let mut terminate = signal(SignalKind::terminate())?;
@@ -82,7 +87,7 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
         if papers.founding.is_none() {
             node.adopt(papers.name.cluster).map_err(|why| anyhow!(why))?;
         }
-        renew::keep(&node, credentials.clone(), config.data_dir.clone(), papers::hosts(&config));
+        renew::keep(&node, credentials.clone(), config.data_dir.clone(), node_credentials::hosts(&config));
     }
     let authzed_key = settings.authzed_key.value.as_ref().map(|key| key.reveal().to_owned());
     let decisions = decisions::start(recorded, &node)?;
@@ -126,13 +131,13 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
 
 /// Protects the node's files and memory from other users of the machine.
 fn confine(settings: &Settings) -> anyhow::Result<()> {
-    confined::confine_files();
-    confined::leave_no_dumps()?;
+    hardening::confine_files();
+    hardening::leave_no_dumps()?;
     if settings.tls.value {
-        confined::confine_memory()?;
+        hardening::confine_memory()?;
     }
-    confined::open_many_files()?;
-    settings.data_dir.value.as_deref().map_or(Ok(()), confined::check_folder)
+    hardening::open_many_files()?;
+    settings.data_dir.value.as_deref().map_or(Ok(()), hardening::check_folder)
 }
 
 /// Warns of settings that have no effect in combination with the others.
@@ -213,7 +218,12 @@ fn config(settings: &Settings, listeners: &Listeners) -> anyhow::Result<Config> 
 }
 
 /// Refuses `--join` on a folder that was set up for a new cluster, and keeps a joining node from creating one.
-fn prepare_join(node: &Node, config: &Config, endpoints: &[String], papers: Option<&Papers>) -> anyhow::Result<()> {
+fn prepare_join(
+    node: &Node,
+    config: &Config,
+    endpoints: &[String],
+    papers: Option<&NodeCredentials>,
+) -> anyhow::Result<()> {
     if node.cluster().is_some() {
         return join_key::delete(&config.data_dir);
     }
@@ -233,7 +243,12 @@ fn prepare_join(node: &Node, config: &Config, endpoints: &[String], papers: Opti
 }
 
 /// Retries the join request until the cluster admits this node. Returns only on error.
-async fn join(node: &Arc<Node>, config: &Config, endpoints: &[String], papers: Option<&Papers>) -> anyhow::Result<()> {
+async fn join(
+    node: &Arc<Node>,
+    config: &Config,
+    endpoints: &[String],
+    papers: Option<&NodeCredentials>,
+) -> anyhow::Result<()> {
     if endpoints.is_empty() {
         return std::future::pending().await;
     }

@@ -6,7 +6,7 @@ use portcullis_caveat::Program;
 pub use portcullis_caveat::Type as ParameterType;
 
 use crate::name::CaveatName;
-use crate::place::Place;
+use crate::place::Location;
 
 /// A named condition over typed parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,9 +20,9 @@ pub struct Caveat {
     /// The source of the CEL expression between the braces, trimmed of whitespace.
     pub expression: String,
     /// The source location of the name.
-    pub place: Place,
+    pub place: Location,
     /// The exact source location of the expression.
-    pub expression_place: Place,
+    pub expression_place: Location,
     /// The compiled expression, or `None` if it is invalid.
     pub(crate) program: Option<Program>,
 }
@@ -35,7 +35,7 @@ pub struct Parameter {
     /// The declared type.
     pub parameter_type: ParameterType,
     /// The source location of the name.
-    pub place: Place,
+    pub place: Location,
 }
 
 /// The parameter types that take no type argument.

@@ -5,7 +5,7 @@
 //! time. As in SpiceDB, an arrow with a target that exists on no type is only a `lint` warning.
 
 mod caveats;
-mod circles;
+mod cycles;
 mod expand;
 mod expressions;
 mod similar;
@@ -17,27 +17,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use portcullis_model::TypeName;
 
 use crate::caveat::Caveat;
-use crate::excerpt::Found;
+use crate::excerpt::Diagnostics;
 use crate::graph::{Graph, TooMany};
 use crate::limit;
 use crate::name::CaveatName;
-use crate::place::Place;
+use crate::place::Location;
 use crate::problem::ProblemKind;
 use crate::schema::{Definition, Directive, Item, Member, Schema};
 use crate::syntax;
 
 /// Builds a schema from a parsed file. The schema is valid only if `found` has no problems, from here or from the
 /// parser.
-pub(crate) fn check(mut file: syntax::File, found: &mut Found) -> Option<Schema> {
+pub(crate) fn check(mut file: syntax::File, found: &mut Diagnostics) -> Option<Schema> {
     names(&mut file, found);
     let items = expand::expand(file.items, found)?;
     let Ok(graph) = Graph::of(&items) else {
         let TooMany = TooMany;
         let what = "references between relations and permissions";
-        found.add(Place::default(), ProblemKind::TooLarge { what, most: limit::REFERENCES_MAX });
+        found.add(Location::default(), ProblemKind::TooLarge { what, most: limit::REFERENCES_MAX });
         return None;
     };
-    let world = World::new(&items, &graph, file.features);
+    let world = SymbolTable::new(&items, &graph, file.features);
     for item in &items {
         match item {
             Item::Definition(definition) => {
@@ -60,7 +60,7 @@ pub(crate) fn check(mut file: syntax::File, found: &mut Found) -> Option<Schema>
 }
 
 /// Rejects duplicate names. Definitions, partials and caveats share one namespace, and the first use of a name is kept.
-fn names(file: &mut syntax::File, found: &mut Found) {
+fn names(file: &mut syntax::File, found: &mut Diagnostics) {
     let mut taken = BTreeSet::new();
     file.items.retain(|item| {
         let (name, place) = match item {
@@ -76,7 +76,7 @@ fn names(file: &mut syntax::File, found: &mut Found) {
 }
 
 /// The symbol table: everything that a definition can refer to.
-struct World<'a> {
+struct SymbolTable<'a> {
     definitions: BTreeMap<&'a TypeName, &'a Definition>,
     caveats: BTreeMap<&'a CaveatName, &'a Caveat>,
     graph: &'a Graph,
@@ -85,7 +85,7 @@ struct World<'a> {
     features: BTreeSet<&'static str>,
 }
 
-impl<'a> World<'a> {
+impl<'a> SymbolTable<'a> {
     fn new(items: &'a [Item], graph: &'a Graph, features: BTreeSet<&'static str>) -> Self {
         let definitions = items.iter().filter_map(Item::as_definition);
         let caveats = items.iter().filter_map(Item::as_caveat);

@@ -3,10 +3,10 @@
 use portcullis_caveat::Edition;
 
 use crate::check::check;
-use crate::excerpt::Found;
+use crate::excerpt::Diagnostics;
 use crate::limit;
 use crate::parse::parse;
-use crate::place::Place;
+use crate::place::Location;
 use crate::problem::{ProblemKind, Problems};
 use crate::schema::Schema;
 
@@ -17,11 +17,11 @@ pub fn compile(text: &str) -> Result<Schema, Problems> {
 
 /// Like [`compile`], but rejects language features added after `edition`.
 pub fn compile_in(edition: Edition, text: &str) -> Result<Schema, Problems> {
-    let mut found = Found::new();
+    let mut found = Diagnostics::new();
     let mut schema = None;
     if text.len() > limit::TEXT_BYTES_MAX {
         let kind = ProblemKind::TextTooLong { length: text.len(), most: limit::TEXT_BYTES_MAX };
-        found.add(Place::default(), kind);
+        found.add(Location::default(), kind);
     } else {
         let file = parse(edition, text, &mut found);
         schema = check(file, &mut found);

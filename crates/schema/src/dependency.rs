@@ -6,7 +6,7 @@ use petgraph::algo::kosaraju_scc;
 use petgraph::graph::{DiGraph, NodeIndex};
 use portcullis_model::{RelationName, TypeName};
 
-use crate::graph::{Edge, Graph, Way};
+use crate::graph::{Edge, EdgeKind, Graph};
 use crate::schema::Schema;
 
 /// A relation or permission of a definition.
@@ -40,7 +40,7 @@ impl Schema {
         while let Some(edge) = waiting.pop() {
             if reached.insert(edge.to) {
                 // An arrow follows only the objects stored under a relation, not the members of its usersets.
-                waiting.extend(reversed[edge.to].iter().filter(|edge| edge.way != Way::Followed));
+                waiting.extend(reversed[edge.to].iter().filter(|edge| edge.way != EdgeKind::Followed));
             }
         }
         Some(references(graph, reached))
@@ -63,7 +63,7 @@ impl Schema {
 
 /// Returns the nodes that can depend on their own negation: those on a reference cycle that has a non-monotone edge.
 pub(crate) fn wavering(graph: &Graph) -> BTreeSet<usize> {
-    let counts = |edge: &&Edge| edge.way != Way::Followed;
+    let counts = |edge: &&Edge| edge.way != EdgeKind::Followed;
     let mut references = DiGraph::<(), ()>::with_capacity(graph.nodes.len(), 0);
     let indices: Vec<NodeIndex> = graph.nodes.iter().map(|_| references.add_node(())).collect();
     for (from, node) in graph.nodes.iter().enumerate() {

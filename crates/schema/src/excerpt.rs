@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::place::Place;
+use crate::place::Location;
 use crate::problem::{Problem, ProblemKind, Problems};
 
 /// The maximum number of characters shown from a line.
@@ -36,7 +36,7 @@ impl<'t> Lines<'t> {
         Self { text, starts: std::iter::once(0).chain(ends).collect() }
     }
 
-    fn problem(&self, place: Place, kind: ProblemKind) -> Problem {
+    fn problem(&self, place: Location, kind: ProblemKind) -> Problem {
         let span = place.span();
         let line = self.starts.partition_point(|start| *start <= span.start);
         let start = self.starts[line - 1];
@@ -68,12 +68,12 @@ impl fmt::Display for Excerpt {
 }
 
 /// Collects problems during compilation.
-pub(crate) struct Found {
-    problems: Vec<(Place, ProblemKind)>,
+pub(crate) struct Diagnostics {
+    problems: Vec<(Location, ProblemKind)>,
     more: bool,
 }
 
-impl Found {
+impl Diagnostics {
     pub(crate) fn new() -> Self {
         Self { problems: Vec::new(), more: false }
     }
@@ -84,7 +84,7 @@ impl Found {
     }
 
     /// Records a problem. Returns whether there is room for more.
-    pub(crate) fn add(&mut self, place: Place, kind: impl Into<ProblemKind>) -> bool {
+    pub(crate) fn add(&mut self, place: Location, kind: impl Into<ProblemKind>) -> bool {
         if self.is_full() {
             self.more = true;
         } else {

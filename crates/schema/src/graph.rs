@@ -35,14 +35,14 @@ pub(crate) struct Node {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Edge {
     pub(crate) to: usize,
-    pub(crate) way: Way,
+    pub(crate) way: EdgeKind,
     /// Whether the edge is non-monotone: adding subjects to the target can remove subjects from the source.
     pub(crate) takes: bool,
 }
 
 /// The kind of a reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Way {
+pub(crate) enum EdgeKind {
     /// An expression names the target.
     Computed,
     /// An arrow follows the target. Only its objects are used, so usersets among its subjects are not traversed.
@@ -109,7 +109,7 @@ impl Graph {
         let mut waiting: Vec<Edge> = starts.into_iter().collect();
         while let Some(edge) = waiting.pop() {
             reached.all.insert(edge.to);
-            if edge.way != Way::Followed && reached.walked.insert(edge.to) {
+            if edge.way != EdgeKind::Followed && reached.walked.insert(edge.to) {
                 waiting.extend(&self.nodes[edge.to].edges);
             }
         }
@@ -170,7 +170,7 @@ impl Links<'_> {
             Member::Relation(relation) => {
                 for subject in &relation.subjects {
                     if let SubjectKind::Userset(name) = &subject.kind {
-                        self.link(&subject.object_type, name, Way::Userset, false, &mut edges)?;
+                        self.link(&subject.object_type, name, EdgeKind::Userset, false, &mut edges)?;
                     }
                 }
             }
@@ -178,7 +178,7 @@ impl Links<'_> {
                 for (leaf, takes) in permission.expression.leaves() {
                     match leaf {
                         Expression::Computed(name) => {
-                            self.link(definition.name(), name, Way::Computed, takes, &mut edges)?;
+                            self.link(definition.name(), name, EdgeKind::Computed, takes, &mut edges)?;
                         }
                         Expression::Arrow(arrow) => self.arrow(definition, arrow, takes, &mut edges)?,
                         // Operators are not leaves.
@@ -210,7 +210,7 @@ impl Links<'_> {
             for object_type in types {
                 // `all` is non-monotone: one more object that fails the rest of the arrow makes it false.
                 let takes = takes || step.mode == Mode::All;
-                self.link(object_type, &step.relation, Way::Followed, takes, edges)?;
+                self.link(object_type, &step.relation, EdgeKind::Followed, takes, edges)?;
                 let relation = definitions.get(object_type).and_then(|found| found.relation(step.relation.as_str()));
                 let subjects = relation.map(|relation| relation.subjects.as_slice()).unwrap_or_default();
                 self.left = self.left.checked_sub(subjects.len()).ok_or(TooMany)?;
@@ -219,7 +219,7 @@ impl Links<'_> {
             types = next;
         }
         for object_type in types {
-            self.link(object_type, &arrow.target, Way::Target, takes, edges)?;
+            self.link(object_type, &arrow.target, EdgeKind::Target, takes, edges)?;
         }
         Ok(())
     }
@@ -228,7 +228,7 @@ impl Links<'_> {
         &mut self,
         object_type: &TypeName,
         name: &RelationName,
-        way: Way,
+        way: EdgeKind,
         takes: bool,
         edges: &mut Vec<Edge>,
     ) -> Result<(), TooMany> {

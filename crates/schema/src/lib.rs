@@ -40,7 +40,7 @@ pub use diff::{Change, ChangeKind, diff};
 pub use expression::{Arrow, Expression, Mode, Step};
 pub use lint::{Warning, WarningKind, lint};
 pub use name::CaveatName;
-pub use place::Place;
+pub use place::Location;
 pub use portcullis_caveat::Edition;
 pub use print::print;
 pub use problem::{Problem, ProblemKind, Problems};

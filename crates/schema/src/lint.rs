@@ -10,7 +10,7 @@ use std::fmt;
 use portcullis_model::{RelationName, TypeName};
 
 use crate::expression::{Arrow, Expression};
-use crate::place::Place;
+use crate::place::Location;
 use crate::schema::{Definition, Member, Permission, Schema, SubjectKind};
 
 /// A lint warning.
@@ -23,7 +23,7 @@ pub struct Warning {
     /// The name of the relation or permission.
     pub member: String,
     /// The source location.
-    pub place: Place,
+    pub place: Location,
 }
 
 /// The kinds of warning.
@@ -99,7 +99,7 @@ impl Linter<'_> {
         }
     }
 
-    fn arrow(&mut self, arrow: &Arrow, place: Place) {
+    fn arrow(&mut self, arrow: &Arrow, place: Location) {
         let schema = self.schema;
         let mut types: BTreeSet<&TypeName> = [self.definition.name()].into();
         let mut usersets = None;
@@ -140,7 +140,7 @@ impl Linter<'_> {
         }
     }
 
-    fn warn(&mut self, kind: WarningKind, place: Place) {
+    fn warn(&mut self, kind: WarningKind, place: Location) {
         let doc = match self.member {
             Member::Relation(relation) => relation.doc.as_deref(),
             Member::Permission(permission) => permission.doc.as_deref(),

@@ -16,8 +16,8 @@ use portcullis_caveat::Edition;
 use portcullis_model::TypeName;
 
 use crate::caveat::scan;
-use crate::excerpt::Found;
-use crate::place::Place;
+use crate::excerpt::Diagnostics;
+use crate::place::Location;
 use crate::problem::ProblemKind;
 use crate::syntax::{Block, BlockMember, File, Item};
 use crate::token::{Token, TokenKind, Tokens};
@@ -43,7 +43,7 @@ pub(crate) fn features(edition: Edition) -> impl Iterator<Item = &'static str> {
 }
 
 /// Parses a schema. Invalid parts are reported to `found` and omitted from the result.
-pub(crate) fn parse(edition: Edition, text: &str, found: &mut Found) -> File {
+pub(crate) fn parse(edition: Edition, text: &str, found: &mut Diagnostics) -> File {
     let mut tokens = Tokens::of(text);
     let current = tokens.next(found);
     let mut parser = Parser {
@@ -51,12 +51,12 @@ pub(crate) fn parse(edition: Edition, text: &str, found: &mut Found) -> File {
         text,
         tokens,
         current,
-        end: Place::default(),
+        end: Location::default(),
         found,
         file: File::default(),
         depth: 0,
         leaves: Vec::new(),
-        mixed: Place::default(),
+        mixed: Location::default(),
     };
     parser.file();
     parser.file
@@ -69,15 +69,15 @@ struct Parser<'t, 'f> {
     /// The lookahead token.
     current: Token,
     /// The location of the last consumed token.
-    end: Place,
-    found: &'f mut Found,
+    end: Location,
+    found: &'f mut Diagnostics,
     file: File,
     /// The number of open parentheses.
     depth: usize,
     /// The locations of the leaves of the current expression.
-    leaves: Vec<Place>,
+    leaves: Vec<Location>,
     /// The location where the current expression mixes operators without parentheses.
-    mixed: Place,
+    mixed: Location,
 }
 
 /// Whether a name is being declared or referenced.
@@ -88,9 +88,9 @@ enum Naming {
 }
 
 /// A parse error that has already been reported. The caller must skip ahead to recover.
-struct Lost;
+struct NeedsRecovery;
 
-type Parsed<T> = Result<T, Lost>;
+type Parsed<T> = Result<T, NeedsRecovery>;
 
 impl<'t> Parser<'t, '_> {
     fn file(&mut self) {
@@ -207,7 +207,7 @@ impl<'t> Parser<'t, '_> {
 
     fn decorator(&mut self) -> Parsed<()> {
         self.found.add(self.current.place, ProblemKind::Decorator);
-        Err(Lost)
+        Err(NeedsRecovery)
     }
 
     /// Parses a definition or partial. Returns `None` if its name is invalid.
@@ -254,7 +254,7 @@ impl<'t> Parser<'t, '_> {
             _ => {
                 self.unexpected_at(self.current.place, "`relation`, `permission` or `}`");
                 self.advance();
-                Err(Lost)
+                Err(NeedsRecovery)
             }
         };
         if let Ok(member) = member {
@@ -303,14 +303,14 @@ impl<'t> Parser<'t, '_> {
 
     /// Reports a missing token. After a line break, the error points to the end of the previous token and not to the
     /// next line.
-    fn unexpected(&mut self, expected: &'static str) -> Lost {
+    fn unexpected(&mut self, expected: &'static str) -> NeedsRecovery {
         let (end, start) = (self.end.span().end, self.current.place.span().start);
         let missing = end > 0 && self.text[end..start].contains('\n');
-        self.unexpected_at(if missing { Place::new(end, end) } else { self.current.place }, expected);
-        Lost
+        self.unexpected_at(if missing { Location::new(end, end) } else { self.current.place }, expected);
+        NeedsRecovery
     }
 
-    fn unexpected_at(&mut self, place: Place, expected: &'static str) {
+    fn unexpected_at(&mut self, place: Location, expected: &'static str) {
         let found = match self.current.kind {
             TokenKind::End => "the end of the text".to_owned(),
             _ => format!("`{}`", shortened(&self.text[self.current.place.span()])),
@@ -319,7 +319,7 @@ impl<'t> Parser<'t, '_> {
     }
 
     /// Parses a name.
-    fn name(&mut self, naming: Naming, expected: &'static str) -> Parsed<(&'t str, Place)> {
+    fn name(&mut self, naming: Naming, expected: &'static str) -> Parsed<(&'t str, Location)> {
         let Some(word) = self.word() else { return Err(self.unexpected(expected)) };
         let place = self.current.place;
         if self.is_reserved(word) {
@@ -340,7 +340,7 @@ impl<'t> Parser<'t, '_> {
     }
 
     /// Parses a name with optional prefixes: `acme/document`.
-    fn path(&mut self, naming: Naming, expected: &'static str) -> Parsed<(String, Place)> {
+    fn path(&mut self, naming: Naming, expected: &'static str) -> Parsed<(String, Location)> {
         let (first, mut place) = self.name(naming, expected)?;
         let mut path = first.to_owned();
         while self.accept(TokenKind::Slash) {
@@ -353,7 +353,7 @@ impl<'t> Parser<'t, '_> {
     }
 
     /// Reports the error if a name is invalid.
-    fn checked<T>(&mut self, place: Place, name: Result<T, portcullis_model::NameError>) -> Option<T> {
+    fn checked<T>(&mut self, place: Location, name: Result<T, portcullis_model::NameError>) -> Option<T> {
         name.map_err(|error| self.found.add(place, error)).ok()
     }
 }

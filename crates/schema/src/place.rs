@@ -7,12 +7,12 @@ use std::ops::Range;
 /// All places compare equal, so that schemas with the same content are equal regardless of layout. An empty place means
 /// no location.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Place {
+pub struct Location {
     start: u32,
     end: u32,
 }
 
-impl Place {
+impl Location {
     /// INVARIANT: no text is longer than `limit::TEXT_BYTES_MAX`, so offsets fit.
     pub(crate) fn new(start: usize, end: usize) -> Self {
         let fit = |at: usize| u32::try_from(at).expect("offsets of a schema fit into 32 bits");
@@ -37,10 +37,10 @@ impl Place {
     }
 }
 
-impl PartialEq for Place {
+impl PartialEq for Location {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Place {}
+impl Eq for Location {}

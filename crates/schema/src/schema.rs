@@ -11,7 +11,7 @@ use crate::dependency;
 use crate::expression::Expression;
 use crate::graph::Graph;
 use crate::name::CaveatName;
-use crate::place::Place;
+use crate::place::Location;
 
 /// A valid schema. Cheap to clone.
 ///
@@ -57,7 +57,7 @@ pub enum Directive {
 pub struct Definition {
     name: TypeName,
     doc: Option<String>,
-    place: Place,
+    place: Location,
     relations: Vec<Relation>,
     permissions: Vec<Permission>,
     /// All members in source order.
@@ -90,7 +90,7 @@ pub struct Relation {
     /// The allowed subjects, in source order. There is at least one, and no duplicates.
     pub subjects: Vec<AllowedSubject>,
     /// The source location of the name.
-    pub place: Place,
+    pub place: Location,
 }
 
 /// A kind of subject that a relation allows.
@@ -105,7 +105,7 @@ pub struct AllowedSubject {
     /// Whether the relationship must have an expiration. If false, it must not have one.
     pub expiration: bool,
     /// The source location.
-    pub place: Place,
+    pub place: Location,
 }
 
 /// The form of an allowed subject.
@@ -132,11 +132,11 @@ pub struct Permission {
     /// The expression that it is computed from.
     pub expression: Expression,
     /// The source location of the name.
-    pub place: Place,
+    pub place: Location,
     /// The source location of each leaf of the expression, from left to right.
-    pub(crate) leaves: Vec<Place>,
+    pub(crate) leaves: Vec<Location>,
     /// The location where operators are mixed without parentheses, or empty if they are not.
-    pub(crate) mixed: Place,
+    pub(crate) mixed: Location,
 }
 
 impl Schema {
@@ -234,7 +234,7 @@ impl Directive {
 }
 
 impl Definition {
-    pub(crate) fn new(name: TypeName, doc: Option<String>, place: Place) -> Self {
+    pub(crate) fn new(name: TypeName, doc: Option<String>, place: Location) -> Self {
         let (relations, permissions) = (Vec::new(), Vec::new());
         Self { name, doc, place, relations, permissions, order: Vec::new(), by_name: BTreeMap::new() }
     }
@@ -277,7 +277,7 @@ impl Definition {
     }
 
     /// Returns the source location of the name.
-    pub fn place(&self) -> Place {
+    pub fn place(&self) -> Location {
         self.place
     }
 
@@ -335,7 +335,7 @@ impl<'a> Member<'a> {
     }
 
     /// Returns the source location of the name.
-    pub fn place(self) -> Place {
+    pub fn place(self) -> Location {
         match self {
             Self::Relation(relation) => relation.place,
             Self::Permission(permission) => permission.place,

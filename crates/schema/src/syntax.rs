@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use portcullis_model::TypeName;
 
 use crate::caveat::Caveat;
-use crate::place::Place;
+use crate::place::Location;
 use crate::schema::{Permission, Relation};
 
 /// A parsed schema.
@@ -27,7 +27,7 @@ pub(crate) enum Item {
 #[derive(Debug)]
 pub(crate) struct Block {
     pub(crate) name: TypeName,
-    pub(crate) place: Place,
+    pub(crate) place: Location,
     pub(crate) doc: Option<String>,
     pub(crate) members: Vec<BlockMember>,
 }
@@ -37,7 +37,7 @@ pub(crate) enum BlockMember {
     Relation(Relation),
     Permission(Permission),
     /// `...name`
-    Spread(TypeName, Place),
+    Spread(TypeName, Location),
 }
 
 impl BlockMember {

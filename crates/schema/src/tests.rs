@@ -3,7 +3,7 @@
 mod abuse;
 mod conformance;
 mod documentation;
+mod generators;
 mod random;
 mod script;
 mod scripts;
-mod worlds;

@@ -1,14 +1,14 @@
 //! The lexer.
 
-use crate::excerpt::Found;
-use crate::place::Place;
+use crate::excerpt::Diagnostics;
+use crate::place::Location;
 use crate::problem::ProblemKind;
 
 /// A word, string or punctuation token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Token {
     pub(crate) kind: TokenKind,
-    pub(crate) place: Place,
+    pub(crate) place: Location,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub(crate) enum TokenKind {
 /// The source location of a comment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Comment {
-    pub(crate) place: Place,
+    pub(crate) place: Location,
     /// Whether the token before it is on the same line.
     pub(crate) trails: bool,
 }
@@ -91,7 +91,7 @@ impl<'t> Tokens<'t> {
     }
 
     /// Returns the next token. Invalid input is reported and skipped.
-    pub(crate) fn next(&mut self, found: &mut Found) -> Token {
+    pub(crate) fn next(&mut self, found: &mut Diagnostics) -> Token {
         let mut same_line = true;
         loop {
             let rest = &self.text[self.at..];
@@ -115,31 +115,31 @@ impl<'t> Tokens<'t> {
     }
 
     /// Skips to the next possible token and reports the skipped text as one problem.
-    fn skip_strange(&mut self, rest: &str, first: char, found: &mut Found) {
+    fn skip_strange(&mut self, rest: &str, first: char, found: &mut Diagnostics) {
         let ends =
             |letter: char| letter.is_whitespace() || is_letter(letter) || "{}()|+-&/=:;,#*.<>@\"'".contains(letter);
         let after = first.len_utf8();
         let length = rest[after..].find(ends).map_or(rest.len(), |length| after + length);
-        found.add(Place::new(self.at, self.at + length), ProblemKind::UnexpectedCharacter { found: first });
+        found.add(Location::new(self.at, self.at + length), ProblemKind::UnexpectedCharacter { found: first });
         self.at += length;
     }
 
-    fn comment(&mut self, rest: &str, trails: bool, found: &mut Found) {
+    fn comment(&mut self, rest: &str, trails: bool, found: &mut Diagnostics) {
         let length = if rest.starts_with("//") {
             rest.find(['\n', '\r']).unwrap_or(rest.len())
         } else if let Some(end) = rest[2..].find("*/") {
             2 + end + 2
         } else {
-            found.add(Place::new(self.at, self.at + 2), ProblemKind::UnterminatedComment);
+            found.add(Location::new(self.at, self.at + 2), ProblemKind::UnterminatedComment);
             self.at = self.text.len();
             return;
         };
-        self.comments.push(Comment { place: Place::new(self.at, self.at + length), trails });
+        self.comments.push(Comment { place: Location::new(self.at, self.at + length), trails });
         self.at += length;
     }
 
     fn token(&mut self, kind: TokenKind, length: usize) -> Token {
-        let place = Place::new(self.at, self.at + length);
+        let place = Location::new(self.at, self.at + length);
         self.at += length;
         Token { kind, place }
     }

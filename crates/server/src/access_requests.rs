@@ -11,15 +11,15 @@ use portcullis_wire::{self as wire, v1};
 use tonic::{Request, Response, Status};
 
 use crate::call::{Call, position};
-use crate::callers::Gate;
-use crate::veil::LOCKED;
+use crate::callers::AuthGate;
+use crate::hide_existence::LOCKED;
 use crate::{entitlements, error, paging};
 
 /// Placeholder for the id that the leader generates.
 pub(crate) const TO_BE_MADE: &str = "new";
 
 pub(crate) struct Service {
-    pub(crate) gate: Gate,
+    pub(crate) gate: AuthGate,
 }
 
 #[tonic::async_trait]
@@ -32,7 +32,7 @@ impl AccessRequests for Service {
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
         match create(&call, &tenant).await {
             Ok(answer) => Ok(Response::new(answer)),
-            Err(status) => Err(call.veiled(&tenant, status).await),
+            Err(status) => Err(call.hide_existence(&tenant, status).await),
         }
     }
 
@@ -118,7 +118,7 @@ impl AccessRequests for Service {
                 let (request, position) = decided(&call, written)?;
                 Ok(Response::new(v1::WithdrawAccessRequestResponse { request, position }))
             }
-            Err(status) => Err(call.veiled(&tenant, status).await),
+            Err(status) => Err(call.hide_existence(&tenant, status).await),
         }
     }
 

@@ -14,11 +14,11 @@ use tonic::{Request, Response, Status};
 
 use crate::access_requests::TO_BE_MADE;
 use crate::call::{Call, position};
-use crate::callers::Gate;
+use crate::callers::AuthGate;
 use crate::{entitlements, error, grants, paging};
 
 pub(crate) struct Service {
-    pub(crate) gate: Gate,
+    pub(crate) gate: AuthGate,
 }
 
 #[tonic::async_trait]
@@ -179,7 +179,7 @@ fn named(step: Elevation) -> Action {
 
 type Decided = (Option<v1::AccessReview>, Option<v1::Position>);
 
-fn decided(gate: &Gate, written: Written) -> Result<Decided, Status> {
+fn decided(gate: &AuthGate, written: Written) -> Result<Decided, Status> {
     let position = position(&gate.node, &written);
     match written.outcome {
         Outcome::AccessReview(review) => Ok((Some(wire::wire_access_review(&review)), Some(position))),

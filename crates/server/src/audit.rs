@@ -3,7 +3,7 @@
 use futures::{StreamExt, stream};
 use portcullis_audit::{Opening, Signer};
 use portcullis_model::{Revision, TenantId};
-use portcullis_node::{Action, AdministerError, Evidence, EvidenceError, Since};
+use portcullis_node::{Action, AdministerError, AuditLog, AuditLogError, Since};
 use portcullis_pki::tls::Credentials;
 use portcullis_wire::v1::audit_server::Audit;
 use portcullis_wire::v1::read_leaves_request::From;
@@ -11,11 +11,11 @@ use portcullis_wire::{self as wire, v1};
 use tonic::{Code, Request, Response, Status};
 
 use crate::call::{Call, position};
-use crate::callers::Gate;
+use crate::callers::AuthGate;
 use crate::erasure;
 use crate::error;
 use crate::lookup::Stream;
-use crate::needs::Needs;
+use crate::required_permissions::RequiresPermissions;
 use crate::signing::Signing;
 use crate::witnessing;
 
@@ -23,13 +23,13 @@ use crate::witnessing;
 const LEAVES: usize = 500;
 
 pub(crate) struct Service {
-    pub(crate) gate: Gate,
+    pub(crate) gate: AuthGate,
     pub(crate) credentials: Option<Credentials>,
 }
 
 /// A snapshot of the audit log and the signer of its tree heads.
 struct Signed {
-    evidence: Evidence,
+    evidence: AuditLog,
     signing: Signing,
     signer: Signer,
 }
@@ -155,7 +155,11 @@ impl Audit for Service {
 
 impl Service {
     /// Returns the audit log once it is as fresh as `consistency` requires.
-    async fn log<T: Needs>(&self, call: &Call<T>, consistency: Option<&v1::Consistency>) -> Result<Signed, Status> {
+    async fn log<T: RequiresPermissions>(
+        &self,
+        call: &Call<T>,
+        consistency: Option<&v1::Consistency>,
+    ) -> Result<Signed, Status> {
         call.source_of_now(consistency).await?;
         let cluster = call.node.cluster().ok_or_else(|| error::administer(&AdministerError::NotInitialised))?;
         let signing = Signing::new(self.credentials.as_ref(), cluster);
@@ -166,7 +170,7 @@ impl Service {
 }
 
 impl Signed {
-    fn head(&self, size: u64) -> Result<v1::TreeHead, EvidenceError> {
+    fn head(&self, size: u64) -> Result<v1::TreeHead, AuditLogError> {
         let head = self.evidence.head(size)?;
         let time = size.checked_sub(1).map(|last| self.evidence.time(last)).transpose()?.flatten();
         let key = self.signer.public_key();
@@ -184,7 +188,7 @@ impl Signed {
 
     /// Returns a batch of leaves starting at `at`. Once `at` reaches `to`, returns the tree head at `to` and the hashes
     /// that cover the leaves before `from`.
-    fn piece(&self, from: u64, at: u64, to: u64) -> Result<v1::ReadLeavesResponse, EvidenceError> {
+    fn piece(&self, from: u64, at: u64, to: u64) -> Result<v1::ReadLeavesResponse, AuditLogError> {
         if at == to {
             let before = self.evidence.before(from)?.into_iter().map(|hash| hash.to_vec()).collect();
             return Ok(v1::ReadLeavesResponse {
@@ -202,14 +206,14 @@ impl Signed {
         Ok(v1::ReadLeavesResponse { next_index, leaves, openings, head: None, before: Vec::new() })
     }
 
-    fn inclusion(&self, index: u64, size: Option<u64>) -> Result<v1::ProveInclusionResponse, EvidenceError> {
+    fn inclusion(&self, index: u64, size: Option<u64>) -> Result<v1::ProveInclusionResponse, AuditLogError> {
         let size = self.evidence.size_of(size)?;
         let path = self.evidence.inclusion(index, size)?.into_iter().map(|hash| hash.to_vec()).collect();
         let leaf = text(self.evidence.leaf(index)?);
         Ok(v1::ProveInclusionResponse { leaf, index, path, head: Some(self.head(size)?) })
     }
 
-    fn consistency(&self, from: u64, to: Option<u64>) -> Result<v1::ProveConsistencyResponse, EvidenceError> {
+    fn consistency(&self, from: u64, to: Option<u64>) -> Result<v1::ProveConsistencyResponse, AuditLogError> {
         let to = self.evidence.size_of(to)?;
         let path = self.evidence.consistency(from, to)?.into_iter().map(|hash| hash.to_vec()).collect();
         Ok(v1::ProveConsistencyResponse { path, from: Some(self.head(from)?), to: Some(self.head(to)?) })
@@ -224,11 +228,11 @@ fn text(leaf: Vec<u8>) -> String {
     String::from_utf8(leaf).expect("INVARIANT: a leaf is JSON")
 }
 
-fn refused(problem: &EvidenceError) -> Status {
+fn refused(problem: &AuditLogError) -> Status {
     match problem {
-        EvidenceError::LeafMissing { .. } => error::not_found("LEAF_NOT_FOUND", problem.to_string()),
-        EvidenceError::TreeSmaller { .. } => error::status(Code::OutOfRange, "TREE_SMALLER", problem.to_string()),
-        EvidenceError::Backwards { .. } => error::invalid("from", &problem.to_string()),
-        EvidenceError::View(problem) => error::view(problem),
+        AuditLogError::LeafMissing { .. } => error::not_found("LEAF_NOT_FOUND", problem.to_string()),
+        AuditLogError::TreeSmaller { .. } => error::status(Code::OutOfRange, "TREE_SMALLER", problem.to_string()),
+        AuditLogError::Backwards { .. } => error::invalid("from", &problem.to_string()),
+        AuditLogError::View(problem) => error::view(problem),
     }
 }

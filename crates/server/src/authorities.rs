@@ -17,7 +17,7 @@ pub(crate) async fn rotate(
 ) -> Result<v1::RotateAuthorityResponse, Status> {
     let trust = trust(&call).await?;
     let (Some(credentials), Some(before)) = (credentials, trust.authorities.last()) else {
-        return Err(error::proves_nothing("there is no certificate authority"));
+        return Err(error::tls_required("there is no certificate authority"));
     };
     let papers = credentials.papers();
     let made =

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portcullis_model::{PermissionName, TenantId, limit};
-use portcullis_node::{self as node, Answer, CheckError, Node, Pair, Question, Served, ServedBy};
+use portcullis_node::{self as node, Answer, CheckError, CheckQuery, Node, Pair, Served, ServedBy};
 use portcullis_wire::v1::authorization_server::Authorization;
 use portcullis_wire::v1::{self, Decision};
 use portcullis_wire::{self as wire, FieldError};
 use tonic::{Request, Response, Status};
 
 use crate::call::{self, Call};
-use crate::callers::Gate;
-use crate::{emission, error, lookback, lookup, meter};
+use crate::callers::AuthGate;
+use crate::{error, lookback, lookup, meter, response_guard};
 
 pub(crate) struct Service {
-    pub(crate) gate: Gate,
+    pub(crate) gate: AuthGate,
 }
 
 #[tonic::async_trait]
@@ -65,7 +65,7 @@ impl Authorization for Service {
         let (answer, served) = answered.map_err(|error| call.hinted(error::decide(&error)))?;
         call.record(&tenant, &question, &answer, &served);
         self.gate.signals.note(&tenant, &question, &answer, &served);
-        let admits = call.still_admits();
+        let admits = call.revalidate_admission();
         let mut response = Response::new(v1::CheckResponse {
             decision: decision(&answer).into(),
             evaluation: Some(evaluation(&call.node, &served)),
@@ -75,7 +75,9 @@ impl Authorization for Service {
         });
         if answer.is_guarded() {
             let (node, deadline, decided) = (call.node, call.deadline, [(question, answer.decision)]);
-            emission::guard(&mut response, move || admits() && node.still_allows(&served, &tenant, &decided, deadline));
+            response_guard::guard(&mut response, move || {
+                admits() && node.revalidate_decisions(&served, &tenant, &decided, deadline)
+            });
         }
         Ok(response)
     }
@@ -90,7 +92,7 @@ impl Authorization for Service {
         if checks > limit::BATCH_CHECKS_MAX {
             return Err(error::too_many("checks", checks, limit::BATCH_CHECKS_MAX));
         }
-        let answered = self.gate.node.at_length(&tenant, deadline, checks, batch(call, tenant.clone())).await;
+        let answered = self.gate.node.run_on_worker_pool(&tenant, deadline, checks, batch(call, tenant.clone())).await;
         answered.map_err(|problem| error::crowded(&problem))?
     }
 
@@ -104,7 +106,7 @@ impl Authorization for Service {
         let freshness = call::freshness(call.message.consistency.as_ref())?;
         let found = call.node.permissions(freshness, &tenant, &pair, call.deadline).await;
         let (found, served) = found.map_err(|error| call.hinted(error::decide(&error)))?;
-        let admits = call.still_admits();
+        let admits = call.revalidate_admission();
         let mut response = Response::new(v1::LookupPermissionsResponse {
             permissions: found.names.iter().map(ToString::to_string).collect(),
             conditional: found.conditional.iter().map(conditional).collect(),
@@ -112,8 +114,8 @@ impl Authorization for Service {
             evaluation: Some(evaluation(&call.node, &served)),
         });
         let (node, deadline) = (call.node, call.deadline);
-        let holds = move || admits() && node.still_permits(&served, &tenant, &pair, &found, deadline);
-        emission::guard(&mut response, holds);
+        let holds = move || admits() && node.revalidate_permissions(&served, &tenant, &pair, &found, deadline);
+        response_guard::guard(&mut response, holds);
         Ok(response)
     }
 
@@ -125,7 +127,7 @@ impl Authorization for Service {
         let why = call.node.explain(freshness, &tenant, &question, call.deadline).await;
         let (why, served) = why.map_err(|error| call.hinted(error::decide(&error)))?;
         call.record(&tenant, &question, &why.answer, &served);
-        let admits = call.still_admits();
+        let admits = call.revalidate_admission();
         let mut response = Response::new(v1::ExplainResponse {
             decision: decision(&why.answer).into(),
             evaluation: Some(v1::Evaluation {
@@ -138,7 +140,9 @@ impl Authorization for Service {
         });
         if why.answer.is_guarded() {
             let (node, deadline, decided) = (call.node, call.deadline, [(question, why.answer.decision)]);
-            emission::guard(&mut response, move || admits() && node.still_allows(&served, &tenant, &decided, deadline));
+            response_guard::guard(&mut response, move || {
+                admits() && node.revalidate_decisions(&served, &tenant, &decided, deadline)
+            });
         }
         Ok(response)
     }
@@ -174,21 +178,23 @@ async fn batch(
     };
     let results = answers.iter().map(result).collect();
     let evaluation = Some(evaluation(&call.node, &served));
-    let admits = call.still_admits();
+    let admits = call.revalidate_admission();
     let mut response = Response::new(v1::BatchCheckResponse { results, evaluation });
     let decided = questions.into_iter().zip(answers);
     let decided = decided.filter_map(|(question, answer)| Some((question, answer.ok()?)));
     let decided = decided.filter(|(_, answer)| answer.is_guarded());
     let decided: Vec<_> = decided.map(|(question, answer)| (question, answer.decision)).collect();
     let (node, deadline) = (call.node, call.deadline);
-    emission::guard(&mut response, move || admits() && node.still_allows(&served, &tenant, &decided, deadline));
+    response_guard::guard(&mut response, move || {
+        admits() && node.revalidate_decisions(&served, &tenant, &decided, deadline)
+    });
     Ok(response)
 }
 
-fn question(item: Option<&v1::CheckItem>) -> Result<Question, FieldError> {
+fn question(item: Option<&v1::CheckItem>) -> Result<CheckQuery, FieldError> {
     let item =
         item.ok_or_else(|| FieldError::new("item", "a value is required: specify subject, permission and resource"))?;
-    Ok(Question {
+    Ok(CheckQuery {
         subject: wire::field("item.subject", &item.subject)?,
         permission: wire::field("item.permission", &item.permission)?,
         resource: wire::field("item.resource", &item.resource)?,

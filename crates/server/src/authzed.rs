@@ -31,8 +31,8 @@ use tonic::service::Routes;
 use tonic::{Code, Request, Status};
 
 use crate::call::Call;
-use crate::callers::Gate;
-use crate::needs::{Needs, TENANT};
+use crate::callers::AuthGate;
+use crate::required_permissions::{RequiresPermissions, TENANT};
 
 /// Prefix of the `authorization` metadata value.
 const BEARER: &str = "Bearer ";
@@ -40,7 +40,7 @@ const BEARER: &str = "Bearer ";
 /// The SpiceDB-compatible services of one node.
 #[derive(Clone)]
 struct Front {
-    gate: Gate,
+    gate: AuthGate,
     /// The preshared key that callers must present, if one is configured.
     key: Option<Arc<str>>,
     /// Whether the listener has stopped accepting calls.
@@ -48,7 +48,7 @@ struct Front {
 }
 
 /// Adds the SpiceDB-compatible services to `routes`.
-pub(crate) fn add_to(routes: Routes, gate: &Gate, key: Option<&str>, stopped: &watch::Receiver<bool>) -> Routes {
+pub(crate) fn add_to(routes: Routes, gate: &AuthGate, key: Option<&str>, stopped: &watch::Receiver<bool>) -> Routes {
     let front = || Front { gate: gate.clone(), key: key.map(Arc::from), stopped: stopped.clone() };
     let most = limit::MESSAGE_BYTES_MAX;
     routes
@@ -60,13 +60,13 @@ pub(crate) fn add_to(routes: Routes, gate: &Gate, key: Option<&str>, stopped: &w
 
 impl Front {
     /// Verifies the preshared key and returns the call and its tenant.
-    async fn call<T: Needs>(&self, request: Request<T>) -> Result<(Call<T>, TenantId), Status> {
+    async fn call<T: RequiresPermissions>(&self, request: Request<T>) -> Result<(Call<T>, TenantId), Status> {
         let tenant = self.tenant(&request)?;
         Ok((Call::new(&self.gate, request).await?, tenant))
     }
 
     /// Like `call`, for streaming methods.
-    async fn streamed<T: Needs>(&self, request: Request<T>) -> Result<(Call<T>, TenantId), Status> {
+    async fn streamed<T: RequiresPermissions>(&self, request: Request<T>) -> Result<(Call<T>, TenantId), Status> {
         let tenant = self.tenant(&request)?;
         Ok((Call::streamed(&self.gate, request).await?, tenant))
     }

@@ -7,7 +7,7 @@ use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use portcullis_consensus::Ack;
 use portcullis_machine::command::{Update, check_storable};
 use portcullis_model::{Context, IdempotencyKey, Reason, Right, TenantId, Tuple, limit};
-use portcullis_node::{Action, Draft, WriteError, Written};
+use portcullis_node::{Action, WriteError, WriteRequest, Written};
 use portcullis_wire::v1::OnConflict;
 use portcullis_wire::{self as wire, FieldError, v1};
 use sha2::{Digest, Sha256};
@@ -16,9 +16,9 @@ use tonic::{Response, Status};
 
 use crate::call::{Call, freshness, position};
 use crate::lookup::Stream as Messages;
-use crate::reading::{Place, Reading, cursor_behind};
+use crate::reading::{Place, Reading, cursor_after};
 use crate::relationships::counts;
-use crate::{error, needs};
+use crate::{error, required_permissions};
 
 /// Maximum number of concurrent writes per import.
 const UNDER_WAY_MAX: usize = 32;
@@ -64,7 +64,7 @@ impl Import {
     }
 
     /// Executes the writes concurrently and yields each result. `told` converts a write error to a status.
-    pub(crate) fn carry_out<S>(
+    pub(crate) fn execute<S>(
         self,
         call: Call<()>,
         writes: S,
@@ -97,7 +97,7 @@ impl Import {
         progressed_at: &Mutex<Instant>,
     ) -> Result<Written, WriteError> {
         let key = self.key.map(|key| key_of_write(&key, nth));
-        let draft = Draft {
+        let draft = WriteRequest {
             tenant: self.tenant,
             actor: call.admission.actor.clone(),
             reason: self.reason,
@@ -114,7 +114,7 @@ impl Import {
         };
         loop {
             call.deadline = deadline();
-            let written = call.carry_out_later(draft.clone()).await;
+            let written = call.reauthorize_and_execute(draft.clone()).await;
             let is_transient = matches!(
                 written,
                 Err(WriteError::Crowded(_)
@@ -157,7 +157,7 @@ pub(crate) async fn load(
         return Err(error::invalid("relationships", "at least one relationship is required"));
     };
     let tenant = wire::tenant(&first.tenant).map_err(error::field)?;
-    let call = call.needing(needs::over(&[Right::Write], &tenant), &tenant).await?;
+    let call = call.needing(required_permissions::over(&[Right::Write], &tenant), &tenant).await?;
     let import = Import::new(tenant, first.options.as_ref(), deadline).map_err(error::field)?;
     let update: fn(Tuple) -> Update = match OnConflict::try_from(first.on_conflict) {
         Ok(OnConflict::Unspecified | OnConflict::Skip) => |tuple| Update::CreateIfAbsent(Box::new(tuple)),
@@ -179,7 +179,7 @@ pub(crate) async fn load(
     }
     let node = Arc::clone(&call.node);
     let writes = batches.map_ok(move |tuples| pieces(&tuples.into_iter().map(update).collect::<Vec<_>>()));
-    let written = import.carry_out(call, writes.try_flatten(), error::write);
+    let written = import.execute(call, writes.try_flatten(), error::write);
     let progress = written.scan(v1::ImportRelationshipsResponse::default(), move |sum, written| {
         let progress = written.and_then(|(count, written)| {
             sum.written += count as u64;
@@ -200,7 +200,7 @@ async fn validate(
 ) -> Result<Messages<v1::ImportRelationshipsResponse>, Status> {
     let source = call.source(None).await?;
     call.require_tenant(&source, &tenant).await?;
-    let (schema, revision) = (call.node.schema_shown(&tenant), source.revision());
+    let (schema, revision) = (call.node.published_schema(&tenant), source.revision());
     let position = Some(wire::position(call.node.group_id(), revision));
     let mut progress = v1::ImportRelationshipsResponse { position, ..Default::default() };
     let results = batches.map_ok(move |tuples| {
@@ -258,7 +258,7 @@ pub(crate) async fn export(
     let reading = Reading::begin(call.with(()), tenant, filter, from, usize::MAX, EXPORTED).await?;
     let token = reading.token;
     let messages = reading.pages().map_ok(move |tuples| v1::ExportRelationshipsResponse {
-        next_page_token: tuples.last().map(|last| cursor_behind(token, last)).unwrap_or_default(),
+        next_page_token: tuples.last().map(|last| cursor_after(token, last)).unwrap_or_default(),
         relationships: tuples.iter().map(ToString::to_string).collect(),
         position: Some(wire::position(token.group, token.revision)),
     });

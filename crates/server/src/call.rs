@@ -10,16 +10,17 @@ use portcullis_decisions::Log;
 use portcullis_machine::{Precondition, Refusal};
 use portcullis_model::{Object, Right, RoleId, Subject, TenantId, Timestamp, Token, limit};
 use portcullis_node::{
-    Action, Admission, Claim, DecideError, Draft, Freshness, Holding, Node, RightsError, Source, WriteError, Written,
+    Action, Admission, Credential, DecideError, Freshness, Holding, Node, RightsError, Source, WriteError,
+    WriteRequest, Written,
 };
 use portcullis_wire::{self as wire, FieldError, v1};
 use tokio::time::Instant;
 use tonic::{Code, Request, Status};
 
-use crate::callers::Gate;
+use crate::callers::AuthGate;
 use crate::callers::Handle;
 use crate::lookup::Stream;
-use crate::needs::Needs;
+use crate::required_permissions::RequiresPermissions;
 use crate::{error, meter};
 
 /// Upper limit on a call's deadline.
@@ -32,7 +33,7 @@ const ANSWER_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// Maximum number of privilege-escalation checks for one write while access is concurrently revoked in the tenant. Each
 /// attempt costs a log entry.
-const GIFT_LOOKS_MAX: usize = 8;
+const ESCALATION_CHECKS_MAX: usize = 8;
 
 /// An authorized request with its deadline and message.
 pub(crate) struct Call<T> {
@@ -41,13 +42,13 @@ pub(crate) struct Call<T> {
     pub(crate) deadline: Instant,
     pub(crate) message: T,
     /// The requested grant, if the caller must itself hold what it grants.
-    pub(crate) gives: Option<Gift>,
+    pub(crate) gives: Option<RequestedGrant>,
     pub(crate) decisions: Log,
 }
 
 /// A requested grant of a role on a scope.
 #[derive(Clone)]
-pub(crate) struct Gift {
+pub(crate) struct RequestedGrant {
     pub(crate) tenant: TenantId,
     pub(crate) role: RoleId,
     pub(crate) scope: Object,
@@ -55,9 +56,9 @@ pub(crate) struct Gift {
     pub(crate) end: Timestamp,
 }
 
-impl<T: Needs> Call<T> {
+impl<T: RequiresPermissions> Call<T> {
     /// Authenticates and authorizes a request. Without a `grpc-timeout`, the default check deadline applies.
-    pub(crate) async fn new(gate: &Gate, request: Request<T>) -> Result<Self, Status> {
+    pub(crate) async fn new(gate: &AuthGate, request: Request<T>) -> Result<Self, Status> {
         let deadline = deadline(&request);
         let needed = || request.get_ref().needed(request.metadata());
         let admission = gate.admit(&request, needed, deadline).await.map_err(|status| hinted(&gate.node, status))?;
@@ -66,7 +67,7 @@ impl<T: Needs> Call<T> {
     }
 
     /// Like [`Call::new`], for streaming methods, which have a longer default deadline.
-    pub(crate) async fn streamed(gate: &Gate, request: Request<T>) -> Result<Self, Status> {
+    pub(crate) async fn streamed(gate: &AuthGate, request: Request<T>) -> Result<Self, Status> {
         let timed = request.metadata().contains_key("grpc-timeout");
         let call = Self::new(gate, request).await?;
         let default = Instant::now() + Duration::from_millis(limit::STREAM_DEADLINE_MS);
@@ -76,7 +77,7 @@ impl<T: Needs> Call<T> {
 
 impl<T> Call<T> {
     /// Wraps a request without authenticating the caller. The handler must authorize the request itself.
-    pub(crate) fn of_anybody(node: &Handle, request: Request<T>, caller: Subject) -> Self {
+    pub(crate) fn unauthenticated(node: &Handle, request: Request<T>, caller: Subject) -> Self {
         let (deadline, admission) = (deadline(&request), Admission::assumed(caller));
         let (node, decisions) = (node.clone(), Log::default());
         Self { node, admission, deadline, message: request.into_inner(), gives: None, decisions }
@@ -149,9 +150,9 @@ impl<T> Call<T> {
     }
 
     /// Returns a closure that reports whether the caller is still authorized to receive the response.
-    pub(crate) fn still_admits(&self) -> impl Fn() -> bool + Send + Sync + 'static {
+    pub(crate) fn revalidate_admission(&self) -> impl Fn() -> bool + Send + Sync + 'static {
         let (node, admission, deadline) = (Arc::clone(&self.node), self.admission.clone(), self.deadline);
-        move || node.still_admits(&admission, deadline)
+        move || node.revalidate_admission(&admission, deadline)
     }
 
     /// Wraps a stream so that the caller's permissions are rechecked before each message is sent.
@@ -173,15 +174,18 @@ impl<T> Call<T> {
     }
 
     /// Executes a write, provided that the caller is still authorized when it is applied.
-    pub(crate) fn carry_out(&self, draft: Draft) -> BoxFuture<'static, Result<Written, WriteError>> {
+    pub(crate) fn execute(&self, draft: WriteRequest) -> BoxFuture<'static, Result<Written, WriteError>> {
         self.with(()).try_write(draft).boxed()
     }
 
-    /// Like [`Call::carry_out`], for a long-running call during which the credential may have expired.
-    pub(crate) fn carry_out_later(&self, draft: Draft) -> BoxFuture<'static, Result<Written, WriteError>> {
+    /// Like [`Call::execute`], for a long-running call during which the credential may have expired.
+    pub(crate) fn reauthorize_and_execute(
+        &self,
+        draft: WriteRequest,
+    ) -> BoxFuture<'static, Result<Written, WriteError>> {
         let mut call = self.with(());
         async move {
-            call.admission = call.node.admit_behind(&call.admission, call.node.visible(), call.deadline).await?;
+            call.admission = call.node.readmit_after(&call.admission, call.node.visible(), call.deadline).await?;
             call.try_write(draft).await
         }
         .boxed()
@@ -201,7 +205,7 @@ impl<T> Call<T> {
     ) -> Result<Written, Status> {
         let draft = self.draft(tenant, options, action).await?;
         let to_status = if draft.idempotency_key.is_some() { error::keyed_write } else { error::write };
-        self.carry_out(draft).await.map_err(|error| self.hinted(to_status(&error)))
+        self.execute(draft).await.map_err(|error| self.hinted(to_status(&error)))
     }
 
     /// Builds the write request from the caller's options.
@@ -210,8 +214,8 @@ impl<T> Call<T> {
         tenant: TenantId,
         options: Option<&v1::WriteOptions>,
         action: Action,
-    ) -> Result<Draft, Status> {
-        let draft = Draft {
+    ) -> Result<WriteRequest, Status> {
+        let draft = WriteRequest {
             tenant,
             actor: self.admission.actor.clone(),
             reason: wire::reason(options).map_err(error::field)?,
@@ -225,8 +229,8 @@ impl<T> Call<T> {
     }
 
     /// Requires `read` for a write with preconditions, because their results reveal the tenant's data.
-    pub(crate) async fn check_may_require(&self, draft: &Draft) -> Result<(), Status> {
-        let Draft { tenant, preconditions, actor, .. } = draft;
+    pub(crate) async fn check_may_require(&self, draft: &WriteRequest) -> Result<(), Status> {
+        let WriteRequest { tenant, preconditions, actor, .. } = draft;
         if preconditions.is_empty() || self.has(&[Right::Read], tenant).await? {
             return Ok(());
         }
@@ -244,7 +248,7 @@ impl<T> Call<T> {
 
 /// Methods that do not depend on the message type, so that they are compiled only once.
 impl Call<()> {
-    async fn try_write(self, draft: Draft) -> Result<Written, WriteError> {
+    async fn try_write(self, draft: WriteRequest) -> Result<Written, WriteError> {
         let begun = Instant::now();
         let written = self.write_as_found(draft).await;
         meter::wrote(&written, begun.elapsed());
@@ -253,11 +257,11 @@ impl Call<()> {
 
     /// Executes a write, conditional on the caller's authorization still holding. If any caller has lost a permission
     /// since then, authorizes this caller again and retries.
-    async fn write_as_found(&self, draft: Draft) -> Result<Written, WriteError> {
+    async fn write_as_found(&self, draft: WriteRequest) -> Result<Written, WriteError> {
         let mut admission = self.admission.clone();
         let mut looks = 0;
         loop {
-            let held = self.check_gift().await?;
+            let held = self.check_escalation().await?;
             let mut draft = draft.clone();
             draft.preconditions.extend(admission.precondition().into_iter().chain(held));
             let written = self.node.write(draft, self.deadline).await;
@@ -265,8 +269,8 @@ impl Call<()> {
                 return written;
             };
             looks += 1;
-            let again = self.node.admit_behind(&admission, *reduced, self.deadline).await;
-            let is_over = Instant::now() >= self.deadline || (self.gives.is_some() && looks == GIFT_LOOKS_MAX);
+            let again = self.node.readmit_after(&admission, *reduced, self.deadline).await;
+            let is_over = Instant::now() >= self.deadline || (self.gives.is_some() && looks == ESCALATION_CHECKS_MAX);
             admission = match again {
                 Ok(_) | Err(WriteError::Failed(_)) if is_over => return Err(WriteError::RightsChanging),
                 again => again?,
@@ -276,8 +280,8 @@ impl Call<()> {
 
     /// Prevents privilege escalation: the caller must hold everything that it grants. Returns the precondition under
     /// which it still does.
-    async fn check_gift(&self) -> Result<Option<Precondition>, WriteError> {
-        let Some(gift @ Gift { tenant, role, scope, end }) = &self.gives else { return Ok(None) };
+    async fn check_escalation(&self) -> Result<Option<Precondition>, WriteError> {
+        let Some(gift @ RequestedGrant { tenant, role, scope, end }) = &self.gives else { return Ok(None) };
         let who = self.admission.actor.person();
         let over = self.admission.tenant().unwrap_or(tenant);
         let failed = |problem: DecideError| WriteError::Failed(problem.to_string());
@@ -310,8 +314,8 @@ impl Call<()> {
     }
 
     /// Returns whether the caller holds what it grants, now and up to `until` if that is given.
-    async fn holding(&self, gift: &Gift, until: Option<Timestamp>) -> Result<Holding, DecideError> {
-        let (Gift { tenant, role, scope, .. }, who) = (gift, self.admission.actor.person());
+    async fn holding(&self, gift: &RequestedGrant, until: Option<Timestamp>) -> Result<Holding, DecideError> {
+        let (RequestedGrant { tenant, role, scope, .. }, who) = (gift, self.admission.actor.person());
         let holds = async |scope| self.node.holds_role(who, tenant, (role, scope), until, self.deadline).await;
         let is_of_system = *tenant == TenantId::system();
         let holding = match holds(scope).await? {
@@ -327,7 +331,8 @@ impl Call<()> {
     }
 
     async fn key_holds(&self, role: &RoleId) -> Result<bool, DecideError> {
-        let (Some(Claim::Key(_, key)), Subject::Object(of)) = (self.admission.claim(), &self.admission.actor.caller)
+        let (Some(Credential::Key(_, key)), Subject::Object(of)) =
+            (self.admission.claim(), &self.admission.actor.caller)
         else {
             return Ok(true);
         };

@@ -13,11 +13,11 @@ use std::time::Duration;
 use portcullis_decisions::Log;
 use portcullis_identity::api_key::{self, ApiKey};
 use portcullis_identity::certificate::{Names, Rules};
-use portcullis_identity::jwt::{CACHED_TOKENS, Issuers, Keeper, Verifier};
-use portcullis_identity::limiter::{Limiter, Tolerance};
+use portcullis_identity::jwt::{CACHED_TOKENS, Issuers, JwksRefresher, Verifier};
+use portcullis_identity::limiter::{FailureLimits, Limiter};
 use portcullis_identity::{Identity, Method};
 use portcullis_model::{Clock, Object, Right, Subject, TenantId, Timestamp, Verified};
-use portcullis_node::{Admission, Claim, Node, RightsError, Walled};
+use portcullis_node::{Admission, Credential, Node, RightsError, TypeErased};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::{self, PemObject};
 use serde::Deserialize;
@@ -25,9 +25,9 @@ use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Status};
 
-use crate::familiar::Presented;
+use crate::auth_cache::Presented;
 use crate::signals::Signals;
-use crate::tls::Arrived;
+use crate::tls::ConnectionInfo;
 use crate::{error, meter};
 
 /// Metadata key for the caller's identity or, with authentication enabled, the subject that it acts on behalf of.
@@ -85,11 +85,11 @@ struct Authentication {
 }
 
 /// The type-erased node handle that calls use.
-pub(crate) type Handle = Walled<Arc<Node>>;
+pub(crate) type Handle = TypeErased<Arc<Node>>;
 
 /// The auth middleware that every call passes through.
 #[derive(Clone)]
-pub(crate) struct Gate {
+pub(crate) struct AuthGate {
     pub(crate) node: Handle,
     pub(crate) callers: Callers,
     /// The decision log.
@@ -100,14 +100,14 @@ pub(crate) struct Gate {
 
 /// The permissions that a call requires.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Needed {
+pub(crate) struct RequiredPermissions {
     pub(crate) rights: &'static [Right],
     pub(crate) tenant: TenantId,
 }
 
 impl Callers {
     /// Disables authentication, for loopback and trusted networks.
-    pub fn believed() -> Self {
+    pub fn unauthenticated() -> Self {
         Self(None)
     }
 
@@ -118,7 +118,7 @@ impl Callers {
             authorities: authorities.unwrap_or_default(),
             certificates: trusted.certificates.clone(),
             tokens: Verifier::new(&trusted.issuers, CACHED_TOKENS),
-            failures: Mutex::new(Limiter::new(Tolerance::default())),
+            failures: Mutex::new(Limiter::new(FailureLimits::default())),
             begun: Instant::now(),
         });
         keep_keys(&authentication);
@@ -136,20 +136,20 @@ impl Callers {
     }
 }
 
-impl Gate {
+impl AuthGate {
     /// Authenticates the caller and checks the permissions that `needed` returns. `needed` is not called if
     /// authentication is disabled.
     pub(crate) async fn admit<T>(
         &self,
         request: &Request<T>,
-        needed: impl Fn() -> Result<Needed, Status>,
+        needed: impl Fn() -> Result<RequiredPermissions, Status>,
         deadline: Instant,
     ) -> Result<Admission, Status> {
         let Some(authentication) = &self.callers.0 else {
             let named = named(request.metadata())?;
             return Ok(Admission::assumed(named.map_or_else(default_caller, Subject::Object)));
         };
-        let (arrived, presented) = (request.extensions().get::<Arrived>(), Presented::new(request.metadata()));
+        let (arrived, presented) = (request.extensions().get::<ConnectionInfo>(), Presented::new(request.metadata()));
         let familiar = arrived.map(|arrived| &arrived.familiar);
         if let Some(familiar) = familiar
             && let Some(admission) = familiar.admit(&self.node, &presented, &needed)?
@@ -165,7 +165,7 @@ impl Gate {
             return Err(error::unauthenticated(NO_CREDENTIAL.to_owned()));
         };
         let needed = needed()?;
-        let Needed { rights, tenant } = needed.clone();
+        let RequiredPermissions { rights, tenant } = needed.clone();
         let asked = portcullis_node::Request { claim, on_behalf_of: named, needs: rights, tenant };
         match self.node.admit(asked, deadline).await {
             Ok(admission) => {
@@ -184,7 +184,7 @@ impl Gate {
     /// With authentication enabled, only local callers may initialize a cluster, because no caller can be authorized
     /// before it exists.
     pub(crate) fn check_may_initialise<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        let is_local = request.extensions().get::<Arrived>().is_some_and(|arrived| arrived.is_local);
+        let is_local = request.extensions().get::<ConnectionInfo>().is_some_and(|arrived| arrived.is_local);
         if self.callers.are_authenticated() && !is_local {
             let message =
                 "a cluster can only be initialized from the machine of its first node: run `cluster init` there";
@@ -208,19 +208,24 @@ impl Authentication {
     }
 
     /// Extracts the call's credential, if any. An error says why it is invalid and contains no secret.
-    fn claim(&self, metadata: &MetadataMap, extensions: &Extensions, clock: &Clock) -> Result<Option<Claim>, String> {
+    fn claim(
+        &self,
+        metadata: &MetadataMap,
+        extensions: &Extensions,
+        clock: &Clock,
+    ) -> Result<Option<Credential>, String> {
         if metadata.contains_key(AUTHORIZATION) {
             let bearer = bearer(metadata);
             let bearer =
                 bearer.ok_or("the `authorization` metadata must be `Bearer` followed by an API key or a token")?;
             if bearer.starts_with(api_key::PREFIX) {
                 let key = ApiKey::parse(bearer).map_err(|problem| problem.to_string())?;
-                return Ok(Some(Claim::Key(key.id(), key.object())));
+                return Ok(Some(Credential::Key(key.id(), key.object())));
             }
             let identity = self.tokens.verify(bearer, clock, |_| None).map_err(|problem| told(&problem))?;
             return Ok(Some(proven(&identity)));
         }
-        let shown = extensions.get::<Arrived>().and_then(|arrived| arrived.certificate.as_ref());
+        let shown = extensions.get::<ConnectionInfo>().and_then(|arrived| arrived.certificate.as_ref());
         let Some(certificate) = shown else { return Ok(None) };
         let names = Names::of(certificate).map_err(|problem| problem.to_string())?;
         let identity = self.certificates.identify(&names).map_err(|problem| told(&problem))?;
@@ -258,14 +263,14 @@ fn bearer(metadata: &MetadataMap) -> Option<&str> {
     metadata.get(AUTHORIZATION)?.to_str().ok()?.strip_prefix(BEARER)
 }
 
-fn proven(identity: &Identity) -> Claim {
+fn proven(identity: &Identity) -> Credential {
     let verified = match &identity.method {
         Method::Certificate { .. } => Verified::Certificate,
         Method::ApiKey { id } => Verified::ApiKey(*id),
         Method::Jwt { .. } => Verified::Token,
     };
     let Identity { subject, groups, issued_at: issued, expires, context, .. } = identity.clone();
-    Claim::Proven { subject, groups, verified, issued, expires, context }
+    Credential::Proven { subject, groups, verified, issued, expires, context }
 }
 
 /// Parses the `portcullis-as` metadata, if present.
@@ -300,7 +305,7 @@ fn told(error: &dyn std::error::Error) -> String {
 fn keep_keys(authentication: &Arc<Authentication>) {
     let mut keepers = Vec::new();
     for trusted in authentication.tokens.trusted() {
-        match Keeper::new(trusted.clone()) {
+        match JwksRefresher::new(trusted.clone()) {
             Ok(keeper) => keepers.push(keeper),
             Err(problem) => {
                 tracing::error!(issuer = %trusted.issuer.issuer, why = told(&problem), "tokens from this issuer will be rejected");
@@ -325,7 +330,7 @@ fn keep_keys(authentication: &Arc<Authentication>) {
 }
 
 /// Fetches an issuer's keys if that is due, and logs what an operator has to correct.
-fn refresh(keeper: &mut Keeper, elapsed: std::time::Duration) {
+fn refresh(keeper: &mut JwksRefresher, elapsed: std::time::Duration) {
     let Some(fetched) = keeper.step(elapsed, now()) else { return };
     let issuer = &keeper.trusted().issuer.issuer;
     match fetched {

@@ -10,11 +10,11 @@ use portcullis_wire::{self as wire, v1};
 use tonic::{Request, Response, Status};
 
 use crate::call::{Call, position};
-use crate::callers::Gate;
+use crate::callers::AuthGate;
 use crate::{authorities, callers, credentials, error, join_tokens, leader_preference, lease_config};
 
 pub(crate) struct Service {
-    pub(crate) gate: Gate,
+    pub(crate) gate: AuthGate,
     /// The node's TLS credentials, if TLS is enabled.
     pub(crate) credentials: Option<Credentials>,
 }
@@ -31,7 +31,7 @@ impl Cluster for Service {
             return Err(error::invalid("admin", problem));
         }
         let caller = admin.clone().map_or_else(callers::default_caller, Subject::Object);
-        let call = Call::of_anybody(&self.gate.node, request, caller);
+        let call = Call::unauthenticated(&self.gate.node, request, caller);
         let papers = self.credentials.as_ref().map(Credentials::papers);
         let founded = papers.and_then(|papers| Some((papers.name.cluster, papers.founding?)));
         let cluster = call.node.initialise(founded, admin.clone(), call.deadline).await;
@@ -76,7 +76,7 @@ impl Cluster for Service {
 
     async fn join(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
         // With TLS, a joining node is authenticated by its join token.
-        let call = Call::of_anybody(&self.gate.node, request, callers::default_caller());
+        let call = Call::unauthenticated(&self.gate.node, request, callers::default_caller());
         let id = node_id(call.message.id)?;
         let region = wire::optional("region", &call.message.region).map_err(error::field)?;
         let addresses = addresses(&call.message.peer, &call.message.client)?;

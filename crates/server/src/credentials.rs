@@ -10,14 +10,14 @@ use portcullis_machine::{Outcome, Precondition, Target};
 use portcullis_model::{
     BuiltInRole, Grant, GrantFilter, GrantId, KeyId, Object, Right, RoleId, Subject, TenantId, limit,
 };
-use portcullis_node::{Action, Claim, Freshness, Written};
+use portcullis_node::{Action, Credential, Freshness, Written};
 use portcullis_wire::v1::credentials_server::Credentials;
 use portcullis_wire::{self as wire, v1};
 use tonic::{Code, Request, Response, Status};
 use v1::create_api_key_request::Until;
 
 use crate::call::{Call, position};
-use crate::callers::Gate;
+use crate::callers::AuthGate;
 use crate::{error, paging};
 
 /// Maximum number of valid secrets per key.
@@ -26,7 +26,7 @@ const SECRETS_MAX: usize = 2;
 const OVER_OTHERS: &[Right] = &[Right::Administer, Right::Escalate];
 
 pub(crate) struct Service {
-    pub(crate) gate: Gate,
+    pub(crate) gate: AuthGate,
 }
 
 #[tonic::async_trait]
@@ -142,8 +142,8 @@ impl Credentials for Service {
             }
         }
         let groups = match call.admission.claim() {
-            Some(Claim::Proven { groups, .. }) => groups.iter().map(ToString::to_string).collect(),
-            Some(Claim::Key(..)) | None => Vec::new(),
+            Some(Credential::Proven { groups, .. }) => groups.iter().map(ToString::to_string).collect(),
+            Some(Credential::Key(..)) | None => Vec::new(),
         };
         Ok(Response::new(v1::WhoAmIResponse { actor: Some(wire::wire_actor(&call.admission.actor)), groups, rights }))
     }
@@ -153,7 +153,7 @@ impl Service {
     /// Authorizes a call on an existing key. Callers may rotate and revoke their own keys, and administrators any key.
     async fn of_key<T>(&self, request: Request<T>, id: impl Fn(&T) -> &str) -> Result<(KeyId, Call<T>), Status>
     where
-        T: crate::needs::Needs,
+        T: crate::required_permissions::RequiresPermissions,
     {
         let call = Call::new(&self.gate, request).await?;
         // The error does not echo the input, which may be the whole key.
@@ -180,7 +180,7 @@ async fn is_own<T>(call: &Call<T>, id: KeyId, secrets: &[Grant]) -> Result<bool,
         return Ok(false);
     }
     match call.admission.claim() {
-        Some(Claim::Key(with, _)) if *with == id => Ok(true),
+        Some(Credential::Key(with, _)) if *with == id => Ok(true),
         _ => call.key_covers(&last.role).await,
     }
 }
@@ -226,7 +226,7 @@ async fn write<T>(
     let mut draft = call.draft(TenantId::system(), options, action).await?;
     draft.preconditions.extend(preconditions);
     draft.idempotency_key.get_or_insert_with(|| call.node.new_key());
-    call.carry_out(draft).await.map_err(|problem| call.hinted(error::write(&problem)))
+    call.execute(draft).await.map_err(|problem| call.hinted(error::write(&problem)))
 }
 
 /// Returns every secret that a key has had, oldest first.

@@ -5,13 +5,13 @@
 
 use portcullis_decisions::{Answer as Decision, Decided};
 use portcullis_model::TenantId;
-use portcullis_node::{self as node, Answer, CheckError, Question, Served};
+use portcullis_node::{self as node, Answer, CheckError, CheckQuery, Served};
 
 use crate::call::Call;
 
 impl<T> Call<T> {
     /// Records a decision made for the caller.
-    pub(crate) fn record(&self, tenant: &TenantId, question: &Question, answer: &Answer, served: &Served) {
+    pub(crate) fn record(&self, tenant: &TenantId, question: &CheckQuery, answer: &Answer, served: &Served) {
         if !self.decisions.is_on() {
             return;
         }
@@ -42,7 +42,7 @@ impl<T> Call<T> {
     pub(crate) fn record_all<'a>(
         &self,
         tenant: &TenantId,
-        answered: impl Iterator<Item = (&'a Question, &'a Result<Answer, CheckError>)>,
+        answered: impl Iterator<Item = (&'a CheckQuery, &'a Result<Answer, CheckError>)>,
         served: &Served,
     ) {
         if self.decisions.is_on() {

@@ -2,7 +2,7 @@
 
 use portcullis_consensus::Ack;
 use portcullis_model::{Object, TenantId};
-use portcullis_node::{Action, Draft, Erasing, ErasureError};
+use portcullis_node::{Action, Erasing, ErasureError, WriteRequest};
 use portcullis_wire::{self as wire, v1};
 use tonic::{Code, Status};
 
@@ -29,7 +29,7 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
     };
     if let Some(command) = command {
         answer.records = command.rows.len() as u64;
-        let draft = Draft {
+        let draft = WriteRequest {
             tenant: TenantId::system(),
             actor: call.admission.actor.clone(),
             // The reason is stored with an audit leaf that names the subject, so on an earlier step it would have to be
@@ -40,7 +40,7 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
             ack: Ack::Everywhere,
             action: Action::EraseSubject(command),
         };
-        let written = call.carry_out(draft).await.map_err(|problem| call.hinted(error::write(&problem)))?;
+        let written = call.execute(draft).await.map_err(|problem| call.hinted(error::write(&problem)))?;
         answer.position = Some(position(&call.node, &written));
     }
     Ok(answer)

@@ -7,7 +7,7 @@ use portcullis_identity::limiter::TooMany;
 use portcullis_machine::{Refusal, RefusalKind};
 use portcullis_model::Token;
 use portcullis_node::{
-    AdministerError, CheckError, Crowded, DecideError, LookbackError, OverQuota, RightsError, ViewError, WatchError,
+    AdministerError, CheckError, DecideError, LookbackError, OverQuota, Overloaded, RightsError, ViewError, WatchError,
     WriteError,
 };
 use portcullis_webhook::send::SendError;
@@ -55,7 +55,7 @@ fn over_quota(over: &OverQuota) -> Status {
 }
 
 /// The tenant has too many concurrent requests.
-pub(crate) fn crowded(crowded: &Crowded) -> Status {
+pub(crate) fn crowded(crowded: &Overloaded) -> Status {
     let (code, message) = (Code::ResourceExhausted, crowded.to_string());
     status_until(Some(RETRY_AFTER), code, "TENANT_CROWDED", message, HashMap::new())
 }
@@ -85,7 +85,7 @@ pub(crate) fn not_found(reason: &str, message: String) -> Status {
 }
 
 /// The operation requires a cluster with TLS.
-pub(crate) fn proves_nothing(so: &str) -> Status {
+pub(crate) fn tls_required(so: &str) -> Status {
     let message = format!("this cluster does not use TLS, so {so}: create a cluster with `--tls`");
     status(Code::FailedPrecondition, "TLS_REQUIRED", message)
 }
@@ -297,7 +297,7 @@ mod tests {
         include_str!("../../machine/src/refusal.rs"),
         include_str!("../../machine/src/elevation/refusal.rs"),
         include_str!("../../machine/src/witnessed.rs"),
-        include_str!("../../node/src/check.rs"),
+        include_str!("../../node/src/read/check.rs"),
     ];
     const DOCUMENTED: &str = include_str!("../../../docs/errors.md");
 

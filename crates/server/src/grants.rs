@@ -5,7 +5,7 @@ use portcullis_machine::Outcome;
 use portcullis_machine::command::{CreateGrant, End};
 use portcullis_machine::elevation::{Elevation, Ending, Extension, GrantLabelled, RevokeLabelled};
 use portcullis_model::{Grant, GrantId, Label, Right, TenantId, Timestamp, limit};
-use portcullis_node::{Action, Confirmation, Node, Source, Standing, ViewError};
+use portcullis_node::{Action, Confirmation, Node, Source, ViewError, WebhookStatus};
 use portcullis_wire::v1::create_grant_request::Until;
 use portcullis_wire::v1::grants_server::Grants;
 use portcullis_wire::{self as wire, FieldError, v1};
@@ -13,10 +13,10 @@ use std::collections::BTreeSet;
 use tonic::{Request, Response, Status};
 
 use crate::access_requests::TO_BE_MADE;
-use crate::call::{Call, Gift, position};
-use crate::callers::Gate;
-use crate::held::{self, Change};
-use crate::needs::Needs;
+use crate::call::{Call, RequestedGrant, position};
+use crate::callers::AuthGate;
+use crate::grant_holder::{self, Change};
+use crate::required_permissions::RequiresPermissions;
 use crate::{error, paging};
 
 /// The end of the year 9999, which stands for the end of a permanent grant.
@@ -26,7 +26,7 @@ const END_OF_TIME: Timestamp = Timestamp(253_402_300_800_000);
 const LABEL_SCAN_MAX: usize = 2_000;
 
 pub(crate) struct Service {
-    pub(crate) gate: Gate,
+    pub(crate) gate: AuthGate,
 }
 
 #[tonic::async_trait]
@@ -148,7 +148,7 @@ impl Grants for Service {
         let asked_ms = wire::optional_ms("duration", call.message.duration.as_ref()).map_err(error::field)?;
         let (message, how) = (&call.message, Change::Extend(Extension::Renew(asked_ms)));
         let (grant, position) =
-            held::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
+            grant_holder::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
         Ok(Response::new(v1::RenewGrantResponse { grant, position }))
     }
 
@@ -159,7 +159,7 @@ impl Grants for Service {
         let call = Call::new(&self.gate, request).await?;
         let (message, how) = (&call.message, Change::Extend(Extension::KeepAlive));
         let (grant, position) =
-            held::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
+            grant_holder::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
         Ok(Response::new(v1::KeepGrantAliveResponse { grant, position }))
     }
 
@@ -170,7 +170,7 @@ impl Grants for Service {
         let call = Call::new(&self.gate, request).await?;
         let (message, how) = (&call.message, Change::End(Ending::Relinquish));
         let (grant, position) =
-            held::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
+            grant_holder::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
         Ok(Response::new(v1::RelinquishGrantResponse { grant, position }))
     }
 
@@ -181,7 +181,7 @@ impl Grants for Service {
         let call = Call::new(&self.gate, request).await?;
         let (message, how) = (&call.message, Change::End(Ending::Consume));
         let (grant, position) =
-            held::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
+            grant_holder::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
         Ok(Response::new(v1::ConsumeGrantResponse { grant, position }))
     }
 }
@@ -280,7 +280,7 @@ pub(crate) async fn shown<T: Send + Sync>(
     grants.iter().map(show).collect::<Result<_, ViewError>>().map_err(|error| error::view(&error))
 }
 
-fn confirmation(of: &Standing, grant: &Grant) -> Option<v1::grant::Confirmation> {
+fn confirmation(of: &WebhookStatus, grant: &Grant) -> Option<v1::grant::Confirmation> {
     use v1::grant::confirmation::State;
     let (state, error) = match of.confirmation(grant)? {
         Confirmation::Pending => (State::Pending, String::new()),
@@ -292,7 +292,11 @@ fn confirmation(of: &Standing, grant: &Grant) -> Option<v1::grant::Confirmation>
 }
 
 /// Enables the privilege-escalation check for the call, unless the caller has `escalate`.
-async fn may_give<T: Needs>(mut call: Call<T>, tenant: &TenantId, action: &Action) -> Result<Call<T>, Status> {
+async fn may_give<T: RequiresPermissions>(
+    mut call: Call<T>,
+    tenant: &TenantId,
+    action: &Action,
+) -> Result<Call<T>, Status> {
     let Action::CreateGrant { role, scope, start, end, .. } = action else { return Ok(call) };
     if !call.admission.is_proven() {
         return Ok(call);
@@ -307,8 +311,12 @@ async fn may_give<T: Needs>(mut call: Call<T>, tenant: &TenantId, action: &Actio
         End::At(end) => *end,
         End::After(ms) => start.unwrap_or(now).max(now).plus_ms(ms.get()),
     };
-    call.gives =
-        Some(Gift { tenant: tenant.clone(), role: role.clone(), scope: scope.clone(), end: end.min(END_OF_TIME) });
+    call.gives = Some(RequestedGrant {
+        tenant: tenant.clone(),
+        role: role.clone(),
+        scope: scope.clone(),
+        end: end.min(END_OF_TIME),
+    });
     Ok(call)
 }
 

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Extensions, Request};
 
-use crate::callers::{Gate, Needed};
+use crate::callers::{AuthGate, RequiredPermissions};
 use crate::{ready, replication, tenant_metrics};
 
 /// Timeout for authorizing a metrics request.
@@ -22,11 +22,11 @@ const ADMITTED_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 struct Watched {
-    gate: Gate,
+    gate: AuthGate,
     metrics: PrometheusHandle,
 }
 
-pub(crate) fn router(gate: Gate, metrics: PrometheusHandle) -> Router {
+pub(crate) fn router(gate: AuthGate, metrics: PrometheusHandle) -> Router {
     Router::new()
         .route("/livez", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
@@ -44,7 +44,7 @@ async fn ready(State(watched): State<Watched>) -> (StatusCode, String) {
 /// Serves the metrics to callers with `read` on the `system` tenant.
 async fn show_metrics(State(watched): State<Watched>, headers: HeaderMap) -> Result<String, (StatusCode, String)> {
     let request = Request::from_parts(MetadataMap::from_headers(headers), Extensions::default(), ());
-    let needed = || Ok(Needed { rights: &[Right::Read], tenant: TenantId::system() });
+    let needed = || Ok(RequiredPermissions { rights: &[Right::Read], tenant: TenantId::system() });
     let admitted = watched.gate.admit(&request, needed, Instant::now() + ADMITTED_WITHIN).await;
     admitted.map_err(|status| {
         let code = match status.code() {
@@ -83,7 +83,7 @@ fn metrics(node: &Node, recorded: &PrometheusHandle) -> String {
     gauge("portcullis_visible_revision", node.visible().0);
     show_lease_metrics(node, &group);
     let replication = report.map(|report| replication::render(&group, &report)).unwrap_or_default();
-    recorded.render() + &replication + &tenant_metrics::render(&group, node.all_measured())
+    recorded.render() + &replication + &tenant_metrics::render(&group, node.all_tenant_usage())
 }
 
 fn show_lease_metrics(node: &Node, group: &str) {

@@ -68,7 +68,7 @@ pub(crate) async fn create(call: Call<v1::CreateJoinTokenRequest>) -> Result<v1:
             .map_err(|_| error::invalid("lasting", "the duration is negative or too long: use a value such as `1h`"))?,
     };
     let trust = trust(&call).await?;
-    let signer = trust.authorities.last().ok_or_else(|| error::proves_nothing("nodes join without tokens"))?;
+    let signer = trust.authorities.last().ok_or_else(|| error::tls_required("nodes join without tokens"))?;
     let secret = JoinSecret::generate(signer.fingerprint);
     let lasting_ms = u64::try_from(lasting.as_millis()).unwrap_or(u64::MAX);
     let expires = call.node.wall().reading.plus_ms(lasting_ms);

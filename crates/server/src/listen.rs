@@ -39,13 +39,13 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
 
-use crate::callers::{Callers, Gate};
+use crate::callers::{AuthGate, Callers};
 use crate::connection::{Accepted, Connection};
 use crate::serving::{self, Limits, Sources};
 use crate::signals::Signals;
 use crate::transport::PEER_MESSAGE_BYTES_MAX;
 use crate::watch as watching;
-use crate::webhooks::{self, Post, Webhooks};
+use crate::webhooks::{self, EventSender, Webhooks};
 use crate::{
     access_requests, access_reviews, audit, authorization, authzed, cluster, credentials, entitlements,
     external_subjects, grants, http, locks, peer, ready, relationships, risk_scores, roles, schemas, separations,
@@ -183,8 +183,8 @@ impl Listeners {
             serve_grpc("peer", self.peer, peers, Limits::of_peers(), services, stopped)
         });
         let _within = clients.enter();
-        webhooks::keep_telling(node, &post(node, serving));
-        serving.signals.keep_looking(node);
+        webhooks::start_delivery(node, &post(node, serving));
+        serving.signals.run_scanner(node);
         let (client, http) = (handed_over(self.client)?, handed_over(self.http)?);
         Ok(Running {
             served: [
@@ -247,7 +247,7 @@ fn secured(node: &Arc<Node>, serving: &Serving) -> std::io::Result<Option<[Arc<S
     // Accept any node that has not been removed. If this node does not know it yet, its certificate proves that it was
     // admitted.
     let members: Members =
-        Arc::new(move |id| node.upgrade().is_some_and(|node| node.is_shut_out(id).is_ok_and(|is| !is)));
+        Arc::new(move |id| node.upgrade().is_some_and(|node| node.is_excluded(id).is_ok_and(|is| !is)));
     let configs = [
         credentials.accept_peers(members),
         credentials.accept_clients(serving.callers.authorities()),
@@ -318,12 +318,12 @@ fn client_services(node: &Arc<Node>, serving: &Serving, stopped: &watch::Receive
         )
 }
 
-fn post(node: &Arc<Node>, serving: &Serving) -> Post {
-    Post::new(node, serving.webhooks.clone(), serving.credentials.clone())
+fn post(node: &Arc<Node>, serving: &Serving) -> EventSender {
+    EventSender::new(node, serving.webhooks.clone(), serving.credentials.clone())
 }
 
-fn gate(node: &Arc<Node>, serving: &Serving) -> Gate {
-    Gate {
+fn gate(node: &Arc<Node>, serving: &Serving) -> AuthGate {
+    AuthGate {
         node: Arc::clone(node).into(),
         callers: serving.callers.clone(),
         decisions: serving.decisions.clone(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::stream::{self, StreamExt};
 use portcullis_model::{GroupId, Subject};
-use portcullis_node::{Asked, Held, Lookback, Point, Spell, When};
+use portcullis_node::{AccessInterval, Asked, Held, Lookback, Point, When};
 use portcullis_wire::{self as wire, Freshness, v1};
 use tonic::Status;
 
@@ -54,7 +54,7 @@ fn when(field: &str, consistency: Option<&v1::Consistency>) -> Result<When, Stat
     }
 }
 
-fn past_subject(group: GroupId, Spell { subject, held, since, until }: Spell) -> v1::PastSubject {
+fn past_subject(group: GroupId, AccessInterval { subject, held, since, until }: AccessInterval) -> v1::PastSubject {
     let found = |subject: &Subject, missing: &BTreeSet<Arc<str>>| v1::FoundSubject {
         subject: subject.to_string(),
         missing: names(missing.iter()),

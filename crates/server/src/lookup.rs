@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use futures::stream::{self, StreamExt};
 use portcullis_model::{ObjectKey, RelationName, TenantId, TypeName};
-use portcullis_node::{Beginning, Cursor, CursorError, DecideError, Found, Lookup, Sought, Who};
+use portcullis_node::{Beginning, Cursor, CursorError, DecideError, Found, Lookup, LookupQuery, Who};
 use portcullis_wire::{self as wire, FieldError, v1};
 use tonic::{Code, Response, Status};
 
 use crate::authorization::evaluation;
 use crate::call::{self, Call};
 use crate::callers::Handle;
-use crate::emission::{self, Emissions};
 use crate::error;
+use crate::response_guard::{self, StreamGuards};
 
 /// A stream of response messages.
 pub(crate) type Stream<T> = Pin<Box<dyn futures::Stream<Item = Result<T, Status>> + Send>>;
@@ -22,11 +22,11 @@ pub(crate) type Stream<T> = Pin<Box<dyn futures::Stream<Item = Result<T, Status>
 type Admits = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// A lookup in progress.
-pub(crate) struct Under {
+pub(crate) struct ActiveLookup {
     pub(crate) node: Handle,
     pub(crate) lookup: Lookup,
     tenant: TenantId,
-    sought: Sought,
+    sought: LookupQuery,
     /// Number of results that may still be returned.
     left: usize,
     admits: Admits,
@@ -38,14 +38,14 @@ pub(crate) async fn resources(
     let message = &call.message;
     let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
     let object_type: TypeName = wire::field("resource_type", &message.resource_type).map_err(error::field)?;
-    let sought = Sought::Resources {
+    let sought = LookupQuery::Resources {
         subject: wire::field("subject", &message.subject).map_err(error::field)?,
         permission: wire::field("permission", &message.permission).map_err(error::field)?,
         object_type: object_type.clone(),
         context: wire::context("context", &message.context).map_err(error::field)?,
     };
     let from = (message.consistency.as_ref(), message.page_token.as_str());
-    let under = Under::begin(&call, tenant, sought, from, message.page_size).await?;
+    let under = ActiveLookup::begin(&call, tenant, sought, from, message.page_size).await?;
     let resource = move |found: &Found, id: &ObjectKey| v1::FoundResource {
         resource: format!("{object_type}:{id}"),
         missing: names(found.missing.iter()),
@@ -63,7 +63,7 @@ pub(crate) async fn subjects(
     let message = &call.message;
     let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
     let (subject_type, subject_relation) = subject_kind(&message.subject_type).map_err(error::field)?;
-    let sought = Sought::Subjects {
+    let sought = LookupQuery::Subjects {
         permission: wire::field("permission", &message.permission).map_err(error::field)?,
         resource: wire::field("resource", &message.resource).map_err(error::field)?,
         subject_type: subject_type.clone(),
@@ -71,7 +71,7 @@ pub(crate) async fn subjects(
         context: wire::context("context", &message.context).map_err(error::field)?,
     };
     let from = (message.consistency.as_ref(), message.page_token.as_str());
-    let under = Under::begin(&call, tenant, sought, from, message.page_size).await?;
+    let under = ActiveLookup::begin(&call, tenant, sought, from, message.page_size).await?;
     let relation = subject_relation.map(|relation| format!("#{relation}")).unwrap_or_default();
     let one = move |id: &str, missing: Vec<String>, excluded: Vec<v1::FoundSubject>| v1::FoundSubject {
         subject: format!("{subject_type}:{id}{relation}"),
@@ -92,11 +92,11 @@ pub(crate) async fn subjects(
     }))
 }
 
-impl Under {
+impl ActiveLookup {
     async fn begin<T>(
         call: &Call<T>,
         tenant: TenantId,
-        sought: Sought,
+        sought: LookupQuery,
         (consistency, page_token): (Option<&v1::Consistency>, &str),
         page_size: u32,
     ) -> Result<Self, Status> {
@@ -108,7 +108,7 @@ impl Under {
                 "a page token already fixes the revision: omit one of the two fields",
             ));
         } else {
-            Beginning::Behind(Cursor::parse(page_token, &tenant, &sought).map_err(|error| spoilt_cursor(&error))?)
+            Beginning::Behind(Cursor::parse(page_token, &tenant, &sought).map_err(|error| invalid_cursor(&error))?)
         };
         let left = if page_size == 0 { usize::MAX } else { usize::try_from(page_size).unwrap_or(usize::MAX) };
         Self::begin_at(call, tenant, sought, beginning, left, error::decide).await
@@ -117,18 +117,18 @@ impl Under {
     pub(crate) async fn begin_at<T>(
         call: &Call<T>,
         tenant: TenantId,
-        sought: Sought,
+        sought: LookupQuery,
         beginning: Beginning,
         left: usize,
         told: impl Fn(&DecideError) -> Status,
     ) -> Result<Self, Status> {
         let begun = call.node.lookup(beginning, &tenant, sought.clone(), call.deadline).await;
         let lookup = begun.map_err(|error| call.hinted(told(&error)))?;
-        let admits = Arc::new(call.still_admits());
+        let admits = Arc::new(call.revalidate_admission());
         Ok(Self { node: call.node.clone(), lookup, tenant, sought, left, admits })
     }
 
-    pub(crate) fn sought(&self) -> &Sought {
+    pub(crate) fn sought(&self) -> &LookupQuery {
         &self.sought
     }
 
@@ -148,18 +148,18 @@ impl Under {
     }
 
     /// Revalidates an earlier result before it is sent.
-    pub(crate) fn check_may_leave(&self, found: &Found) -> Result<(), Status> {
+    pub(crate) fn revalidate_lookup(&self, found: &Found) -> Result<(), Status> {
         let found = std::slice::from_ref(found);
-        self.node.check_may_leave(&self.lookup, found).map_err(|error| error::decide(&error))
+        self.node.revalidate_lookup(&self.lookup, found).map_err(|error| error::decide(&error))
     }
 
     /// Returns the cursor after the last result, or an empty string if that is a wildcard.
     fn cursor(&self, found: &[Found]) -> String {
         let last = found.last().and_then(|found| found.who.one());
-        last.map(|id| self.cursor_behind(id)).unwrap_or_default()
+        last.map(|id| self.cursor_after(id)).unwrap_or_default()
     }
 
-    pub(crate) fn cursor_behind(&self, id: &ObjectKey) -> String {
+    pub(crate) fn cursor_after(&self, id: &ObjectKey) -> String {
         self.node.cursor(&self.lookup, id).to_text(&self.tenant, &self.sought)
     }
 
@@ -168,37 +168,37 @@ impl Under {
         F: Fn(&Self, &[Found]) -> T + Send + 'static,
     {
         let (leaving, emissions) = self.leaving();
-        let next = async |(mut under, leaving, message): (Self, Leaving, F)| {
+        let next = async |(mut under, leaving, message): (Self, LookupGuard, F)| {
             let Some(found) = under.found().await? else { return Ok(None) };
             let said = message(&under, &found);
             leaving.guard_next(found);
             Ok(Some((said, (under, leaving, message))))
         };
-        emission::streamed(stream::try_unfold((self, leaving, message), next).boxed(), emissions)
+        response_guard::streamed(stream::try_unfold((self, leaving, message), next).boxed(), emissions)
     }
 
     /// Creates the response guard for this lookup's results.
-    pub(crate) fn leaving(&self) -> (Leaving, Emissions) {
-        let emissions = Emissions::default();
+    pub(crate) fn leaving(&self) -> (LookupGuard, StreamGuards) {
+        let emissions = StreamGuards::default();
         let lookup = Arc::new(self.lookup.found_already());
         let (node, admits) = (self.node.clone(), Arc::clone(&self.admits));
-        (Leaving { node, lookup, admits, emissions: emissions.clone() }, emissions)
+        (LookupGuard { node, lookup, admits, emissions: emissions.clone() }, emissions)
     }
 }
 
 /// Guards lookup results that a slow reader may delay.
-pub(crate) struct Leaving {
+pub(crate) struct LookupGuard {
     node: Handle,
     lookup: Arc<Lookup>,
     admits: Admits,
-    emissions: Emissions,
+    emissions: StreamGuards,
 }
 
-impl Leaving {
+impl LookupGuard {
     /// Revalidates `found` before the next message is sent.
     pub(crate) fn guard_next(&self, found: Vec<Found>) {
         let (node, lookup, admits) = (Arc::clone(&self.node), Arc::clone(&self.lookup), Arc::clone(&self.admits));
-        self.emissions.guard_next(move || admits() && node.check_may_leave(&lookup, &found).is_ok());
+        self.emissions.guard_next(move || admits() && node.revalidate_lookup(&lookup, &found).is_ok());
     }
 }
 
@@ -212,7 +212,7 @@ pub(crate) fn subject_kind(text: &str) -> Result<(TypeName, Option<RelationName>
     })
 }
 
-fn spoilt_cursor(error: &CursorError) -> Status {
+fn invalid_cursor(error: &CursorError) -> Status {
     error::status(Code::InvalidArgument, "CURSOR_INVALID", error.to_string())
 }
 

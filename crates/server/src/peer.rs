@@ -15,7 +15,7 @@ use tonic_types::StatusExt;
 
 use crate::callers::Handle;
 use crate::error;
-use crate::tls::Arrived;
+use crate::tls::ConnectionInfo;
 
 /// The error reason that informs a node that it was removed.
 const REMOVED: &str = "NODE_REMOVED";
@@ -46,7 +46,7 @@ impl Peer for Service {
     }
 
     async fn post(&self, request: Request<Streaming<CallRequest>>) -> Result<Response<PostResponse>, Status> {
-        let (shown, mut last_words) = (shown(&request), LastWords::default());
+        let (shown, mut last_words) = (shown(&request), RetirementGrace::default());
         let (mut notes, mut stopped) = (request.into_inner(), self.stopped.clone());
         loop {
             let note = tokio::select! {
@@ -67,25 +67,25 @@ impl Peer for Service {
 
 /// How long one-way messages are still accepted from a retired node. It may hold a lease for that long, and its
 /// registrations still matter.
-const LAST_WORDS_MAX: Duration = Duration::from_secs(90);
+const RETIREMENT_GRACE: Duration = Duration::from_secs(90);
 /// How often to check whether the sender of a one-way stream has been retired.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The grace period of a one-way stream that was open when its sender was retired.
 #[derive(Default)]
-struct LastWords {
+struct RetirementGrace {
     looked: Option<Instant>,
     retired: Option<Instant>,
 }
 
-impl LastWords {
+impl RetirementGrace {
     /// Returns whether the sender is retired and its grace period has ended.
     fn are_over(&mut self, now: Instant, is_retired: impl FnOnce() -> bool) -> bool {
         if self.looked.is_none_or(|looked| now >= looked + LOOK_EVERY) {
             self.looked = Some(now);
             self.retired = is_retired().then(|| self.retired.unwrap_or(now));
         }
-        self.retired.is_some_and(|retired| now >= retired + LAST_WORDS_MAX)
+        self.retired.is_some_and(|retired| now >= retired + RETIREMENT_GRACE)
     }
 }
 
@@ -140,7 +140,7 @@ impl Service {
     /// Rejects calls from a retired node once it is no longer a voter.
     fn check_sender(&self, from: u64) -> Result<(), Status> {
         let from = NodeId(from);
-        match self.node.is_shut_out(from) {
+        match self.node.is_excluded(from) {
             Ok(false) => Ok(()),
             Ok(true) => {
                 let why =
@@ -161,7 +161,7 @@ pub(crate) fn says_removed(status: &Status) -> bool {
 
 /// Returns the node id from the connection's certificate.
 fn shown<T>(request: &Request<T>) -> Option<NodeId> {
-    request.extensions().get::<Arrived>()?.node
+    request.extensions().get::<ConnectionInfo>()?.node
 }
 
 #[cfg(test)]
@@ -170,12 +170,12 @@ mod tests {
 
     #[test]
     fn a_retired_node_is_accepted_until_its_lease_must_have_expired() {
-        let (mut last_words, begun) = (LastWords::default(), Instant::now());
+        let (mut last_words, begun) = (RetirementGrace::default(), Instant::now());
         assert!(!last_words.are_over(begun, || false));
         assert!(!last_words.are_over(begun, || unreachable!("the result is cached")));
         let retired = begun + LOOK_EVERY;
         assert!(!last_words.are_over(retired, || true));
-        assert!(!last_words.are_over(retired + LAST_WORDS_MAX - LOOK_EVERY, || true));
-        assert!(last_words.are_over(retired + LAST_WORDS_MAX, || true));
+        assert!(!last_words.are_over(retired + RETIREMENT_GRACE - LOOK_EVERY, || true));
+        assert!(last_words.are_over(retired + RETIREMENT_GRACE, || true));
     }
 }

@@ -19,7 +19,7 @@ pub(crate) enum Place {
 }
 
 impl Place {
-    /// Parses a cursor produced by [`cursor_behind`], or returns an error message.
+    /// Parses a cursor produced by [`cursor_after`], or returns an error message.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let parsed = text.split_once('.').and_then(|(token, after)| {
             let (_, after) = page(0, after).ok()?;
@@ -32,7 +32,7 @@ impl Place {
 }
 
 /// Returns the cursor for the position after `tuple` at the revision of `token`.
-pub(crate) fn cursor_behind(token: Token, tuple: &Tuple) -> String {
+pub(crate) fn cursor_after(token: Token, tuple: &Tuple) -> String {
     format!("{token}.{}", page_token(Some(&Node::behind(&tuple.relationship))))
 }
 

@@ -8,11 +8,11 @@ use portcullis_wire::{self as wire, FieldError, v1};
 use tonic::{Request, Response, Status};
 
 use crate::call::{Call, position};
-use crate::callers::Gate;
+use crate::callers::AuthGate;
 use crate::{error, paging};
 
 pub(crate) struct Service {
-    pub(crate) gate: Gate,
+    pub(crate) gate: AuthGate,
 }
 
 #[tonic::async_trait]

@@ -38,7 +38,7 @@ impl<T> Call<T> {
     ) -> Result<(), Status> {
         self.check_schema(tenant, |schema| check_filter(schema, filter), to_status).await?;
         let (None, Some(relation)) = (&filter.resource_type, &filter.relation) else { return Ok(()) };
-        let is_known = || self.node.schema_shown(tenant).is_none_or(|schema| has_relation(&schema, relation));
+        let is_known = || self.node.published_schema(tenant).is_none_or(|schema| has_relation(&schema, relation));
         if !is_known() {
             self.standing(Freshness::Linearizable).await?;
         }
@@ -55,12 +55,12 @@ impl<T> Call<T> {
         check: impl Fn(Option<&Schema>) -> Result<(), Refusal>,
         to_status: ToStatus,
     ) -> Result<(), Status> {
-        if check(self.node.schema_shown(tenant).as_ref()).is_ok() {
+        if check(self.node.published_schema(tenant).as_ref()).is_ok() {
             return Ok(());
         }
         let source = self.source(None).await?;
         self.require_tenant(&source, tenant).await?;
-        let checked = check(self.node.schema_shown(tenant).as_ref());
+        let checked = check(self.node.published_schema(tenant).as_ref());
         checked.map_err(|refusal| to_status(&WriteError::Refused { revision: source.revision(), refusal }))
     }
 }

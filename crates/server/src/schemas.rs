@@ -6,11 +6,11 @@ use portcullis_wire::{self as wire, v1};
 use tonic::{Request, Response, Status};
 
 use crate::call::{Call, position};
-use crate::callers::Gate;
+use crate::callers::AuthGate;
 use crate::error;
 
 pub(crate) struct Service {
-    pub(crate) gate: Gate,
+    pub(crate) gate: AuthGate,
 }
 
 #[tonic::async_trait]

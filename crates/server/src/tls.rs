@@ -25,11 +25,11 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::Connected;
 
+use crate::auth_cache::AuthCache;
 use crate::connection::{Connection, Dial};
-use crate::familiar::Familiar;
+use crate::log_limiter::LogLimiter;
 use crate::meter;
 use crate::serving::{Arrival, Counted, Sources};
-use crate::told::Told;
 use crate::transport::CONNECT_TIMEOUT;
 
 /// Timeout of a TLS handshake.
@@ -49,7 +49,7 @@ pub(crate) struct Secured {
 
 /// Connection information that is available to each call.
 #[derive(Clone, Debug)]
-pub(crate) struct Arrived {
+pub(crate) struct ConnectionInfo {
     /// The remote address.
     pub(crate) from: Option<IpAddr>,
     /// Whether the remote end is on this machine.
@@ -59,7 +59,7 @@ pub(crate) struct Arrived {
     /// The node id in the certificate, if it is a node certificate.
     pub(crate) node: Option<NodeId>,
     /// The connection's auth cache.
-    pub(crate) familiar: Familiar,
+    pub(crate) familiar: AuthCache,
 }
 
 /// Accepts connections and yields those that complete a TLS handshake. Stops when the stream is dropped.
@@ -73,7 +73,7 @@ pub(crate) fn accept(
     tokio::spawn(async move {
         let acceptor = TlsAcceptor::from(config);
         let mut under_way: VecDeque<AbortHandle> = VecDeque::new();
-        let told = Arc::new(Told::default());
+        let told = Arc::new(LogLimiter::default());
         loop {
             let Arrival { stream, from } = tokio::select! {
                 () = accepted.closed() => return,
@@ -93,7 +93,7 @@ pub(crate) fn accept(
                     Ok(stream) => drop(accepted.send(Ok(Secured { stream })).await),
                     Err(error) => {
                         meter::handshake(name, "failed");
-                        if told.may_tell(Instant::now()) {
+                        if told.may_log(Instant::now()) {
                             let why = explained(&error);
                             tracing::info!(%why, %from, listener = name, "a handshake failed");
                         }
@@ -143,9 +143,9 @@ pub(crate) fn dial(credentials: &Credentials, node: NodeId) -> Result<Dial, Stri
 }
 
 impl Connected for Secured {
-    type ConnectInfo = Arrived;
+    type ConnectInfo = ConnectionInfo;
 
-    fn connect_info(&self) -> Arrived {
+    fn connect_info(&self) -> ConnectionInfo {
         let (connection, session) = self.stream.get_ref();
         let stream = connection.socket();
         let certificate = session.peer_certificates().and_then(|chain| chain.first()).cloned();
@@ -154,7 +154,7 @@ impl Connected for Secured {
         let from = stream.peer_addr().map(|from| from.ip()).ok();
         let to = stream.local_addr().map(|to| to.ip()).ok();
         let is_local = from.is_some_and(|from| from.is_loopback() || to == Some(from));
-        Arrived { from, is_local, certificate, node, familiar: Familiar::default() }
+        ConnectionInfo { from, is_local, certificate, node, familiar: AuthCache::default() }
     }
 }
 

@@ -54,7 +54,7 @@ pub struct GrpcTransport {
     /// The runtime that the transport was created in. It owns all connections, whichever runtime makes a call.
     runtime: Handle,
     /// How to connect.
-    way: Way,
+    way: Connector,
     node: OnceLock<Weak<Node>>,
     is_muted: AtomicBool,
     /// Keyed by node as well as address, because TLS verifies the peer's node id.
@@ -64,7 +64,7 @@ pub struct GrpcTransport {
 }
 
 /// How nodes connect to each other.
-enum Way {
+enum Connector {
     /// TCP without authentication.
     Plain,
     /// TCP with mutual TLS.
@@ -86,7 +86,7 @@ impl GrpcTransport {
     ///
     /// If called outside a Tokio runtime.
     pub fn new(me: NodeId) -> Arc<Self> {
-        Self::make(me, Way::Plain)
+        Self::make(me, Connector::Plain)
     }
 
     /// Like `new`, with mutual TLS.
@@ -95,15 +95,15 @@ impl GrpcTransport {
     ///
     /// If called outside a Tokio runtime.
     pub fn proving(me: NodeId, credentials: Credentials) -> Arc<Self> {
-        Self::make(me, Way::Proven(credentials))
+        Self::make(me, Connector::Proven(credentials))
     }
 
     /// Creates a transport that connects through `dial`.
     pub fn dialling(me: NodeId, dial: Dial) -> Arc<Self> {
-        Self::make(me, Way::Dialled(dial))
+        Self::make(me, Connector::Dialled(dial))
     }
 
-    fn make(me: NodeId, way: Way) -> Arc<Self> {
+    fn make(me: NodeId, way: Connector) -> Arc<Self> {
         Arc::new(Self {
             me,
             runtime: Handle::current(),
@@ -181,10 +181,12 @@ impl GrpcTransport {
             .keep_alive_while_idle(true);
         let _within = self.runtime.enter();
         Ok(match &self.way {
-            Way::Plain => endpoint.connect_timeout(CONNECT_TIMEOUT).connect_lazy(),
+            Connector::Plain => endpoint.connect_timeout(CONNECT_TIMEOUT).connect_lazy(),
             // The dialer times the TCP connection and the handshake separately.
-            Way::Proven(credentials) => endpoint.connect_with_connector_lazy(Dialler(tls::dial(credentials, node)?)),
-            Way::Dialled(dial) => {
+            Connector::Proven(credentials) => {
+                endpoint.connect_with_connector_lazy(Dialler(tls::dial(credentials, node)?))
+            }
+            Connector::Dialled(dial) => {
                 // Reset streams expire by the system clock, which the simulation does not control.
                 let endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT).http2_reset_stream_duration(REMEMBERED_FOR);
                 endpoint.connect_with_connector_lazy(Dialler(Arc::clone(dial)))
@@ -300,7 +302,7 @@ fn failure(node: Option<Weak<Node>>, to: NodeId, address: String, status: &Statu
     if peer::says_removed(status)
         && let Some(node) = node.and_then(|node| node.upgrade())
     {
-        node.give_up(why.clone());
+        node.fail_permanently(why.clone());
     }
     match status.code() {
         Code::FailedPrecondition => TransportError::Refused { to, why },

@@ -12,7 +12,7 @@ use futures::{Stream, StreamExt, stream};
 use portcullis_machine::Effect;
 use portcullis_machine::elevation::{Put, is_elevated_only};
 use portcullis_model::{GroupId, Revision, Token, limit};
-use portcullis_node::{ChangeKind, Node, Told, ViewError, Wanted, Watched, Watcher};
+use portcullis_node::{ChangeKind, Node, ViewError, WatchEvent, WatchFilter, Watched, Watcher};
 use portcullis_wire::v1::change::Change;
 use portcullis_wire::v1::watch_server::Watch;
 use portcullis_wire::{self as wire, FieldError, v1};
@@ -21,14 +21,14 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::call::Call;
-use crate::callers::Gate;
+use crate::callers::AuthGate;
 use crate::{error, meter};
 
 /// Maximum number of events buffered per watch.
 const WAITING_EVENTS_MAX: usize = 1;
 
 pub(crate) struct Service {
-    pub(crate) gate: Gate,
+    pub(crate) gate: AuthGate,
     /// Whether the listener has stopped. A watch would otherwise keep it open.
     pub(crate) stopped: watch::Receiver<bool>,
 }
@@ -61,7 +61,7 @@ pub(crate) fn events<T: Send + 'static>(
     node: &Arc<Node>,
     watcher: Watcher,
     stopped: watch::Receiver<bool>,
-    say: impl Fn(GroupId, Told) -> T + Send + 'static,
+    say: impl Fn(GroupId, WatchEvent) -> T + Send + 'static,
 ) -> Events<T> {
     let (events, waiting) = mpsc::channel(WAITING_EVENTS_MAX);
     let (end, ended) = oneshot::channel();
@@ -84,7 +84,7 @@ async fn tell<T>(
     patience: Duration,
     mut stopped: watch::Receiver<bool>,
     events: &mpsc::Sender<T>,
-    say: impl Fn(GroupId, Told) -> T,
+    say: impl Fn(GroupId, WatchEvent) -> T,
 ) -> Option<Status> {
     let mut told = watcher.position();
     loop {
@@ -130,7 +130,7 @@ fn watched(request: &v1::WatchRequest) -> Result<Watched, FieldError> {
     };
     Ok(Watched {
         tenant: wire::tenant(&request.tenant)?,
-        wanted: Wanted {
+        wanted: WatchFilter {
             kinds,
             types: wire::fields("object_types", &request.object_types)?,
             relationships: request.relationships.iter().enumerate().map(filter).collect::<Result<_, _>>()?,
@@ -176,12 +176,14 @@ fn checkpoint_every(given: Option<&wire::Duration>) -> Result<Duration, FieldErr
     }
 }
 
-fn response(node: &Weak<Node>, group: GroupId, told: Told) -> Result<v1::WatchResponse, Status> {
+fn response(node: &Weak<Node>, group: GroupId, told: WatchEvent) -> Result<v1::WatchResponse, Status> {
     let node = node.upgrade().ok_or_else(|| error::view(&ViewError::Stopping))?;
     let position = Some(wire::position(group, told.position()));
     Ok(match told {
-        Told::Checkpoint(_) => v1::WatchResponse { position, is_checkpoint: true, ..v1::WatchResponse::default() },
-        Told::Commit(commit) => v1::WatchResponse {
+        WatchEvent::Checkpoint(_) => {
+            v1::WatchResponse { position, is_checkpoint: true, ..v1::WatchResponse::default() }
+        }
+        WatchEvent::Commit(commit) => v1::WatchResponse {
             position,
             is_checkpoint: false,
             committed_at: Some(wire::wire_timestamp(commit.at)),

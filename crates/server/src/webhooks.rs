@@ -4,18 +4,18 @@
 //! visible changes after that position, delivers them, and stores the new position at most once a second. A new leader
 //! resumes from there, so every event is delivered at least once, always with the same id.
 
+mod deliver;
 mod event;
 mod post;
 mod service;
-mod tell;
 
 use portcullis_model::limit;
 use portcullis_webhook::Allowed;
 use portcullis_webhook::send::Sender;
 
-pub(crate) use post::Post;
+pub(crate) use deliver::start_delivery;
+pub(crate) use post::EventSender;
 pub(crate) use service::Service;
-pub(crate) use tell::keep_telling;
 
 /// Webhook delivery settings.
 #[derive(Clone)]

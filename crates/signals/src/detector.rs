@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use portcullis_model::{Alert, AlertRule, Object, Subject, TenantId};
 
+use crate::event::{Activity, Denial};
 use crate::limit::{Count, Limit};
 use crate::rule::{BreakGlass, DenialBurst, Dormant, ElevationHours, MassRevocation, Probing, SelfExpansion};
 use crate::rules::Rules;
-use crate::seen::{Deed, Denial};
 
 /// The rate limit for alerts about denials. Anyone can cause denials, and each alert is a write.
 const ABOUT_DENIALS: Limit = Limit::new(20, Duration::from_mins(1));
@@ -59,7 +59,7 @@ impl Detector {
     }
 
     /// Processes an activity event.
-    pub fn done(&mut self, deed: &Deed) -> Vec<Raised> {
+    pub fn done(&mut self, deed: &Activity) -> Vec<Raised> {
         let seen = [
             self.mass_revocation.as_mut().and_then(|rule| rule.see(deed)),
             self.self_expansion.as_ref().and_then(|rule| rule.see(deed)),
@@ -86,7 +86,7 @@ mod tests {
     use portcullis_model::Timestamp;
 
     use super::*;
-    use crate::seen::What;
+    use crate::event::ActivityKind;
 
     fn denial(at: i64, who: usize) -> Denial {
         Denial {
@@ -103,11 +103,11 @@ mod tests {
         let raised = |detector: &mut Detector, at| (0..100).flat_map(|who| detector.denied(&denial(at, who))).count();
         assert_eq!(raised(&mut detector, 0), 20);
         assert_eq!(raised(&mut detector, 59_999), 0);
-        let deed = Deed {
+        let deed = Activity {
             at: Timestamp(59_999),
             tenant: TenantId::default_tenant(),
             by: "user:root".parse().unwrap(),
-            what: What::Expanded("role:editor".parse().unwrap()),
+            what: ActivityKind::Expanded("role:editor".parse().unwrap()),
         };
         assert_eq!(detector.done(&deed).len(), 1);
         assert_eq!(raised(&mut detector, 60_000), 20);

@@ -7,13 +7,13 @@
 //! deduplicates [`Alert`](portcullis_model::Alert)s by what they refer to.
 
 mod detector;
+mod event;
 mod limit;
-mod recent;
+mod lru;
 mod rule;
 mod rules;
-mod seen;
 
 pub use detector::{Detector, Raised};
+pub use event::{Activity, ActivityKind, Denial};
 pub use limit::{Limit, LimitError};
 pub use rules::{RuleError, Rules};
-pub use seen::{Deed, Denial, What};

@@ -48,12 +48,12 @@ pub enum DecodeError {
 /// Never for the types of this workspace: none has an unsized sequence or a failing serializer.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(USUAL_BYTES);
-    encode_behind(&mut bytes, value);
+    encode_into(&mut bytes, value);
     bytes
 }
 
 /// Appends the encoding of a value to `bytes`.
-pub(crate) fn encode_behind<T: Serialize>(bytes: &mut Vec<u8>, value: &T) {
+pub(crate) fn encode_into<T: Serialize>(bytes: &mut Vec<u8>, value: &T) {
     bytes.push(VERSION);
     bincode::serde::encode_into_std_write(value, bytes, standard())
         .expect("INVARIANT: values of the model can be written to memory");

@@ -6,17 +6,17 @@
 //! every applied batch.
 
 pub mod codec;
-pub mod freeze;
-mod journal;
+pub mod golden;
 pub mod log;
 pub mod resident;
 pub mod state;
 pub mod tables;
+mod wal;
 
 /// The default number of threads that open a database's SST files.
 pub const OPENING_THREADS: u16 = 16;
 
 #[cfg(test)]
-mod dice;
+mod golden_tests;
 #[cfg(test)]
-mod frozen;
+mod rng;

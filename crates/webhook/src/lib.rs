@@ -4,7 +4,7 @@
 //! do next; its owner sends the event and reports the result. Each endpoint therefore receives one event at a time, in
 //! log order, independently of other endpoints.
 //!
-//! INVARIANT: an event leaves an outbox only when it is delivered or dead-lettered, and [`Outbox::take_notes`] never
+//! INVARIANT: an event leaves an outbox only when it is delivered or dead-lettered, and [`Outbox::take_progress`] never
 //! returns a position after an event that is neither. Resuming from a recorded position therefore misses no event.
 
 mod address;
@@ -13,5 +13,5 @@ mod secret;
 pub mod send;
 
 pub use address::{Allowed, Forbidden, Range, RangeError};
-pub use outbox::{Next, Notes, Outbox, Settled, Waiting};
+pub use outbox::{Next, Outbox, Progress, Settled, Waiting};
 pub use secret::{Secret, SecretError};

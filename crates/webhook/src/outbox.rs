@@ -47,7 +47,7 @@ pub struct Outbox<E> {
     paused_until: Duration,
     /// The position up to which the log has been read.
     read: EventPlace,
-    notes: Notes,
+    notes: Progress,
     /// The revision of the last recorded progress.
     noted: Revision,
     /// Whether any event has been delivered or dead-lettered since then.
@@ -84,14 +84,14 @@ pub enum Settled {
 
 /// Delivery progress to persist for the next leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Notes {
+pub struct Progress {
     /// Every event up to and including this position was delivered or dead-lettered.
     pub upto: EventPlace,
     /// New dead letters, or `None` for dead letters that were redelivered successfully.
     pub letters: BTreeMap<EventPlace, Option<DeadLetter>>,
 }
 
-impl Notes {
+impl Progress {
     /// Merges in later progress.
     pub fn add(&mut self, later: Self) {
         self.upto = self.upto.max(later.upto);
@@ -110,7 +110,7 @@ impl<E> Outbox<E> {
             turn: Turn::Log,
             paused_until: Duration::ZERO,
             read: upto,
-            notes: Notes { upto, letters: BTreeMap::new() },
+            notes: Progress { upto, letters: BTreeMap::new() },
             noted: upto.revision,
             has_settled: false,
         }
@@ -126,7 +126,7 @@ impl<E> Outbox<E> {
     }
 
     /// Enqueues dead letters for redelivery, skipping those already queued.
-    pub fn take_again(&mut self, events: impl IntoIterator<Item = Waiting<E>>) {
+    pub fn enqueue_redeliveries(&mut self, events: impl IntoIterator<Item = Waiting<E>>) {
         for event in events {
             if self.again.iter().all(|other| other.place != event.place) {
                 self.again.push_back(event);
@@ -188,14 +188,14 @@ impl<E> Outbox<E> {
     }
 
     /// Returns the progress since the last call, if it is worth persisting.
-    pub fn take_notes(&mut self) -> Option<Notes> {
+    pub fn take_progress(&mut self) -> Option<Progress> {
         let passed = self.notes.upto.revision.0 - self.noted.0;
         if !self.has_settled && passed <= IDLE_ENTRIES_MAX {
             return None;
         }
         self.has_settled = false;
         self.noted = self.notes.upto.revision;
-        Some(Notes { upto: self.notes.upto, letters: std::mem::take(&mut self.notes.letters) })
+        Some(Progress { upto: self.notes.upto, letters: std::mem::take(&mut self.notes.letters) })
     }
 
     /// Advances the progress to the read position if no event is waiting.
@@ -252,17 +252,17 @@ mod tests {
     #[test]
     fn events_are_delivered_in_order_and_progress_is_recorded() {
         let mut outbox = outbox(&[(2, 0), (2, 3), (4, 0)], 9);
-        assert_eq!(outbox.take_notes(), None, "nothing was delivered");
+        assert_eq!(outbox.take_progress(), None, "nothing was delivered");
         for (expected, upto) in [("2.0", place(2, 0)), ("2.3", place(2, 3)), ("4.0", EventPlace::end_of(Revision(9)))] {
             assert_eq!(tell(&mut outbox, seconds(0), Ok(())), (expected.to_owned(), Settled::Told));
-            assert_eq!(outbox.take_notes(), Some(Notes { upto, letters: BTreeMap::new() }));
+            assert_eq!(outbox.take_progress(), Some(Progress { upto, letters: BTreeMap::new() }));
         }
         assert_eq!(outbox.next(seconds(0)), Next::Read);
         outbox.take([], Revision(10));
-        assert_eq!(outbox.take_notes(), None, "entries without events record no progress");
+        assert_eq!(outbox.take_progress(), None, "entries without events record no progress");
         outbox.take([], Revision(10 + IDLE_ENTRIES_MAX));
         let upto = EventPlace::end_of(Revision(10 + IDLE_ENTRIES_MAX));
-        assert_eq!(outbox.take_notes().map(|notes| notes.upto), Some(upto), "unless there are many");
+        assert_eq!(outbox.take_progress().map(|notes| notes.upto), Some(upto), "unless there are many");
     }
 
     #[test]
@@ -278,13 +278,13 @@ mod tests {
         let mut outbox = outbox(&[(2, 0), (3, 0)], 3);
         assert_eq!(tell(&mut outbox, seconds(0), Err("no")), ("2.0".to_owned(), Settled::Later));
         let Next::Wait(until) = outbox.next(seconds(0)) else { panic!("it waits") };
-        assert!(until <= seconds(1) && outbox.take_notes().is_none());
+        assert!(until <= seconds(1) && outbox.take_progress().is_none());
         assert_eq!(tell(&mut outbox, seconds(1), Err("no")), ("2.0".to_owned(), Settled::Later));
         assert_eq!(tell(&mut outbox, seconds(3), Err("never")), ("2.0".to_owned(), Settled::GivenUp));
         let (kind, error) = (EventKind::RoleChanged, "never".to_owned());
         let letter = DeadLetter { place: place(2, 0), kind, attempts: 3, error, at: NOON, is_due: false };
         let letters = [(place(2, 0), Some(letter))].into();
-        assert_eq!(outbox.take_notes(), Some(Notes { upto: place(2, 0), letters }));
+        assert_eq!(outbox.take_progress(), Some(Progress { upto: place(2, 0), letters }));
         assert_eq!(tell(&mut outbox, seconds(3), Ok(())), ("3.0".to_owned(), Settled::Told));
     }
 
@@ -292,12 +292,12 @@ mod tests {
     fn a_dead_letter_is_tried_once_per_request_alternating_with_new_events() {
         let mut outbox = outbox(&[(7, 0), (8, 0)], 8);
         let again = || [event(2, 0), event(3, 0)].map(|event| Waiting { attempts: 12, ..event });
-        outbox.take_again(again());
-        outbox.take_again(again());
+        outbox.enqueue_redeliveries(again());
+        outbox.enqueue_redeliveries(again());
         assert_eq!(tell(&mut outbox, seconds(0), Ok(())), ("2.0".to_owned(), Settled::Told));
         assert_eq!(tell(&mut outbox, seconds(0), Err("no")), ("7.0".to_owned(), Settled::Later));
         assert_eq!(tell(&mut outbox, seconds(0), Err("no")), ("3.0".to_owned(), Settled::GivenUp));
-        let notes = outbox.take_notes().unwrap();
+        let notes = outbox.take_progress().unwrap();
         assert_eq!(notes.upto, EventPlace::end_of(Revision(1)), "progress does not pass a waiting event");
         assert_eq!(notes.letters[&place(2, 0)], None);
         assert_eq!(notes.letters[&place(3, 0)].as_ref().map(|letter| letter.attempts), Some(13));
@@ -307,8 +307,8 @@ mod tests {
 
     #[test]
     fn merging_progress_keeps_the_furthest_position_and_all_letters() {
-        let mut notes = Notes { upto: place(4, 0), letters: [(place(2, 0), None)].into() };
-        notes.add(Notes { upto: place(3, 0), letters: [(place(3, 0), None)].into() });
+        let mut notes = Progress { upto: place(4, 0), letters: [(place(2, 0), None)].into() };
+        notes.add(Progress { upto: place(3, 0), letters: [(place(3, 0), None)].into() });
         assert_eq!((notes.upto, notes.letters.len()), (place(4, 0), 2));
     }
 

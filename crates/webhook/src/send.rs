@@ -46,9 +46,9 @@ pub struct Message {
 
 /// Sends events.
 #[derive(Clone)]
-pub struct Sender(Arc<Means>);
+pub struct Sender(Arc<SenderInner>);
 
-struct Means {
+struct SenderInner {
     allowed: Allowed,
     tls: OnceLock<TlsConnector>,
     lookups: Arc<Semaphore>,
@@ -116,7 +116,7 @@ impl Endpoint {
     }
 
     /// Builds the signed request that delivers an event.
-    fn telling(&self, message: Message, secret: &Secret) -> Option<Request<Full<Bytes>>> {
+    fn event_request(&self, message: Message, secret: &Secret) -> Option<Request<Full<Bytes>>> {
         let Message { id, timestamp_s, body } = message;
         let signature = secret.sign(&id, timestamp_s, &body);
         self.request(CONTENT_TYPE)?
@@ -132,7 +132,7 @@ impl Sender {
     /// Creates a sender that may also connect to the otherwise forbidden addresses in `allowed`.
     pub fn new(allowed: Allowed) -> Self {
         let lookups = Arc::new(Semaphore::new(LOOKUPS_MAX));
-        Self(Arc::new(Means { allowed, tls: OnceLock::new(), lookups }))
+        Self(Arc::new(SenderInner { allowed, tls: OnceLock::new(), lookups }))
     }
 
     /// Rejects a URL to which no event could ever be sent, as far as can be determined without resolving its host.
@@ -148,7 +148,7 @@ impl Sender {
     /// Delivers an event. A 2xx status means success and is returned.
     pub async fn send(&self, url: &WebhookUrl, message: Message, secret: &Secret) -> Result<StatusCode, SendError> {
         let endpoint = Endpoint::of(url).ok_or(SendError::Url)?;
-        let request = endpoint.telling(message, secret).ok_or(SendError::Url)?;
+        let request = endpoint.event_request(message, secret).ok_or(SendError::Url)?;
         self.deliver(endpoint, request).await
     }
 

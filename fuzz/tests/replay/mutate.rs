@@ -79,7 +79,7 @@ const PIECES: &[&[u8]] = &[
 
 /// Returns a mutation of one of the inputs. The result is determined by the inputs and the seed.
 pub(crate) fn mutated(inputs: &[Vec<u8>], seed: u64) -> Vec<u8> {
-    let mut dice = Dice(seed);
+    let mut dice = SeededRng(seed);
     let mut input = dice.one(inputs).clone();
     for _ in 0..=dice.below(CHANGES_MAX) {
         let other = dice.one(inputs);
@@ -89,7 +89,7 @@ pub(crate) fn mutated(inputs: &[Vec<u8>], seed: u64) -> Vec<u8> {
     input
 }
 
-fn change(input: &mut Vec<u8>, other: &[u8], dice: &mut Dice) {
+fn change(input: &mut Vec<u8>, other: &[u8], dice: &mut SeededRng) {
     let place = dice.piece(input.len());
     match dice.below(9) {
         // Flip a bit.
@@ -133,9 +133,9 @@ fn change(input: &mut Vec<u8>, other: &[u8], dice: &mut Dice) {
 }
 
 /// A seeded pseudorandom number generator.
-struct Dice(u64);
+struct SeededRng(u64);
 
-impl Dice {
+impl SeededRng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.0;

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::{History, StateHash, TreeRoot};
 
-use super::{Findings, Judge, Rule, Violation};
+use super::{Checker, Findings, Rule, Violation};
 
 /// The checker. It applies to every workload.
-pub const JUDGE: Judge =
-    Judge { name: "agreement", what: "nodes have the same state at the same revision, and none fails", judge };
+pub const JUDGE: Checker =
+    Checker { name: "agreement", what: "nodes have the same state at the same revision, and none fails", judge };
 
 /// The result of comparing the nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

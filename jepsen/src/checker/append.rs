@@ -14,14 +14,14 @@ mod graph;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::{Came, Event, History, Told};
+use crate::history::{Event, EventOutcome, History, TypedEvent};
 use crate::workload::append::{Content, Deed, Step, Verb};
 
-use super::{Findings, Judge, Rule, Violation, about, presence, unreadable};
+use super::{Checker, Findings, Rule, Violation, about, presence, unreadable};
 use graph::Graph;
 
 /// The checker.
-pub const JUDGE: Judge = Judge { name: "append", what: "transactions on lists are strictly serializable", judge };
+pub const JUDGE: Checker = Checker { name: "append", what: "transactions on lists are strictly serializable", judge };
 
 /// An element of a list.
 type Place = (u64, u64);
@@ -72,7 +72,7 @@ pub fn in_order(history: &History) -> Vec<Event> {
     let written = Written::of(&txns);
     let ordered = told.iter().map(|told| {
         let mut event = told.event.clone();
-        if let (Some(mut steps), Came::Ok { answer, .. }) = (told.answer.clone(), &mut event.came) {
+        if let (Some(mut steps), EventOutcome::Ok { answer, .. }) = (told.answer.clone(), &mut event.came) {
             for Step(_, list, content) in &mut steps {
                 if let Content::List(elements) = content {
                     elements.sort_by_key(|element| (written.place((*list, *element)), *element));
@@ -86,7 +86,7 @@ pub fn in_order(history: &History) -> Vec<Event> {
 }
 
 impl<'a> Txn<'a> {
-    fn of(told: &Told<'a, Deed>) -> Self {
+    fn of(told: &TypedEvent<'a, Deed>) -> Self {
         let Deed::Txn(asked) = &told.deed;
         let (mut appends, mut reads) = (Vec::new(), Vec::new());
         for Step(verb, list, content) in told.answer.as_ref().unwrap_or(asked) {
@@ -200,7 +200,7 @@ fn graph(txns: &[Txn<'_>], written: &Written) -> Graph {
 }
 
 /// Collects the attempted appends and the elements present in the final reads.
-fn presence<'a>(history: &History, told: &[Told<'a, Deed>]) -> presence::Presence<'a, Place> {
+fn presence<'a>(history: &History, told: &[TypedEvent<'a, Deed>]) -> presence::Presence<'a, Place> {
     let mut presence = presence::Presence::of(history);
     for told in told {
         let Deed::Txn(asked) = &told.deed;

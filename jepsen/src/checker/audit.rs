@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Findings, Judge, Rule, Violation, unreadable};
-use crate::history::{History, Phase, Told};
+use super::{Checker, Findings, Rule, Violation, unreadable};
+use crate::history::{History, Phase, TypedEvent};
 use crate::workload::audit::{Change, Deed};
 
 /// The checker.
-pub const JUDGE: Judge = Judge { name: "audit", what: "changes and audit log leaves correspond one to one", judge };
+pub const JUDGE: Checker = Checker { name: "audit", what: "changes and audit log leaves correspond one to one", judge };
 
 /// Maps each revision and change to the time at which it was first observed, in microseconds.
 type Known = BTreeMap<(u64, Change), u64>;
@@ -42,7 +42,7 @@ fn judge(history: &History) -> Findings {
 }
 
 /// Finds changes that were never requested, were rejected, or have two revisions.
-fn unexplained(calls: &[Told<'_, Deed>], known: &Known) -> Vec<Violation> {
+fn unexplained(calls: &[TypedEvent<'_, Deed>], known: &Known) -> Vec<Violation> {
     let asked = calls.iter().filter_map(|call| match call.deed {
         Deed::Write(change) => Some((change, call.event.may_have_happened())),
         Deed::Leaves(_) | Deed::Grants => None,
@@ -61,7 +61,7 @@ fn unexplained(calls: &[Told<'_, Deed>], known: &Known) -> Vec<Violation> {
 }
 
 /// Finds a change that was observed before a read began but is missing from it.
-fn incomplete(call: &Told<'_, Deed>, known: &Known) -> Option<Violation> {
+fn incomplete(call: &TypedEvent<'_, Deed>, known: &Known) -> Option<Violation> {
     let (answer, event) = (call.answer.as_ref()?, call.event);
     let read = || format!("the response of node {} to the read at {} us", event.node, event.invoked_us);
     let (from, rule) = match call.deed {
@@ -87,13 +87,13 @@ fn violation(rule: Rule, detail: String) -> Violation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::Came;
+    use crate::history::EventOutcome;
     use crate::history::samples::{event, lost, of_events, ok, refused};
 
     const MADE: (u64, Change) = (5, Change::Grant(1));
 
     /// Returns the violated rules, given a grant's outcome and the later contents of the state and the log.
-    fn broken(came: Came, state: &[(u64, Change)], log: &[(u64, Change)]) -> Vec<Rule> {
+    fn broken(came: EventOutcome, state: &[(u64, Change)], log: &[(u64, Change)]) -> Vec<Rule> {
         let history = of_events([
             event(&Deed::Write(MADE.1), 0, 10, came),
             event(&Deed::Leaves(0), 5, 15, ok([MADE; 0], 0)),

@@ -9,11 +9,11 @@
 
 use crate::history::{Action, Answer, History, Key, Operation};
 
-use super::{Findings, Judge, Rule, Violation, wrong};
+use super::{Checker, Findings, Rule, Violation, wrong};
 
 /// The checker.
-pub const JUDGE: Judge =
-    Judge { name: "revision", what: "responses match their revisions, and revisions are monotonic", judge };
+pub const JUDGE: Checker =
+    Checker { name: "revision", what: "responses match their revisions, and revisions are monotonic", judge };
 
 /// The result of the check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

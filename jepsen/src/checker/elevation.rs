@@ -15,14 +15,14 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::{Event, History, Told};
-use crate::workload::elevation::{Answer, Deed, Held, Standing, id};
+use crate::history::{Event, History, TypedEvent};
+use crate::workload::elevation::{Answer, Deed, Held, RequestState, id};
 
-use super::{Findings, Judge, Rule, Violation, about, unreadable};
+use super::{Checker, Findings, Rule, Violation, about, unreadable};
 
 /// The checker.
-pub const JUDGE: Judge =
-    Judge { name: "elevation", what: "access requests are decided once, and their grants end permanently", judge };
+pub const JUDGE: Checker =
+    Checker { name: "elevation", what: "access requests are decided once, and their grants end permanently", judge };
 
 /// An access request that was, or may have been, submitted.
 struct Asked<'a> {
@@ -43,7 +43,7 @@ struct Request<'a> {
     /// Renewals with an unknown outcome.
     open: Vec<&'a Event>,
     /// The reported states of the request.
-    stood: Vec<(&'a Event, Standing)>,
+    stood: Vec<(&'a Event, RequestState)>,
     /// The listings of its user's grants.
     listed: Vec<(&'a Event, &'a [Held])>,
     /// The latest reported end time of its grant, and the call that reported it.
@@ -91,9 +91,9 @@ fn judge(history: &History) -> Findings {
     findings
 }
 
-fn requests<'a>(told: &'a [Told<'a, Deed>]) -> BTreeMap<u64, Request<'a>> {
+fn requests<'a>(told: &'a [TypedEvent<'a, Deed>]) -> BTreeMap<u64, Request<'a>> {
     let mut requests: BTreeMap<u64, Request<'a>> = BTreeMap::new();
-    for Told { deed, answer, event } in told {
+    for TypedEvent { deed, answer, event } in told {
         let request = requests.entry(deed.key()).or_default();
         match answer {
             Some(Answer::Stands(standing)) => request.stood.push((event, *standing)),
@@ -138,10 +138,10 @@ impl<'a> Request<'a> {
     }
 
     /// Returns the events that reveal a decision. An allow or a listed grant implies approval.
-    fn decisions(&self) -> impl Iterator<Item = (&'a Event, Standing)> {
-        let stood = self.stood.iter().copied().filter(|(_, standing)| *standing != Standing::Pending);
+    fn decisions(&self) -> impl Iterator<Item = (&'a Event, RequestState)> {
+        let stood = self.stood.iter().copied().filter(|(_, standing)| *standing != RequestState::Pending);
         let listed = self.listed.iter().filter(|(_, held)| !held.is_empty()).map(|(list, _)| *list);
-        stood.chain(self.allows().chain(listed).map(|given| (given, Standing::Approved)))
+        stood.chain(self.allows().chain(listed).map(|given| (given, RequestState::Approved)))
     }
 
     /// Finds two calls with different decisions, or a call that reports a pending request after a decision was
@@ -149,8 +149,8 @@ impl<'a> Request<'a> {
     fn decided_twice(&self) -> Option<Violation> {
         let (first, decision) = self.decisions().min_by_key(|(shown, _)| shown.completed_us)?;
         let differs = self.decisions().find(|(_, other)| *other != decision).map(|(other, _)| other);
-        let is_open = |(stood, standing): &&(&Event, Standing)| {
-            *standing == Standing::Pending && first.completed_us < stood.invoked_us
+        let is_open = |(stood, standing): &&(&Event, RequestState)| {
+            *standing == RequestState::Pending && first.completed_us < stood.invoked_us
         };
         let reopened = self.stood.iter().find(is_open).map(|(stood, _)| *stood);
         differs.or(reopened).map(|other| about(Rule::DecidedTwice, &[first, other]))
@@ -158,7 +158,7 @@ impl<'a> Request<'a> {
 
     /// Finds evidence that the role was granted before enough approvals had been invoked.
     fn not_agreed(&self) -> Option<Violation> {
-        let mut given = self.decisions().filter(|(_, decision)| *decision == Standing::Approved);
+        let mut given = self.decisions().filter(|(_, decision)| *decision == RequestState::Approved);
         let (given, _) = given.find(|(given, _)| !self.is_agreed_by(given.completed_us))?;
         let asked = self.asked.iter().map(|asked| asked.event);
         let agreed = self.agreed.iter().map(|(review, _)| *review);
@@ -180,7 +180,7 @@ impl<'a> Request<'a> {
         if let Some((list, _)) = self.listed.iter().find(is_more) {
             return Some(about(Rule::AppliedTwice, &[list]));
         }
-        let approved = self.decisions().filter(|(_, decision)| *decision == Standing::Approved);
+        let approved = self.decisions().filter(|(_, decision)| *decision == RequestState::Approved);
         let (shown, _) = approved.min_by_key(|(shown, _)| shown.completed_us)?;
         let is_gone = |(list, held): &&(&Event, &[Held])| held.is_empty() && shown.completed_us < list.invoked_us;
         self.listed.iter().find(is_gone).map(|(list, _)| about(Rule::Lost, &[shown, list]))
@@ -240,7 +240,7 @@ impl<'a> Request<'a> {
 impl Seen {
     fn add(&mut self, request: &Request<'_>) {
         let is_refusal =
-            |(_, standing): &(&Event, Standing)| matches!(standing, Standing::Denied | Standing::Withdrawn);
+            |(_, standing): &(&Event, RequestState)| matches!(standing, RequestState::Denied | RequestState::Withdrawn);
         self.refused += u64::from(request.stood.iter().any(is_refusal));
         let Some(asked) = request.asked.as_ref().filter(|_| request.allows().next().is_some()) else { return };
         let is_denied_from = |from_us: u64| request.looks.iter().any(|(look, is)| !is && from_us < look.invoked_us);

@@ -6,13 +6,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Event, History, Told};
+use crate::history::{Event, History, TypedEvent};
 use crate::workload::exact::Deed;
 
-use super::{Findings, Judge, Rule, about, unreadable};
+use super::{Checker, Findings, Rule, about, unreadable};
 
 /// The checker.
-pub const JUDGE: Judge = Judge { name: "exact", what: "reads at an exact revision are repeatable", judge };
+pub const JUDGE: Checker = Checker { name: "exact", what: "reads at an exact revision are repeatable", judge };
 
 fn judge(history: &History) -> Findings {
     let told = match history.told::<Deed>() {
@@ -21,7 +21,7 @@ fn judge(history: &History) -> Findings {
     };
     let written = written(&told);
     let mut answers: BTreeMap<(u64, u64), Vec<(&Event, bool)>> = BTreeMap::new();
-    for Told { deed, answer, event } in &told {
+    for TypedEvent { deed, answer, event } in &told {
         if let (Deed::Ask { key, revision, .. }, Some(Some(answer))) = (deed, answer) {
             answers.entry((*key, *revision)).or_default().push((event, *answer));
         }
@@ -51,9 +51,9 @@ fn judge(history: &History) -> Findings {
 
 /// Returns each key's writes in log order, as the revision and whether access is granted. A write with an unknown
 /// outcome is `None`.
-fn written(told: &[Told<'_, Deed>]) -> BTreeMap<u64, Vec<Option<(u64, bool)>>> {
+fn written(told: &[TypedEvent<'_, Deed>]) -> BTreeMap<u64, Vec<Option<(u64, bool)>>> {
     let mut written: BTreeMap<u64, Vec<Option<(u64, bool)>>> = BTreeMap::new();
-    for Told { deed, event, .. } in told.iter().filter(|told| told.event.may_have_happened()) {
+    for TypedEvent { deed, event, .. } in told.iter().filter(|told| told.event.may_have_happened()) {
         let (key, gives) = match deed {
             Deed::Give { key } => (key, true),
             Deed::Take { key } => (key, false),

@@ -11,14 +11,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Event, History, Told};
+use crate::history::{Event, History, TypedEvent};
 use crate::workload::expiry::{Deed, Window};
 
-use super::{Findings, Judge, Rule, Violation, about, unreadable};
+use super::{Checker, Findings, Rule, Violation, about, unreadable};
 
 /// The checker.
-pub const JUDGE: Judge =
-    Judge { name: "expiry", what: "access is never allowed outside its window, and expiry is permanent", judge };
+pub const JUDGE: Checker =
+    Checker { name: "expiry", what: "access is never allowed outside its window, and expiry is permanent", judge };
 
 /// The observations about one key.
 struct Said<'a> {
@@ -74,9 +74,9 @@ fn known(us: u64) -> String {
     if us == u64::MAX { "unknown".to_owned() } else { us.to_string() }
 }
 
-fn said<'a>(told: &[Told<'a, Deed>]) -> BTreeMap<u64, Said<'a>> {
+fn said<'a>(told: &[TypedEvent<'a, Deed>]) -> BTreeMap<u64, Said<'a>> {
     let mut said: BTreeMap<u64, Said<'a>> = BTreeMap::new();
-    for Told { deed, answer, event } in told {
+    for TypedEvent { deed, answer, event } in told {
         match deed {
             // A rejected write grants nothing, so it has no window to check.
             Deed::Schedule { key, window } if event.may_have_happened() => {

@@ -10,14 +10,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Came, Event, History, Told};
-use crate::workload::keys::{Answer, Deed, Errand, KEPT_OUT};
+use crate::history::{Event, EventOutcome, History, TypedEvent};
+use crate::workload::keys::{Answer, CallKind, Deed, KEPT_OUT};
 
-use super::{Findings, Judge, Rule, Violation, about, unreadable};
+use super::{Checker, Findings, Rule, Violation, about, unreadable};
 
 /// The checker.
-pub const JUDGE: Judge =
-    Judge { name: "keys", what: "API keys and permissions work until they are revoked, and never afterwards", judge };
+pub const JUDGE: Checker =
+    Checker { name: "keys", what: "API keys and permissions work until they are revoked, and never afterwards", judge };
 
 /// The observations about one API key and its service account's permission.
 #[derive(Default)]
@@ -42,7 +42,7 @@ struct Round<'a> {
 struct Call<'a> {
     event: &'a Event,
     secret: u32,
-    errand: Errand,
+    errand: CallKind,
     is_let_in: bool,
 }
 
@@ -82,9 +82,9 @@ fn judge(history: &History) -> Findings {
     findings
 }
 
-fn keys<'a>(told: &'a [Told<'a, Deed>]) -> BTreeMap<u64, Key<'a>> {
+fn keys<'a>(told: &'a [TypedEvent<'a, Deed>]) -> BTreeMap<u64, Key<'a>> {
     let mut keys: BTreeMap<u64, Key<'a>> = BTreeMap::new();
-    for Told { deed, answer, event } in told {
+    for TypedEvent { deed, answer, event } in told {
         let may_be = event.may_have_happened();
         match *deed {
             Deed::Create { key } | Deed::Rotate { key } => {
@@ -113,10 +113,10 @@ fn keys<'a>(told: &'a [Told<'a, Deed>]) -> BTreeMap<u64, Key<'a>> {
 /// Returns whether a call was accepted, or `None` if that is unknown.
 fn is_let_in(event: &Event, answer: Option<&Answer>) -> Option<bool> {
     match (&event.came, answer) {
-        (Came::Ok { .. }, Some(Answer::LetIn)) => Some(true),
-        (Came::Ok { .. }, Some(Answer::KeptOut(_))) => Some(false),
-        (Came::Fail { reason, .. }, _) => KEPT_OUT.contains(&reason.as_str()).then_some(false),
-        (Came::Ok { .. } | Came::Unknown { .. }, _) => None,
+        (EventOutcome::Ok { .. }, Some(Answer::LetIn)) => Some(true),
+        (EventOutcome::Ok { .. }, Some(Answer::KeptOut(_))) => Some(false),
+        (EventOutcome::Fail { reason, .. }, _) => KEPT_OUT.contains(&reason.as_str()).then_some(false),
+        (EventOutcome::Ok { .. } | EventOutcome::Unknown { .. }, _) => None,
     }
 }
 
@@ -227,28 +227,28 @@ mod tests {
         event(&Deed::Rotate { key: KEY }, invoked_us, invoked_us + 5, ok(Answer::Made(2), 2))
     }
 
-    fn done() -> Came {
+    fn done() -> EventOutcome {
         ok(Answer::Done, 3)
     }
 
-    fn revoke(secret: u32, invoked_us: u64, came: Came) -> Event {
+    fn revoke(secret: u32, invoked_us: u64, came: EventOutcome) -> Event {
         event(&Deed::Revoke { key: KEY, secret }, invoked_us, invoked_us + 5, came)
     }
 
-    fn give(round: u32, invoked_us: u64, came: Came) -> Event {
+    fn give(round: u32, invoked_us: u64, came: EventOutcome) -> Event {
         event(&Deed::Give { key: KEY, round }, invoked_us, invoked_us + 5, came)
     }
 
-    fn take(round: u32, invoked_us: u64, came: Came) -> Event {
+    fn take(round: u32, invoked_us: u64, came: EventOutcome) -> Event {
         event(&Deed::Take { key: KEY, round }, invoked_us, invoked_us + 5, came)
     }
 
-    fn call(secret: u32, errand: Errand, invoked_us: u64, is_let_in: bool) -> Event {
+    fn call(secret: u32, errand: CallKind, invoked_us: u64, is_let_in: bool) -> Event {
         let reason = "UNAUTHENTICATED".to_owned();
         let came = match (errand, is_let_in) {
             (_, true) => ok(Answer::LetIn, 4),
-            (Errand::Write, false) => Came::Fail { reason, error: "no".to_owned() },
-            (Errand::Name | Errand::Check, false) => ok(Answer::KeptOut(reason), 0),
+            (CallKind::Write, false) => EventOutcome::Fail { reason, error: "no".to_owned() },
+            (CallKind::Name | CallKind::Check, false) => ok(Answer::KeptOut(reason), 0),
         };
         event(&Deed::Call { key: KEY, secret, errand }, invoked_us, invoked_us + 5, came)
     }
@@ -264,7 +264,7 @@ mod tests {
 
     #[test]
     fn a_key_is_valid_until_it_is_revoked() {
-        for errand in Errand::ALL {
+        for errand in CallKind::ALL {
             let sound = [call(1, errand, 20, true), revoke(0, 30, done()), call(1, errand, 40, false)];
             assert_eq!(found(sound), [], "{errand:?}");
             assert_eq!(found([revoke(0, 30, done()), call(1, errand, 36, true)]), [Rule::LetInAfterRevoke]);
@@ -276,38 +276,42 @@ mod tests {
     #[test]
     fn a_concurrent_revocation_permits_either_outcome() {
         for is_let_in in [true, false] {
-            let during = |came| [revoke(0, 30, came), call(1, Errand::Check, 32, is_let_in)];
+            let during = |came| [revoke(0, 30, came), call(1, CallKind::Check, 32, is_let_in)];
             assert_eq!(found(during(done())), []);
-            let after = |came| [revoke(0, 30, came), call(1, Errand::Check, 90, is_let_in)];
+            let after = |came| [revoke(0, 30, came), call(1, CallKind::Check, 90, is_let_in)];
             assert_eq!(found(after(lost())), [], "it may take effect later, or never");
-            assert_eq!(found([take(1, 30, lost()), call(1, Errand::Write, 90, is_let_in)]), []);
+            assert_eq!(found([take(1, 30, lost()), call(1, CallKind::Write, 90, is_let_in)]), []);
         }
-        let refused = [revoke(0, 30, refused()), call(1, Errand::Check, 90, false)];
+        let refused = [revoke(0, 30, refused()), call(1, CallKind::Check, 90, false)];
         assert_eq!(found(refused), [Rule::KeptOut], "it never took effect");
     }
 
     #[test]
     fn secrets_are_revoked_independently() {
         let rotated = || [rotate(20), revoke(1, 30, done())];
-        let calls = |first, second| [call(1, Errand::Name, 40, first), call(2, Errand::Name, 40, second)];
+        let calls = |first, second| [call(1, CallKind::Name, 40, first), call(2, CallKind::Name, 40, second)];
         assert_eq!(found(rotated().into_iter().chain(calls(false, true))), []);
         assert_eq!(found(rotated().into_iter().chain(calls(true, true))), [Rule::LetInAfterRevoke]);
         assert_eq!(found(rotated().into_iter().chain(calls(false, false))), [Rule::KeptOut]);
-        let meanwhile = [rotate(28), revoke(0, 30, done()), call(2, Errand::Name, 40, true)];
+        let meanwhile = [rotate(28), revoke(0, 30, done()), call(2, CallKind::Name, 40, true)];
         assert_eq!(found(meanwhile), [], "it may have been created after the revocation");
     }
 
     #[test]
     fn a_permission_applies_until_revoked_and_again_once_regranted() {
         let taken = || take(1, 30, done());
-        assert_eq!(found([taken(), call(1, Errand::Check, 40, false), call(1, Errand::Name, 40, true)]), []);
-        assert_eq!(found([taken(), call(1, Errand::Write, 40, true)]), [Rule::LetInAfterRevoke]);
-        assert_eq!(found([taken(), call(1, Errand::Name, 40, false)]), [Rule::KeptOut], "it needs no permission");
-        let back = |is_let_in| [taken(), give(2, 40, done()), call(1, Errand::Check, 50, is_let_in)];
+        assert_eq!(found([taken(), call(1, CallKind::Check, 40, false), call(1, CallKind::Name, 40, true)]), []);
+        assert_eq!(found([taken(), call(1, CallKind::Write, 40, true)]), [Rule::LetInAfterRevoke]);
+        assert_eq!(found([taken(), call(1, CallKind::Name, 40, false)]), [Rule::KeptOut], "it needs no permission");
+        let back = |is_let_in| [taken(), give(2, 40, done()), call(1, CallKind::Check, 50, is_let_in)];
         assert_eq!(found(back(true)), []);
         assert_eq!(found(back(false)), [Rule::KeptOut]);
-        assert_eq!(found([taken(), give(2, 40, lost()), call(1, Errand::Check, 50, false)]), []);
-        assert_eq!(judged([create(), call(1, Errand::Check, 50, true)]), [Rule::LetInAfterRevoke], "it never had one");
+        assert_eq!(found([taken(), give(2, 40, lost()), call(1, CallKind::Check, 50, false)]), []);
+        assert_eq!(
+            judged([create(), call(1, CallKind::Check, 50, true)]),
+            [Rule::LetInAfterRevoke],
+            "it never had one"
+        );
     }
 
     #[test]
@@ -317,11 +321,11 @@ mod tests {
         let both = vec![
             create(),
             give(1, 10, done()),
-            call(1, Errand::Check, 20, true),
+            call(1, CallKind::Check, 20, true),
             take(1, 30, done()),
-            call(1, Errand::Check, 40, false),
+            call(1, CallKind::Check, 40, false),
             revoke(0, 50, done()),
-            call(1, Errand::Check, 60, false),
+            call(1, CallKind::Check, 60, false),
         ];
         assert_eq!(lacks(both), 0);
     }

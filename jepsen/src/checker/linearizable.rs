@@ -16,10 +16,10 @@ use porcupine_rs::{CheckResult, Model, check_operations_timeout};
 
 use crate::history::{Action, Answer, History, Key, Operation};
 
-use super::{Findings, Judge, Rule, Violation, wrong};
+use super::{Checker, Findings, Rule, Violation, wrong};
 
 /// The checker.
-pub const JUDGE: Judge = Judge { name: "order", what: "the operations on each grant are linearizable", judge };
+pub const JUDGE: Checker = Checker { name: "order", what: "the operations on each grant are linearizable", judge };
 /// The search timeout per grant.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 

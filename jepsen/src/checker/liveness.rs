@@ -6,13 +6,16 @@
 
 use std::collections::BTreeSet;
 
-use super::{Findings, Judge, Rule, Violation, about};
-use crate::history::{Action, Call, History, Phase, Strike};
+use super::{Checker, Findings, Rule, Violation, about};
+use crate::history::{Action, Call, FaultStart, History, Phase};
 use crate::nemesis::Nemesis;
 
 /// The checker.
-pub const JUDGE: Judge =
-    Judge { name: "liveness", what: "a connected majority acknowledges a revocation at least every 8 s", judge: check };
+pub const JUDGE: Checker = Checker {
+    name: "liveness",
+    what: "a connected majority acknowledges a revocation at least every 8 s",
+    judge: check,
+};
 
 /// Covers an election, a lease and the transmission of a large entry.
 const STALL_US_MAX: u64 = 8_000_000;
@@ -68,8 +71,9 @@ fn periods(history: &History) -> Vec<Period> {
     else {
         return Vec::new();
     };
-    let span = |strike: &Strike| strike.at_us..history.relief_us(strike.step).unwrap_or(end_us);
-    let faults: Vec<&Strike> = history.strikes.iter().filter(|strike| strike.nemesis != Nemesis::Wan.name()).collect();
+    let span = |strike: &FaultStart| strike.at_us..history.relief_us(strike.step).unwrap_or(end_us);
+    let faults: Vec<&FaultStart> =
+        history.strikes.iter().filter(|strike| strike.nemesis != Nemesis::Wan.name()).collect();
     let changes = faults.iter().flat_map(|strike| [span(strike).start, span(strike).end]).chain([start_us, end_us]);
     let changes: Vec<u64> =
         changes.filter(|at| (start_us..=end_us).contains(at)).collect::<BTreeSet<_>>().into_iter().collect();
@@ -87,7 +91,7 @@ fn periods(history: &History) -> Vec<Period> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::Relief;
+    use crate::history::FaultEnd;
     use crate::history::samples::{done, history, unknown};
 
     const SECOND_US: u64 = 1_000_000;
@@ -107,7 +111,7 @@ mod tests {
         history.phases.extend([(Phase::Traffic, 0), (Phase::Healed, 30 * SECOND_US)]);
         for (step, (nemesis, victims, from, until)) in (1..).zip(faults) {
             let (nemesis, victims, at_us) = (nemesis.name().to_owned(), victims.to_vec(), from * SECOND_US);
-            history.strikes.push(Strike {
+            history.strikes.push(FaultStart {
                 step,
                 at_us,
                 nemesis,
@@ -116,7 +120,7 @@ mod tests {
                 leader: None,
                 holders: Vec::new(),
             });
-            history.reliefs.push(Relief { step, at_us: until * SECOND_US });
+            history.reliefs.push(FaultEnd { step, at_us: until * SECOND_US });
         }
         !check(&history).violations.is_empty()
     }

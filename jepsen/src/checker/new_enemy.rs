@@ -9,13 +9,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Event, History, Told};
+use crate::history::{Event, History, TypedEvent};
 use crate::workload::new_enemy::{Deed, Freshness, Who};
 
-use super::{Findings, Judge, Rule, Violation, about, unreadable};
+use super::{Checker, Findings, Rule, Violation, about, unreadable};
 
 /// The checker.
-pub const JUDGE: Judge = Judge { name: "new-enemy", what: "new content is never authorized by an older policy", judge };
+pub const JUDGE: Checker =
+    Checker { name: "new-enemy", what: "new content is never authorized by an older policy", judge };
 
 /// The observations about one piece of content.
 #[derive(Default)]
@@ -55,9 +56,9 @@ fn judge(history: &History) -> Findings {
     findings
 }
 
-fn contents<'a>(told: &[Told<'a, Deed>]) -> BTreeMap<u64, Content<'a>> {
+fn contents<'a>(told: &[TypedEvent<'a, Deed>]) -> BTreeMap<u64, Content<'a>> {
     let mut contents: BTreeMap<u64, Content<'_>> = BTreeMap::new();
-    for Told { deed, event, .. } in told {
+    for TypedEvent { deed, event, .. } in told {
         let first = |known: &mut Option<&'a Event>| {
             if event.is_ok() && known.is_none_or(|known| event.completed_us < known.completed_us) {
                 *known = Some(event);

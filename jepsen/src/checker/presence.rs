@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-use crate::history::{Came, Event, History, Phase};
+use crate::history::{Event, EventOutcome, History, Phase};
 
 use super::{Findings, Rule, Violation, about};
 
@@ -50,11 +50,11 @@ pub(super) fn check<K: Ord + Clone + Debug>(presence: &Presence<'_, K>) -> Findi
     for (what, seen) in &presence.seen {
         let writes = presence.writes.get(what).map(Vec::as_slice).unwrap_or_default();
         let done = writes.iter().find(|write| write.is_ok());
-        let refused = writes.iter().all(|write| matches!(write.came, Came::Fail { .. }));
+        let refused = writes.iter().all(|write| matches!(write.came, EventOutcome::Fail { .. }));
         let wrong = match done {
             Some(done) => seen.iter().find(|(_, is)| !is).map(|(look, _)| about(Rule::Lost, &[done, look])),
             None if refused => seen.iter().find(|(_, is)| *is).map(|(look, _)| about(Rule::Undead, &[writes[0], look])),
-            None => gone(seen).map(|(present, absent)| about(Rule::Torn, &[present, absent])),
+            None => find_disappearance(seen).map(|(present, absent)| about(Rule::Torn, &[present, absent])),
         };
         let detail = format!("{what:?}");
         findings.violations.extend(wrong.map(|wrong| Violation { detail, ..wrong }));
@@ -68,7 +68,7 @@ pub(super) fn check<K: Ord + Clone + Debug>(presence: &Presence<'_, K>) -> Findi
 }
 
 /// Finds a read that contains the write and a read at the same or a later revision that does not.
-fn gone<'a>(seen: &[(&'a Event, bool)]) -> Option<(&'a Event, &'a Event)> {
+fn find_disappearance<'a>(seen: &[(&'a Event, bool)]) -> Option<(&'a Event, &'a Event)> {
     let present = seen.iter().filter(|(_, is)| *is).min_by_key(|(look, _)| look.revision())?.0;
     let absent = seen.iter().filter(|(_, is)| !is).find(|(look, _)| look.revision() >= present.revision())?.0;
     Some((present, absent))
@@ -81,7 +81,7 @@ mod tests {
     use crate::workload::new_enemy::Deed;
 
     /// Returns the violated rules, given a write's outcome and its presence in each final read.
-    fn found(came: &Came, seen: &[bool]) -> Vec<Rule> {
+    fn found(came: &EventOutcome, seen: &[bool]) -> Vec<Rule> {
         let write = event(&Deed::Put { key: 1 }, 0, 5, came.clone());
         let looks: Vec<Event> = seen.iter().map(|is| event(&Deed::Put { key: 1 }, 20, 21, ok(*is, 9))).collect();
         let early = event(&Deed::Put { key: 1 }, 2, 3, ok(false, 9));

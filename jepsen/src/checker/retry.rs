@@ -6,13 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Came, Event, History, Phase, Told};
+use crate::history::{Event, EventOutcome, History, Phase, TypedEvent};
 use crate::workload::retry::{Answer, Deed};
 
-use super::{Findings, Judge, Rule, Violation, about, unreadable};
+use super::{Checker, Findings, Rule, Violation, about, unreadable};
 
 /// The checker.
-pub const JUDGE: Judge = Judge { name: "retry", what: "a request is applied at most once per idempotency key", judge };
+pub const JUDGE: Checker =
+    Checker { name: "retry", what: "a request is applied at most once per idempotency key", judge };
 
 /// The error reason for a key that was already used for a different request.
 const REUSED: &str = "IDEMPOTENCY_KEY_REUSED";
@@ -64,9 +65,9 @@ fn judge(history: &History) -> Findings {
     findings
 }
 
-fn requests<'a>(told: &'a [Told<'a, Deed>], finally_us: u64) -> BTreeMap<u64, Request<'a>> {
+fn requests<'a>(told: &'a [TypedEvent<'a, Deed>], finally_us: u64) -> BTreeMap<u64, Request<'a>> {
     let mut requests: BTreeMap<u64, Request<'a>> = BTreeMap::new();
-    for Told { deed, answer, event } in told {
+    for TypedEvent { deed, answer, event } in told {
         match (deed, answer) {
             (Deed::Make { key, .. }, _) => {
                 let request = requests.entry(*key).or_default();
@@ -85,11 +86,13 @@ fn requests<'a>(told: &'a [Told<'a, Deed>], finally_us: u64) -> BTreeMap<u64, Re
 
 fn said(event: &Event, answer: Option<&Answer>) -> Option<Said> {
     match (&event.came, answer) {
-        (Came::Ok { revision, .. }, Some(Answer::Made(id))) => Some(Said::Made { id: id.clone(), revision: *revision }),
-        (Came::Fail { reason, .. }, _) if !PASSING.contains(&reason.as_str()) => {
+        (EventOutcome::Ok { revision, .. }, Some(Answer::Made(id))) => {
+            Some(Said::Made { id: id.clone(), revision: *revision })
+        }
+        (EventOutcome::Fail { reason, .. }, _) if !PASSING.contains(&reason.as_str()) => {
             Some(Said::Refused { reason: reason.clone() })
         }
-        (Came::Ok { .. } | Came::Fail { .. } | Came::Unknown { .. }, _) => None,
+        (EventOutcome::Ok { .. } | EventOutcome::Fail { .. } | EventOutcome::Unknown { .. }, _) => None,
     }
 }
 
@@ -109,9 +112,9 @@ impl<'a> Request<'a> {
         let is_wrong = |misuse: &&Event| {
             misuse.invoked_us > first_us
                 && match &misuse.came {
-                    Came::Ok { .. } => true,
-                    Came::Fail { reason, .. } => reason != REUSED && !PASSING.contains(&reason.as_str()),
-                    Came::Unknown { .. } => false,
+                    EventOutcome::Ok { .. } => true,
+                    EventOutcome::Fail { reason, .. } => reason != REUSED && !PASSING.contains(&reason.as_str()),
+                    EventOutcome::Unknown { .. } => false,
                 }
         };
         let misuse = self.misused.iter().copied().find(|misuse| is_wrong(misuse))?;
@@ -151,7 +154,7 @@ mod tests {
     use super::*;
     use crate::history::samples::{event, lost, of_events, ok};
 
-    fn make(invoked_us: u64, came: Came) -> Event {
+    fn make(invoked_us: u64, came: EventOutcome) -> Event {
         event(&Deed::Make { key: 1, is_early: false }, invoked_us, invoked_us + 5, came)
     }
 
@@ -159,8 +162,8 @@ mod tests {
         make(invoked_us, ok(Answer::Made(id.to_owned()), revision))
     }
 
-    fn refused(reason: &str) -> Came {
-        Came::Fail { reason: reason.to_owned(), error: "no".to_owned() }
+    fn refused(reason: &str) -> EventOutcome {
+        EventOutcome::Fail { reason: reason.to_owned(), error: "no".to_owned() }
     }
 
     fn had(had: &[&str], revision: u64) -> Event {

@@ -7,11 +7,11 @@
 
 use crate::history::{Action, Answer, History, Operation};
 
-use super::{Findings, Judge, Rule, Violation, wrong};
+use super::{Checker, Findings, Rule, Violation, wrong};
 
 /// The checker.
-pub const JUDGE: Judge =
-    Judge { name: "revocation", what: "no allow once a revocation has returned or was seen", judge };
+pub const JUDGE: Checker =
+    Checker { name: "revocation", what: "no allow once a revocation has returned or was seen", judge };
 
 /// How close the history came to a violation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -6,14 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::{Event, History, Told};
+use crate::history::{Event, History, TypedEvent};
 use crate::workload::watch::{Answer, Deed, is_final};
 
-use super::{Findings, Judge, Rule, Violation, about, unreadable};
+use super::{Checker, Findings, Rule, Violation, about, unreadable};
 
 /// The checker.
-pub const JUDGE: Judge =
-    Judge { name: "watch", what: "watches deliver every change once, in order, and identically", judge };
+pub const JUDGE: Checker =
+    Checker { name: "watch", what: "watches deliver every change once, in order, and identically", judge };
 
 /// A message that a watcher received.
 struct Message<'a> {
@@ -68,9 +68,9 @@ fn judge(history: &History) -> Findings {
     findings
 }
 
-fn watchers<'a>(told: &'a [Told<'a, Deed>]) -> BTreeMap<u32, Vec<Message<'a>>> {
+fn watchers<'a>(told: &'a [TypedEvent<'a, Deed>]) -> BTreeMap<u32, Vec<Message<'a>>> {
     let mut watchers: BTreeMap<u32, Vec<Message<'a>>> = BTreeMap::new();
-    for Told { deed, answer, event } in told {
+    for TypedEvent { deed, answer, event } in told {
         if let (Deed::Watch, Some(answer), Some(revision)) = (deed, answer, event.revision()) {
             let changes = match answer {
                 Answer::Changed(changes) => Some(changes.as_slice()),
@@ -82,7 +82,7 @@ fn watchers<'a>(told: &'a [Told<'a, Deed>]) -> BTreeMap<u32, Vec<Message<'a>>> {
     watchers
 }
 
-fn acknowledged<'a>(told: &'a [Told<'a, Deed>]) -> Commits<'a> {
+fn acknowledged<'a>(told: &'a [TypedEvent<'a, Deed>]) -> Commits<'a> {
     let done = told.iter().filter_map(|told| match &told.deed {
         Deed::Change(changes) => Some((told.event.revision()?, (told.event, changes.as_slice()))),
         Deed::Watch => None,
@@ -100,8 +100,8 @@ fn out_of_order(messages: &[Message<'_>]) -> Option<Violation> {
 }
 
 /// Reports a message that matches no possible write.
-fn never_written(told: &[Told<'_, Deed>], message: &Message<'_>, changes: &[String]) -> Option<Violation> {
-    let is_it = |told: &Told<'_, Deed>| match &told.deed {
+fn never_written(told: &[TypedEvent<'_, Deed>], message: &Message<'_>, changes: &[String]) -> Option<Violation> {
+    let is_it = |told: &TypedEvent<'_, Deed>| match &told.deed {
         Deed::Change(done) => done == changes && !told.event.is_ok() && told.event.may_have_happened(),
         Deed::Watch => false,
     };
@@ -133,14 +133,14 @@ fn moves(watchers: &BTreeMap<u32, Vec<Message<'_>>>) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::Came;
+    use crate::history::EventOutcome;
     use crate::history::samples::{event, lost, of_events, ok, refused};
 
     fn changes(names: &[&str]) -> Vec<String> {
         names.iter().map(|name| (*name).to_owned()).collect()
     }
 
-    fn change(names: &[&str], came: Came) -> Event {
+    fn change(names: &[&str], came: EventOutcome) -> Event {
         event(&Deed::Change(changes(names)), 0, 5, came)
     }
 

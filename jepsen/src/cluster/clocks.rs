@@ -38,12 +38,12 @@ pub struct Clocks {
     library: PathBuf,
     folder: PathBuf,
     which: Which,
-    hands: BTreeMap<u64, Hand>,
+    hands: BTreeMap<u64, ClockSetting>,
 }
 
 /// A clock's offset and rate.
 #[derive(Clone, Copy, Debug)]
-struct Hand {
+struct ClockSetting {
     /// The offset at process start, in seconds.
     off_s: f64,
     /// The rate; 1 is real time.
@@ -52,7 +52,7 @@ struct Hand {
     began: Instant,
 }
 
-impl Hand {
+impl ClockSetting {
     /// Returns the offset at an instant, in seconds.
     fn off_at(&self, now: Instant) -> f64 {
         self.off_s + (self.rate - 1.0) * now.duration_since(self.began).as_secs_f64()
@@ -102,13 +102,13 @@ impl Clocks {
         let now = Instant::now();
         let off_s = self.hands.get(&node).map_or(0.0, |hand| hand.off_at(now));
         let rate = self.hands.get(&node).map_or(1.0, |hand| hand.rate);
-        self.set(node, Hand { off_s, rate, began: now })
+        self.set(node, ClockSetting { off_s, rate, began: now })
     }
 
     /// Steps a node's clock.
     pub fn jump(&mut self, node: u64, by_s: f64) -> anyhow::Result<()> {
         let hand = self.hand(node)?;
-        self.set(node, Hand { off_s: hand.off_s + by_s, ..hand })
+        self.set(node, ClockSetting { off_s: hand.off_s + by_s, ..hand })
     }
 
     /// Changes the rate of a node's clock without stepping it.
@@ -121,22 +121,22 @@ impl Clocks {
     /// are shifted too, all nodes keep the same forward offset.
     pub(super) fn jumps_back(&mut self, node: u64) -> anyhow::Result<bool> {
         match self.which {
-            Which::Wall => self.put_right(node).map(|()| true),
+            Which::Wall => self.reset(node).map(|()| true),
             Which::All => Ok(false),
         }
     }
 
     /// Resets a node's clock, which may step it.
-    pub fn put_right(&mut self, node: u64) -> anyhow::Result<()> {
+    pub fn reset(&mut self, node: u64) -> anyhow::Result<()> {
         let hand = self.hand(node)?;
-        self.set(node, Hand { off_s: 0.0, rate: 1.0, ..hand })
+        self.set(node, ClockSetting { off_s: 0.0, rate: 1.0, ..hand })
     }
 
-    fn hand(&self, node: u64) -> anyhow::Result<Hand> {
+    fn hand(&self, node: u64) -> anyhow::Result<ClockSetting> {
         self.hands.get(&node).copied().with_context(|| format!("the clock of node {node} cannot be shifted"))
     }
 
-    fn set(&mut self, node: u64, hand: Hand) -> anyhow::Result<()> {
+    fn set(&mut self, node: u64, hand: ClockSetting) -> anyhow::Result<()> {
         let new = self.folder.join(format!("n{node}.new"));
         fs::write(&new, hand.words())?;
         // The rename is atomic, so the node never reads a partial file.
@@ -156,7 +156,7 @@ pub(super) fn try_clocks(which: Which, mark: Mark, folder: &Path) -> anyhow::Res
     let mut clocks = Clocks::make(which, folder)?;
     clocks.begins(0)?;
     for by_s in [0.0, PROBE_S, -PROBE_S] {
-        clocks.put_right(0)?;
+        clocks.reset(0)?;
         clocks.jump(0, by_s)?;
         let mut date = Command::new("date");
         date.arg("+%s").env("LD_PRELOAD", clocks.library()).envs(clocks.variables(0)).env(VARIABLE, mark.to_string());
@@ -182,7 +182,7 @@ mod tests {
     fn a_clock_does_not_jump_when_its_rate_changes() {
         let began = Instant::now();
         let later = |s: u64| began + Duration::from_secs(s);
-        let fast = Hand { off_s: 0.0, rate: 1.0, began }.at_rate(1.5, later(10));
+        let fast = ClockSetting { off_s: 0.0, rate: 1.0, began }.at_rate(1.5, later(10));
         assert!((fast.off_at(later(10))).abs() < 1e-9 && (fast.off_at(later(14)) - 2.0).abs() < 1e-9);
         let steady = fast.at_rate(1.0, later(14));
         assert!((steady.off_at(later(14)) - 2.0).abs() < 1e-9 && (steady.off_at(later(99)) - 2.0).abs() < 1e-9);

@@ -4,7 +4,7 @@
 //! All disks are mounted under one directory whose name contains the harness's mark. That directory is a shared mount,
 //! because a node's mount namespace starts as a copy of the harness's and unmounts would otherwise not propagate to it.
 
-mod proof;
+mod probe;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -20,7 +20,7 @@ use nix::sys::statvfs::statvfs;
 use super::leftovers::Mark;
 use super::shell;
 
-pub(super) use proof::{try_disks, try_hangs, try_power, try_slow};
+pub(super) use probe::{try_disks, try_hangs, try_power, try_slow};
 
 /// The kernel's mount table.
 const MOUNTS: &str = "/proc/mounts";

@@ -46,7 +46,7 @@ pub enum Facility {
 }
 
 /// The environment in which facilities are probed.
-pub struct Lab<'a> {
+pub struct Prober<'a> {
     network: &'a Network,
     lesser: Option<&'a str>,
     mark: Mark,
@@ -119,7 +119,7 @@ impl Facility {
     }
 }
 
-impl<'a> Lab<'a> {
+impl<'a> Prober<'a> {
     /// Creates a lab that probes with this network, directory and node binary. `lesser` is the reason why the network
     /// is the loopback fallback, if it is.
     pub fn new(
@@ -133,7 +133,7 @@ impl<'a> Lab<'a> {
     }
 
     /// Probes a facility and returns the reason if it does not work on this machine.
-    pub fn try_out(&self, facility: Facility) -> Result<(), String> {
+    pub fn probe(&self, facility: Facility) -> Result<(), String> {
         match facility {
             Facility::Namespaces if self.network.can_cut() => Ok(()),
             Facility::Namespaces => Err(self.lesser.unwrap_or("the network cannot be partitioned").to_owned()),
@@ -155,7 +155,7 @@ impl<'a> Lab<'a> {
 
     /// Returns the reason why one of these facilities is unavailable, if any is.
     pub fn obstacle(&self, needs: &[Facility]) -> Option<String> {
-        needs.iter().find_map(|facility| self.try_out(*facility).err())
+        needs.iter().find_map(|facility| self.probe(*facility).err())
     }
 }
 

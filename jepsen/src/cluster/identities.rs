@@ -21,7 +21,7 @@ const END: &str = "-----END CERTIFICATE-----\n";
 
 /// Whether the cluster requires authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Callers {
+pub enum AuthMode {
     /// No authentication and no encryption.
     Believed,
     /// Callers and nodes authenticate over TLS.
@@ -31,7 +31,7 @@ pub enum Callers {
 /// The credentials of the harness's clients.
 #[derive(Debug)]
 pub(super) struct Identities {
-    pub(super) callers: Callers,
+    pub(super) callers: AuthMode,
     /// The trust bundle, once the certificate authority exists.
     trust: Option<Trust>,
     /// The administrator's credential, once the cluster is initialized.
@@ -39,7 +39,7 @@ pub(super) struct Identities {
 }
 
 impl Identities {
-    pub(super) fn new(callers: Callers) -> Self {
+    pub(super) fn new(callers: AuthMode) -> Self {
         Self { callers, trust: None, credential: None }
     }
 
@@ -54,9 +54,9 @@ impl Cluster {
     /// Returns the authentication flags for a node.
     pub(super) fn identity_arguments(&self, id: u64) -> Vec<String> {
         match self.identities.callers {
-            Callers::Believed => vec!["--insecure".to_owned()],
-            Callers::Proven if id == 1 => vec!["--tls".to_owned()],
-            Callers::Proven => {
+            AuthMode::Believed => vec!["--insecure".to_owned()],
+            AuthMode::Proven if id == 1 => vec!["--tls".to_owned()],
+            AuthMode::Proven => {
                 // A node that has already joined ignores the token.
                 let token = self.token_file(id).display().to_string();
                 vec!["--tls".to_owned(), "--join-token-file".to_owned(), token]
@@ -67,15 +67,15 @@ impl Cluster {
     /// Returns the addresses through which a node joins.
     pub(super) fn introducers(&self, id: u64) -> String {
         match self.identities.callers {
-            Callers::Believed => self.addresses_but(id).join(","),
+            AuthMode::Believed => self.addresses_but(id).join(","),
             // The other nodes may not have joined yet.
-            Callers::Proven => self.node(1).client_address(),
+            AuthMode::Proven => self.node(1).client_address(),
         }
     }
 
     /// Loads the trust bundle as soon as the first node has created its certificate authority.
     pub(super) async fn trust_first(&mut self) -> anyhow::Result<()> {
-        if self.identities.callers == Callers::Believed {
+        if self.identities.callers == AuthMode::Believed {
             return Ok(());
         }
         let path = self.data_dir(1).join("tls/ca.crt");
@@ -90,7 +90,7 @@ impl Cluster {
 
     /// Initializes the cluster on the first node.
     pub(super) async fn initialise(&mut self) -> anyhow::Result<()> {
-        if self.identities.callers == Callers::Believed {
+        if self.identities.callers == AuthMode::Believed {
             self.client(1, PATIENCE)?.init(v1::InitRequest::default()).await?;
             return Ok(());
         }
@@ -107,7 +107,7 @@ impl Cluster {
 
     /// Creates a node's join token, if the cluster requires one.
     pub(super) async fn invite(&self, id: u64) -> anyhow::Result<()> {
-        if self.identities.callers == Callers::Believed {
+        if self.identities.callers == AuthMode::Believed {
             return Ok(());
         }
         let made = self.client(1, LOOK_TIMEOUT)?.create_join_token(v1::CreateJoinTokenRequest::default()).await?;

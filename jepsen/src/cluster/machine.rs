@@ -1,6 +1,6 @@
 //! Detection of this machine's fault-injection capabilities.
 
-use super::namespaces::Cutter;
+use super::namespaces::PacketFilter;
 use super::shell;
 
 /// The detected capabilities.
@@ -11,17 +11,17 @@ pub struct Machine {
     /// Whether `ip` is installed.
     pub ip: bool,
     /// The available packet filter.
-    pub cutter: Option<Cutter>,
+    pub cutter: Option<PacketFilter>,
 }
 
 impl Machine {
     /// Inspects the machine.
     pub fn look() -> Self {
-        Self { root: nix::unistd::geteuid().is_root(), ip: shell::has("ip"), cutter: Cutter::find() }
+        Self { root: nix::unistd::geteuid().is_root(), ip: shell::has("ip"), cutter: PacketFilter::find() }
     }
 
     /// Returns the packet filter to use between namespaces, or the reason why namespaces are unavailable.
-    pub fn namespaces(&self) -> Result<Cutter, String> {
+    pub fn namespaces(&self) -> Result<PacketFilter, String> {
         if !self.root {
             return Err("network namespaces need root".to_owned());
         }
@@ -38,8 +38,8 @@ mod tests {
 
     #[test]
     fn the_error_names_the_missing_prerequisite() {
-        let all = Machine { root: true, ip: true, cutter: Some(Cutter::Iptables) };
-        assert_eq!(all.namespaces(), Ok(Cutter::Iptables));
+        let all = Machine { root: true, ip: true, cutter: Some(PacketFilter::Iptables) };
+        assert_eq!(all.namespaces(), Ok(PacketFilter::Iptables));
         assert!(Machine { root: false, ..all }.namespaces().unwrap_err().contains("root"));
         assert!(Machine { ip: false, ..all }.namespaces().unwrap_err().contains("iproute2"));
         assert!(Machine { cutter: None, ..all }.namespaces().unwrap_err().contains("nftables"));

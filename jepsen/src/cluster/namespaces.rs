@@ -20,7 +20,7 @@ use anyhow::{Context, ensure};
 use nix::sched::{CloneFlags, setns};
 
 use super::leftovers::Mark;
-use super::network::Wires;
+use super::network::LinkKind;
 use super::shell;
 use super::switch::{Switch, device};
 
@@ -42,14 +42,14 @@ const TABLE: &str = "table bridge jepsen {
 
 /// The packet filter that drops packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cutter {
+pub enum PacketFilter {
     /// An nftables table on the bridge, updated atomically.
     Nft,
     /// Rules in each receiver's namespace, used if `nft` is unavailable.
     Iptables,
 }
 
-impl Cutter {
+impl PacketFilter {
     /// Returns the packet filter installed on this machine.
     pub fn find() -> Option<Self> {
         let found = [(Self::Nft, "nft"), (Self::Iptables, "iptables")];
@@ -62,7 +62,7 @@ impl Cutter {
 pub(super) struct Namespaces {
     mark: Mark,
     nodes: u64,
-    cutter: Cutter,
+    cutter: PacketFilter,
     /// The blocked links, as (sender, receiver).
     cuts: BTreeSet<(u64, u64)>,
     /// The packet loss percentage of each link.
@@ -75,12 +75,12 @@ pub(super) struct Namespaces {
 
 impl Namespaces {
     /// Creates the namespaces, verifies that partitions work, and probes packet loss.
-    pub(super) fn make(mark: Mark, nodes: u64, cutter: Cutter, wires: Wires) -> anyhow::Result<Self> {
+    pub(super) fn make(mark: Mark, nodes: u64, cutter: PacketFilter, wires: LinkKind) -> anyhow::Result<Self> {
         // From here on, dropping the value cleans up after a failure.
         let can_lose = Err("packet loss requires two nodes".to_owned());
         let switch = match wires {
-            Wires::Kernel => None,
-            Wires::Switch => Some(Switch::new()),
+            LinkKind::Kernel => None,
+            LinkKind::Switch => Some(Switch::new()),
         };
         let made = Self { mark, nodes, cutter, cuts: BTreeSet::new(), losses: BTreeMap::new(), can_lose, switch };
         let bridge = made.bridge();
@@ -90,7 +90,7 @@ impl Namespaces {
         shell::run(&format!("ip -n {bridge} link set br0 up"))?;
         shell::run(&format!("ip -n {bridge} link set lo up"))?;
         (1..=nodes).try_for_each(|node| made.join(node))?;
-        if cutter == Cutter::Nft {
+        if cutter == PacketFilter::Nft {
             shell::run_with(&format!("ip netns exec {bridge} nft -f -"), TABLE)?;
         }
         made.proven()
@@ -138,7 +138,7 @@ impl Namespaces {
     /// Blocks exactly these directed links, given as (sender, receiver).
     pub(super) fn cut(&mut self, cuts: &BTreeSet<(u64, u64)>) -> anyhow::Result<()> {
         match self.cutter {
-            Cutter::Nft => {
+            PacketFilter::Nft => {
                 let pairs: Vec<String> = cuts.iter().map(|(from, to)| format!("\"p{from}\" . \"p{to}\"")).collect();
                 let set = if pairs.is_empty() {
                     String::new()
@@ -148,7 +148,7 @@ impl Namespaces {
                 let script = format!("flush set bridge jepsen cut\n{set}");
                 shell::run_with(&format!("ip netns exec {} nft -f -", self.bridge()), &script)?;
             }
-            Cutter::Iptables => {
+            PacketFilter::Iptables => {
                 for (from, to) in self.cuts.symmetric_difference(cuts) {
                     let change = if cuts.contains(&(*from, *to)) { "-A" } else { "-D" };
                     let rule = format!("iptables -w {change} INPUT -s {} -j DROP", host(*from));
@@ -164,15 +164,15 @@ impl Namespaces {
     pub(super) fn block_port(&self, node: u64, port: u16, is_blocked: bool) -> anyhow::Result<()> {
         let inside = format!("ip netns exec {}", self.name(node));
         match self.cutter {
-            Cutter::Nft if is_blocked => {
+            PacketFilter::Nft if is_blocked => {
                 let chain = format!("type filter hook input priority 0; tcp dport {port} drop;");
                 shell::run_with(
                     &format!("{inside} nft -f -"),
                     &format!("table ip firewall {{\nchain input {{ {chain} }}\n}}"),
                 )
             }
-            Cutter::Nft => shell::run(&format!("{inside} nft delete table ip firewall")),
-            Cutter::Iptables => {
+            PacketFilter::Nft => shell::run(&format!("{inside} nft delete table ip firewall")),
+            PacketFilter::Iptables => {
                 let change = if is_blocked { "-A" } else { "-D" };
                 shell::run(&format!("{inside} iptables -w {change} INPUT -p tcp --dport {port} -j DROP"))
             }

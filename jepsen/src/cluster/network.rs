@@ -8,7 +8,7 @@ use anyhow::{Context, bail};
 use super::leftovers::Mark;
 use super::machine::Machine;
 use super::namespaces::{self, Namespaces};
-use super::switch::Slowness;
+use super::switch::Impairment;
 
 /// The client port. Each node has its own address, so all nodes use the same ports.
 pub const CLIENT_PORT: u16 = 8620;
@@ -19,7 +19,7 @@ pub const HTTP_PORT: u16 = 8622;
 
 /// The requested kind of network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum NetworkChoice {
     /// Namespaces where they work, else loopback.
     Any,
     /// Namespaces, with no fallback.
@@ -30,7 +30,7 @@ pub enum Wanted {
 
 /// How node namespaces are attached to the bridge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wires {
+pub enum LinkKind {
     /// Kernel veth pairs.
     Kernel,
     /// The harness's user-space switch, which can delay packets.
@@ -48,16 +48,21 @@ enum Joined {
 
 impl Network {
     /// Creates a network for this many nodes. If it is loopback, the second value gives the reason.
-    pub fn make(wanted: Wanted, wires: Wires, nodes: u64, mark: Mark) -> anyhow::Result<(Self, Option<String>)> {
+    pub fn make(
+        wanted: NetworkChoice,
+        wires: LinkKind,
+        nodes: u64,
+        mark: Mark,
+    ) -> anyhow::Result<(Self, Option<String>)> {
         let machine = Machine::look();
         let possible = machine.namespaces();
         match (wanted, possible) {
-            (Wanted::Any | Wanted::Namespaces, Ok(cutter)) => {
+            (NetworkChoice::Any | NetworkChoice::Namespaces, Ok(cutter)) => {
                 Ok((Self(Joined::Namespaces(Namespaces::make(mark, nodes, cutter, wires)?)), None))
             }
-            (Wanted::Namespaces, Err(reason)) => bail!("network namespaces are unavailable: {reason}"),
-            (Wanted::Any, Err(reason)) => Ok((Self::loopback()?, Some(reason))),
-            (Wanted::Loopback, _) => Ok((Self::loopback()?, Some("loopback was requested".to_owned()))),
+            (NetworkChoice::Namespaces, Err(reason)) => bail!("network namespaces are unavailable: {reason}"),
+            (NetworkChoice::Any, Err(reason)) => Ok((Self::loopback()?, Some(reason))),
+            (NetworkChoice::Loopback, _) => Ok((Self::loopback()?, Some("loopback was requested".to_owned()))),
         }
     }
 
@@ -109,7 +114,7 @@ impl Network {
     }
 
     /// Applies these impairments to exactly these directed links, given as (sender, receiver), using this random seed.
-    pub fn slow(&self, ways: BTreeMap<(u64, u64), Slowness>, seed: u64) -> anyhow::Result<()> {
+    pub fn slow(&self, ways: BTreeMap<(u64, u64), Impairment>, seed: u64) -> anyhow::Result<()> {
         match &self.0 {
             Joined::Namespaces(namespaces) => namespaces.slow(ways, seed),
             Joined::Loopback(_) => bail!("loopback does not support packet delay"),

@@ -130,7 +130,7 @@ impl Node {
     }
 
     /// Stops expecting errors.
-    pub(super) fn excuse_no_more(&mut self) -> anyhow::Result<()> {
+    pub(super) fn stop_expecting_errors(&mut self) -> anyhow::Result<()> {
         let now = self.log_bytes()?;
         if let Some(last) = self.excused.last_mut().filter(|part| part.end == NOT_YET) {
             last.end = now;

@@ -124,7 +124,7 @@ impl Rig {
     }
 
     /// Returns the environment variables for a node that is about to start.
-    pub(super) fn dress(&mut self, node: u64) -> anyhow::Result<Vec<(&'static str, String)>> {
+    pub(super) fn environment(&mut self, node: u64) -> anyhow::Result<Vec<(&'static str, String)>> {
         let mut variables = Vec::new();
         let mut libraries = Vec::new();
         if let Some(clocks) = &mut self.clocks {

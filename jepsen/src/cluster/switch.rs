@@ -24,7 +24,7 @@ const UNBROKEN: &str = "INVARIANT: nothing panics while holding it";
 
 /// The impairment of one directed link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Slowness {
+pub struct Impairment {
     /// The minimum delay, in milliseconds.
     pub delay_ms: u32,
     /// The maximum additional delay, in milliseconds.
@@ -38,7 +38,7 @@ pub struct Slowness {
 /// The impairment of each (sender, receiver) link, and the random number generator.
 #[derive(Debug)]
 struct Rules {
-    ways: BTreeMap<(u64, u64), Slowness>,
+    ways: BTreeMap<(u64, u64), Impairment>,
     dice: StdRng,
 }
 
@@ -53,7 +53,7 @@ impl Switch {
     }
 
     /// Applies these impairments to exactly these links, using this random seed.
-    pub(super) fn slow(&self, ways: BTreeMap<(u64, u64), Slowness>, seed: u64) {
+    pub(super) fn slow(&self, ways: BTreeMap<(u64, u64), Impairment>, seed: u64) {
         *self.0.lock().expect(UNBROKEN) = Rules { ways, dice: StdRng::seed_from_u64(seed) };
     }
 
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn only_configured_links_are_delayed_and_jitter_does_not_reorder() {
-        let slow = Slowness { delay_ms: 50, jitter_ms: 40, overtake_percent: 0, twice_percent: 100 };
+        let slow = Impairment { delay_ms: 50, jitter_ms: 40, overtake_percent: 0, twice_percent: 100 };
         let rules = Rules { ways: BTreeMap::from([((1, 2), slow)]), dice: StdRng::seed_from_u64(7) };
         let (rules, mut last) = (Mutex::new(rules), BTreeMap::new());
         assert_eq!(late(&rules, 1, &frame(3), &mut last), None);
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn undelayed_frames_overtake_delayed_ones() {
-        let slow = Slowness { delay_ms: 1_000, jitter_ms: 0, overtake_percent: 50, twice_percent: 0 };
+        let slow = Impairment { delay_ms: 1_000, jitter_ms: 0, overtake_percent: 50, twice_percent: 0 };
         let rules = Rules { ways: BTreeMap::from([((1, 2), slow)]), dice: StdRng::seed_from_u64(7) };
         let (rules, mut last) = (Mutex::new(rules), BTreeMap::new());
         let soon = Instant::now() + Duration::from_millis(900);

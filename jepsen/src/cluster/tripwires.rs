@@ -34,7 +34,7 @@ impl Tripwires {
     }
 
     /// Disarms a tripwire. Returns false if it has already fired, in which case the node freezes.
-    pub fn take_back(&self, node: u64, point: Point) -> anyhow::Result<bool> {
+    pub fn disarm(&self, node: u64, point: Point) -> anyhow::Result<bool> {
         match fs::remove_file(self.file(node, point)) {
             Ok(()) => Ok(true),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use portcullis_jepsen::cluster::binary;
-use portcullis_jepsen::cluster::facility::{Facility, Lab};
+use portcullis_jepsen::cluster::facility::{Facility, Prober};
 use portcullis_jepsen::cluster::leftovers::Mark;
 use portcullis_jepsen::cluster::machine::Machine;
-use portcullis_jepsen::cluster::network::{Network, Wanted, Wires};
+use portcullis_jepsen::cluster::network::{LinkKind, Network, NetworkChoice};
 use portcullis_jepsen::schedule::Nemesis;
 
 use super::output;
@@ -28,15 +28,15 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
     }
     // An installed tool may still not work, so each facility is probed.
     let mark = Mark::own()?;
-    let (network, lesser) = match join(Wanted::Any, mark) {
+    let (network, lesser) = match join(NetworkChoice::Any, mark) {
         Ok(made) => made,
-        Err(error) => (join(Wanted::Loopback, mark)?.0, Some(format!("{error:#}"))),
+        Err(error) => (join(NetworkChoice::Loopback, mark)?.0, Some(format!("{error:#}"))),
     };
     let folder = std::env::temp_dir().join(format!("jepsen-{mark}-doctor"));
     std::fs::create_dir_all(&folder)?;
-    let lab = Lab::new(&network, lesser.as_deref(), mark, &folder, binary.as_deref().ok());
+    let lab = Prober::new(&network, lesser.as_deref(), mark, &folder, binary.as_deref().ok());
     let tried: BTreeMap<Facility, Result<(), String>> =
-        Facility::ALL.into_iter().map(|facility| (facility, lab.try_out(facility))).collect();
+        Facility::ALL.into_iter().map(|facility| (facility, lab.probe(facility))).collect();
     std::fs::remove_dir_all(&folder)?;
     for (facility, works) in &tried {
         row(facility.name(), works.is_ok(), works.as_ref().err().map_or(facility.proof(), |why| why));
@@ -54,9 +54,9 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
 }
 
 /// Creates the network with the user-space switch if possible, since all other probes work with it too.
-fn join(wanted: Wanted, mark: Mark) -> anyhow::Result<(Network, Option<String>)> {
-    let switched = Network::make(wanted, Wires::Switch, NODES, mark);
-    switched.or_else(|_| Network::make(wanted, Wires::Kernel, NODES, mark))
+fn join(wanted: NetworkChoice, mark: Mark) -> anyhow::Result<(Network, Option<String>)> {
+    let switched = Network::make(wanted, LinkKind::Switch, NODES, mark);
+    switched.or_else(|_| Network::make(wanted, LinkKind::Kernel, NODES, mark))
 }
 
 fn row(what: &str, is_there: bool, detail: &str) {

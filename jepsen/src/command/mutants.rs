@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use clap::Args;
 use portcullis_jepsen::cluster::leftovers::Mark;
-use portcullis_jepsen::cluster::network::{Network, Wanted};
+use portcullis_jepsen::cluster::network::{Network, NetworkChoice};
 use portcullis_jepsen::cluster::{binary, make_folder};
-use portcullis_jepsen::mutants::scene::Scene;
-use portcullis_jepsen::mutants::{ALL, Hunt, Mutant, Runs, VARIABLE, noticed};
+use portcullis_jepsen::mutants::scenario::Scenario;
+use portcullis_jepsen::mutants::{ALL, Detection, Mutant, Runs, VARIABLE, noticed};
 use portcullis_jepsen::workload::Kind;
 
 use super::child::Child;
@@ -47,7 +47,7 @@ pub(crate) struct Flags {
     sound: bool,
     /// Run one scenario in this process
     #[arg(long, hide = true, value_parser = scene)]
-    scene: Option<Scene>,
+    scene: Option<Scenario>,
 }
 
 /// How a mutant was detected.
@@ -67,8 +67,8 @@ fn known(text: &str) -> Result<Mutant, String> {
     found.ok_or_else(|| "no such mutant: see `jepsen list`".to_owned())
 }
 
-fn scene(text: &str) -> Result<Scene, String> {
-    Scene::ALL.into_iter().find(|scene| scene.name() == text).ok_or_else(|| "no such scenario".to_owned())
+fn scene(text: &str) -> Result<Scenario, String> {
+    Scenario::ALL.into_iter().find(|scene| scene.name() == text).ok_or_else(|| "no such scenario".to_owned())
 }
 
 pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
@@ -98,8 +98,8 @@ fn hunt(flags: &Flags, binary: &Path, mutant: &Mutant) -> anyhow::Result<Option<
     let began = Instant::now();
     let told = (!flags.sound).then(|| mutant.told());
     let found = match mutant.hunt {
-        Hunt::Runs(runs) => in_runs(flags, binary, (mutant, runs), told.as_deref())?,
-        Hunt::Scene(scene) => in_scene(flags, binary, (mutant, scene), told.as_deref())?,
+        Detection::Runs(runs) => in_runs(flags, binary, (mutant, runs), told.as_deref())?,
+        Detection::Scene(scene) => in_scene(flags, binary, (mutant, scene), told.as_deref())?,
     };
     Ok(found.map(|(runs, what)| Noticed { runs, took: began.elapsed(), what }))
 }
@@ -134,7 +134,7 @@ fn in_runs(
 fn in_scene(
     flags: &Flags,
     binary: &Path,
-    (mutant, scene): (&Mutant, Scene),
+    (mutant, scene): (&Mutant, Scenario),
     told: Option<&str>,
 ) -> anyhow::Result<Option<(u64, String)>> {
     for run in 1..=flags.runs {
@@ -163,9 +163,9 @@ fn in_scene(
 }
 
 /// Runs a scenario in this process and prints any violation as the last line.
-fn play(flags: &Flags, binary: &Path, scene: Scene) -> anyhow::Result<ExitCode> {
+fn play(flags: &Flags, binary: &Path, scene: Scenario) -> anyhow::Result<ExitCode> {
     let folder = flags.dir.canonicalize()?;
-    let (network, _) = Network::make(Wanted::Namespaces, scene.wires(), scene.nodes(), Mark::own()?)?;
+    let (network, _) = Network::make(NetworkChoice::Namespaces, scene.wires(), scene.nodes(), Mark::own()?)?;
     network.enter()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let wrong = runtime.block_on(scene.play(network, binary, &folder));

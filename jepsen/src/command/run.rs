@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, ValueEnum};
-use portcullis_jepsen::cluster::facility::{Facility, Lab};
+use portcullis_jepsen::cluster::facility::{Facility, Prober};
 use portcullis_jepsen::cluster::leftovers::{self, Mark};
-use portcullis_jepsen::cluster::network::{Network, Wanted, Wires};
+use portcullis_jepsen::cluster::network::{LinkKind, Network, NetworkChoice};
 use portcullis_jepsen::cluster::{binary, make_folder};
 use portcullis_jepsen::run::{Plan, REPORT, run as run_plan};
 use portcullis_jepsen::schedule::Nemesis;
 use portcullis_jepsen::workload::{self, Kind, revocation};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{foreign, output, tell};
+use super::{external, output, tell};
 
 /// The exit status after Ctrl-C.
 const INTERRUPTED: u8 = 130;
@@ -61,7 +61,7 @@ pub(crate) struct Flags {
     #[arg(long, value_enum, default_value = "any")]
     network: Joined,
     #[command(flatten)]
-    elsewhere: foreign::Flags,
+    elsewhere: external::Flags,
 }
 
 pub(super) fn known(name: &str) -> Result<Kind, String> {
@@ -111,7 +111,7 @@ enum Joined {
 
 pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
     if flags.elsewhere.is_asked_for() {
-        return foreign::run(flags, &flags.elsewhere);
+        return external::run(flags, &flags.elsewhere);
     }
     let removed = leftovers::remove()?;
     if removed != leftovers::Removed::default() {
@@ -126,20 +126,21 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
     make_folder(&flags.dir)?;
     let folder = flags.dir.canonicalize()?;
     let wanted = match flags.network {
-        Joined::Any => Wanted::Any,
-        Joined::Namespaces => Wanted::Namespaces,
-        Joined::Loopback => Wanted::Loopback,
+        Joined::Any => NetworkChoice::Any,
+        Joined::Namespaces => NetworkChoice::Namespaces,
+        Joined::Loopback => NetworkChoice::Loopback,
     };
     let mark = Mark::own()?;
-    let wires = if flags.nemesis.iter().copied().any(Asked::needs_switch) { Wires::Switch } else { Wires::Kernel };
+    let wires =
+        if flags.nemesis.iter().copied().any(Asked::needs_switch) { LinkKind::Switch } else { LinkKind::Kernel };
     let joined = Network::make(wanted, wires, flags.nodes, mark);
     // Everything else works without the switch. Nemeses that need it are skipped.
     let (network, lesser) = joined.or_else(|error| match wires {
-        Wires::Switch => Network::make(wanted, Wires::Kernel, flags.nodes, mark),
-        Wires::Kernel => Err(error),
+        LinkKind::Switch => Network::make(wanted, LinkKind::Kernel, flags.nodes, mark),
+        LinkKind::Kernel => Err(error),
     })?;
     let (nemeses, skipped) =
-        choose(flags.workload, &flags.nemesis, &Lab::new(&network, lesser.as_deref(), mark, &folder, Some(&binary)));
+        choose(flags.workload, &flags.nemesis, &Prober::new(&network, lesser.as_deref(), mark, &folder, Some(&binary)));
     for skipped in &skipped {
         eprintln!("SKIPPED: {skipped}");
     }
@@ -188,7 +189,7 @@ fn interrupted_run() -> ExitCode {
 }
 
 /// Returns the nemeses that can run, and the skipped ones with their reasons.
-fn choose(workload: Kind, asked: &[Asked], lab: &Lab<'_>) -> (Vec<Nemesis>, Vec<String>) {
+fn choose(workload: Kind, asked: &[Asked], lab: &Prober<'_>) -> (Vec<Nemesis>, Vec<String>) {
     let (mut acting, mut skipped) = (Vec::new(), Vec::new());
     for asked in asked {
         match asked {
@@ -230,9 +231,10 @@ mod tests {
 
     #[test]
     fn network_faults_are_skipped_on_loopback() {
-        let (network, lesser) = Network::make(Wanted::Loopback, Wires::Kernel, 3, Mark::own().unwrap()).unwrap();
+        let (network, lesser) =
+            Network::make(NetworkChoice::Loopback, LinkKind::Kernel, 3, Mark::own().unwrap()).unwrap();
         let folder = tempfile::tempdir().unwrap();
-        let lab = Lab::new(&network, lesser.as_deref(), Mark::own().unwrap(), folder.path(), None);
+        let lab = Prober::new(&network, lesser.as_deref(), Mark::own().unwrap(), folder.path(), None);
         let asked = [Nemesis::Partition, Nemesis::Kill, Nemesis::Pause, Nemesis::Restart, Nemesis::Loss];
         let (acting, skipped) = choose(revocation::KIND, &asked.map(Asked::Somebody), &lab);
         assert_eq!(acting, [Nemesis::Kill, Nemesis::Pause, Nemesis::Restart]);

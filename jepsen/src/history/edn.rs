@@ -13,7 +13,7 @@ use std::io::{self, Write};
 
 use serde_json::Value;
 
-use super::{Action, Answer, Came, Event, History, Operation, Outcome};
+use super::{Action, Answer, Event, EventOutcome, History, Operation, Outcome};
 
 /// An output line and its sort key.
 struct Line {
@@ -119,10 +119,10 @@ fn both_of(event: &Event, process: u64) -> [Line; 2] {
         format!(":type {kind}, :process {process}, :f :{f}, :value {}, :node {node}{error}", edn(value))
     };
     let (kind, value, error) = match &event.came {
-        Came::Ok { answer: Value::Null, .. } => (":ok", value, String::new()),
-        Came::Ok { answer, .. } => (":ok", answer, String::new()),
-        Came::Fail { error, .. } => (":fail", value, format!(", :error {}", quoted(error))),
-        Came::Unknown { error } => (":info", value, format!(", :error {}", quoted(error))),
+        EventOutcome::Ok { answer: Value::Null, .. } => (":ok", value, String::new()),
+        EventOutcome::Ok { answer, .. } => (":ok", answer, String::new()),
+        EventOutcome::Fail { error, .. } => (":fail", value, format!(", :error {}", quoted(error))),
+        EventOutcome::Unknown { error } => (":info", value, format!(", :error {}", quoted(error))),
     };
     [
         Line { at_us: event.invoked_us, ends: false, text: line(":invoke", &event.value, "") },
@@ -167,7 +167,7 @@ fn quoted(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::super::samples::{check, done, fail, history, unknown};
-    use super::super::{Relief, Strike};
+    use super::super::{FaultEnd, FaultStart};
     use super::*;
 
     fn written(history: &History) -> Vec<String> {
@@ -180,7 +180,7 @@ mod tests {
     fn the_output_is_in_jepsen_notation() {
         let mut history =
             history([done(Action::Grant, 1, 3, 10), check(Answer::Allow, 4, 5, 10), fail(Action::Revoke, 6, 7)]);
-        let strike = Strike {
+        let strike = FaultStart {
             step: 1,
             at_us: 2,
             nemesis: "kill".to_owned(),
@@ -190,7 +190,7 @@ mod tests {
             holders: Vec::new(),
         };
         history.strikes.push(strike);
-        history.reliefs.push(Relief { step: 1, at_us: 8 });
+        history.reliefs.push(FaultEnd { step: 1, at_us: 8 });
         let expected = [
             r"{:index 0, :time 1000, :type :invoke, :process 0, :f :write, :value [1 true], :node 1, :way :direct}",
             r#"{:index 1, :time 2000, :type :info, :process :nemesis, :f :start-kill, :value "kill \"node\" 2"}"#,
@@ -230,7 +230,7 @@ mod tests {
             writes: true,
             invoked_us: 1,
             completed_us: 2,
-            came: Came::Ok { answer: serde_json::json!([["append", 3, 7], ["r", 4, [1, 2]]]), revision: 9 },
+            came: EventOutcome::Ok { answer: serde_json::json!([["append", 3, 7], ["r", 4, [1, 2]]]), revision: 9 },
         });
         let expected = [
             r"{:index 0, :time 1000, :type :invoke, :process 0, :f :txn, :value [[:append 3 7] [:r 4 nil]], :node 2}",

@@ -30,13 +30,13 @@ pub struct Event {
     pub completed_us: u64,
     /// The outcome.
     #[serde(flatten)]
-    pub came: Came,
+    pub came: EventOutcome,
 }
 
 /// The outcome of a call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "outcome", rename_all = "snake_case")]
-pub enum Came {
+pub enum EventOutcome {
     /// It succeeded.
     Ok {
         /// The response, if it has any content.
@@ -61,7 +61,7 @@ pub enum Came {
 }
 
 /// A workload's request type: an enum with the serde tag `f` and content `value`.
-pub trait Deed: Serialize + DeserializeOwned {
+pub trait Request: Serialize + DeserializeOwned {
     /// The response type.
     type Answer: Serialize + DeserializeOwned;
 
@@ -71,7 +71,7 @@ pub trait Deed: Serialize + DeserializeOwned {
 
 /// A client's call, parsed into its workload's types.
 #[derive(Clone, Debug)]
-pub struct Told<'a, D: Deed> {
+pub struct TypedEvent<'a, D: Request> {
     /// The request.
     pub deed: D,
     /// The response, if the call succeeded.
@@ -83,7 +83,7 @@ pub struct Told<'a, D: Deed> {
 /// A call that cannot be parsed into the workload's types.
 #[derive(Debug, thiserror::Error)]
 #[error("the call that client {client} invoked at {invoked_us} us does not belong to this workload")]
-pub struct Foreign {
+pub struct ParseEventError {
     client: u32,
     invoked_us: u64,
     #[source]
@@ -92,37 +92,37 @@ pub struct Foreign {
 
 impl History {
     /// Parses the calls into a workload's types, in invocation order.
-    pub fn told<D: Deed>(&self) -> Result<Vec<Told<'_, D>>, Foreign> {
+    pub fn told<D: Request>(&self) -> Result<Vec<TypedEvent<'_, D>>, ParseEventError> {
         self.events.iter().map(Event::told).collect()
     }
 }
 
 impl Event {
-    fn told<D: Deed>(&self) -> Result<Told<'_, D>, Foreign> {
-        let foreign = |source| Foreign { client: self.client, invoked_us: self.invoked_us, source };
+    fn told<D: Request>(&self) -> Result<TypedEvent<'_, D>, ParseEventError> {
+        let foreign = |source| ParseEventError { client: self.client, invoked_us: self.invoked_us, source };
         let asked =
             if self.value.is_null() { json!({ "f": self.f }) } else { json!({ "f": self.f, "value": self.value }) };
         let deed = serde_json::from_value(asked).map_err(foreign)?;
         let answer = match &self.came {
-            Came::Ok { answer, .. } => Some(serde_json::from_value(answer.clone()).map_err(foreign)?),
-            Came::Fail { .. } | Came::Unknown { .. } => None,
+            EventOutcome::Ok { answer, .. } => Some(serde_json::from_value(answer.clone()).map_err(foreign)?),
+            EventOutcome::Fail { .. } | EventOutcome::Unknown { .. } => None,
         };
-        Ok(Told { deed, answer, event: self })
+        Ok(TypedEvent { deed, answer, event: self })
     }
 
     /// Returns the latest time at which the call can take effect.
     pub fn until_us(&self) -> u64 {
         match self.came {
-            Came::Ok { .. } | Came::Fail { .. } => self.completed_us,
-            Came::Unknown { .. } => u64::MAX,
+            EventOutcome::Ok { .. } | EventOutcome::Fail { .. } => self.completed_us,
+            EventOutcome::Unknown { .. } => u64::MAX,
         }
     }
 
     /// Returns the revision, if the call succeeded.
     pub fn revision(&self) -> Option<u64> {
         match self.came {
-            Came::Ok { revision, .. } => Some(revision),
-            Came::Fail { .. } | Came::Unknown { .. } => None,
+            EventOutcome::Ok { revision, .. } => Some(revision),
+            EventOutcome::Fail { .. } | EventOutcome::Unknown { .. } => None,
         }
     }
 
@@ -133,12 +133,12 @@ impl Event {
 
     /// Returns whether the call took effect or may have.
     pub fn may_have_happened(&self) -> bool {
-        !matches!(self.came, Came::Fail { .. })
+        !matches!(self.came, EventOutcome::Fail { .. })
     }
 }
 
 /// Splits a request into its name and arguments.
-pub(crate) fn parts(deed: &impl Deed) -> (String, Value) {
+pub(crate) fn parts(deed: &impl Request) -> (String, Value) {
     let asked = serde_json::to_value(deed).expect("INVARIANT: a workload request serializes to JSON");
     let Value::Object(mut asked) = asked else { unreachable!("INVARIANT: a workload request has a tag") };
     let Some(Value::String(name)) = asked.remove("f") else { unreachable!("INVARIANT: the tag is called f") };
@@ -150,11 +150,11 @@ impl std::fmt::Display for Event {
         let Self { client, node, f, value, invoked_us, completed_us, came, .. } = self;
         write!(out, "{f} {value} by client {client} at node {node}, invoked at {invoked_us} us: ")?;
         match came {
-            Came::Ok { answer, revision } => {
+            EventOutcome::Ok { answer, revision } => {
                 write!(out, "{answer} at revision {revision}, returned at {completed_us} us")
             }
-            Came::Fail { reason, error } => write!(out, "failed at {completed_us} us: {reason} {error}"),
-            Came::Unknown { error } => write!(out, "unknown, given up at {completed_us} us: {error}"),
+            EventOutcome::Fail { reason, error } => write!(out, "failed at {completed_us} us: {reason} {error}"),
+            EventOutcome::Unknown { error } => write!(out, "unknown, given up at {completed_us} us: {error}"),
         }
     }
 }
@@ -171,7 +171,7 @@ mod tests {
         Read,
     }
 
-    impl Deed for Ask {
+    impl Request for Ask {
         type Answer = Option<u64>;
 
         fn writes(&self) -> bool {
@@ -179,7 +179,7 @@ mod tests {
         }
     }
 
-    fn event(deed: &Ask, came: Came) -> Event {
+    fn event(deed: &Ask, came: EventOutcome) -> Event {
         let (f, value) = parts(deed);
         Event { client: 1, node: 2, f, value, writes: deed.writes(), invoked_us: 3, completed_us: 4, came }
     }
@@ -188,9 +188,9 @@ mod tests {
     fn workload_calls_are_parsed_back_into_their_types() {
         let mut history = history([]);
         history.events = vec![
-            event(&Ask::Put { key: 9 }, Came::Ok { answer: Value::Null, revision: 5 }),
-            event(&Ask::Read, Came::Ok { answer: json!(7), revision: 6 }),
-            event(&Ask::Read, Came::Unknown { error: "no answer".to_owned() }),
+            event(&Ask::Put { key: 9 }, EventOutcome::Ok { answer: Value::Null, revision: 5 }),
+            event(&Ask::Read, EventOutcome::Ok { answer: json!(7), revision: 6 }),
+            event(&Ask::Read, EventOutcome::Unknown { error: "no answer".to_owned() }),
         ];
         let told = history.told::<Ask>().unwrap();
         assert_eq!(
@@ -205,10 +205,10 @@ mod tests {
 
     #[test]
     fn the_format_is_frozen() {
-        let put = event(&Ask::Put { key: 9 }, Came::Ok { answer: Value::Null, revision: 5 });
+        let put = event(&Ask::Put { key: 9 }, EventOutcome::Ok { answer: Value::Null, revision: 5 });
         let expected = r#"{"client":1,"node":2,"f":"put","value":{"key":9},"writes":true,"invoked_us":3,"completed_us":4,"outcome":"ok","revision":5}"#;
         assert_eq!(serde_json::to_string(&put).unwrap(), expected);
-        let refused = Came::Fail { reason: "GRANT_EXISTS".to_owned(), error: "no".to_owned() };
+        let refused = EventOutcome::Fail { reason: "GRANT_EXISTS".to_owned(), error: "no".to_owned() };
         let expected = r#"{"client":1,"node":2,"f":"read","writes":false,"invoked_us":3,"completed_us":4,"outcome":"fail","reason":"GRANT_EXISTS","error":"no"}"#;
         assert_eq!(serde_json::to_string(&event(&Ask::Read, refused)).unwrap(), expected);
     }

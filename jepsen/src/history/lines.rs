@@ -91,7 +91,7 @@ fn add(history: &mut History, record: Record) {
 #[cfg(test)]
 mod tests {
     use super::super::samples::{check, done, fail, history, run, unknown};
-    use super::super::{Action, Alarm, Answer, Phase, Relief, Sample, Seen, StateHash, Strike, TreeRoot};
+    use super::super::{Action, Alarm, Answer, FaultEnd, FaultStart, Phase, Sample, Seen, StateHash, TreeRoot};
     use super::*;
 
     fn records() -> Vec<Record> {
@@ -101,7 +101,7 @@ mod tests {
             fail(Action::Revoke, 5, 6),
             unknown(Action::Revoke, 7, 8),
         ];
-        let strike = Strike {
+        let strike = FaultStart {
             step: 1,
             at_us: 3,
             nemesis: "kill".to_owned(),
@@ -115,7 +115,7 @@ mod tests {
         records.extend(operations.map(Record::Operation));
         records.extend([
             Record::Strike(strike),
-            Record::Relief(Relief { step: 1, at_us: 9 }),
+            Record::Relief(FaultEnd { step: 1, at_us: 9 }),
             Record::Sample(Sample { node: 1, at_us: 1, seen: Some(seen) }),
             Record::StateHash(StateHash { node: 1, revision: 10, hash: "ab".to_owned() }),
             Record::TreeRoot(TreeRoot { node: 1, size: 10, root: "cd".to_owned() }),

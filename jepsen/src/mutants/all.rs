@@ -1,7 +1,7 @@
 //! The list of mutants and how each is detected.
 
-use super::scene::Scene;
-use super::{Hunt, Mutant, Runs};
+use super::scenario::Scenario;
+use super::{Detection, Mutant, Runs};
 use crate::schedule::Nemesis;
 
 /// All mutants.
@@ -52,7 +52,7 @@ pub const ALL: &[Mutant] = &[
         name: "barrier",
         fault: "NoBarrier",
         what: "a lease is used before its barrier is in the log",
-        hunt: Hunt::Runs(Runs { workload: "revocation", nemeses: PARTITION, gates: false }),
+        hunt: Detection::Runs(Runs { workload: "revocation", nemeses: PARTITION, gates: false }),
     },
     Mutant {
         name: "register",
@@ -112,37 +112,37 @@ pub const ALL: &[Mutant] = &[
         name: "emission",
         fault: "EmitTouched",
         what: "a response is sent without revalidation, even if a write affects it",
-        hunt: Hunt::Scene(Scene::Frozen),
+        hunt: Detection::Scene(Scenario::Frozen),
     },
     Mutant {
         name: "restart",
         fault: "ServeAboveVisible",
         what: "a restarted node serves entries in its log that are not visible",
-        hunt: Hunt::Scene(Scene::Restarted),
+        hunt: Detection::Scene(Scenario::Restarted),
     },
     Mutant {
         name: "snapshot",
         fault: "SnapshotAboveVisible",
         what: "a snapshot includes entries that are not visible, and makes them visible",
-        hunt: Hunt::Scene(Scene::Restarted),
+        hunt: Detection::Scene(Scenario::Restarted),
     },
     Mutant {
         name: "outcome",
         fault: "OutcomeBeforeVisible",
         what: "a retry gets the outcome of a write before the write is visible",
-        hunt: Hunt::Scene(Scene::Retried),
+        hunt: Detection::Scene(Scenario::Retried),
     },
     Mutant {
         name: "memory",
         fault: "SnapshotForgetsOutcomes",
         what: "a node that installs a snapshot loses its idempotency records",
-        hunt: Hunt::Scene(Scene::LeftBehind),
+        hunt: Detection::Scene(Scenario::LeftBehind),
     },
     Mutant {
         name: "recovery",
         fault: "RecoveryDropsRecords",
         what: "a corrupted log is opened up to the corruption",
-        hunt: Hunt::Scene(Scene::Damaged),
+        hunt: Detection::Scene(Scenario::Damaged),
     },
     Mutant {
         name: "leaf",
@@ -154,43 +154,43 @@ pub const ALL: &[Mutant] = &[
         name: "read-index",
         fault: "ReadIndexOfRaft",
         what: "leadership is confirmed by openraft's read index, and entries are streamed",
-        hunt: Hunt::Scene(Scene::Stalled),
+        hunt: Detection::Scene(Scenario::Stalled),
     },
     Mutant {
         name: "lease-read",
         fault: "LeaseReadOfRaft",
         what: "leadership is confirmed by openraft's lease, and a restarted node votes immediately",
-        hunt: Hunt::Scene(Scene::Forgetful),
+        hunt: Detection::Scene(Scenario::Forgetful),
     },
     Mutant {
         name: "listed",
         fault: "ListedBeforeAppend",
         what: "the leader lists its sessions before it has appended the entry",
-        hunt: Hunt::Scene(Scene::Listed),
+        hunt: Detection::Scene(Scenario::Listed),
     },
     Mutant {
         name: "receipt",
         fault: "LeaseFromReceipt",
         what: "a holder measures its lease from the receipt of the grant",
-        hunt: Hunt::Scene(Scene::LateGrant),
+        hunt: Detection::Scene(Scenario::LateGrant),
     },
     Mutant {
         name: "index",
         fault: "BarrierByIndex",
         what: "a lease is used once the log has an entry of any term at the barrier's index",
-        hunt: Hunt::Scene(Scene::Overwritten),
+        hunt: Detection::Scene(Scenario::Overwritten),
     },
     Mutant {
         name: "of-epoch",
         fault: "RegisteredByIndex",
         what: "a holder's registered position is compared by index, ignoring the term",
-        hunt: Hunt::Scene(Scene::Overwritten),
+        hunt: Detection::Scene(Scenario::Overwritten),
     },
     Mutant {
         name: "lapse",
         fault: "LapsedKeepsBarrier",
         what: "a lease that is renewed after it expired keeps its old barrier",
-        hunt: Hunt::Runs(Runs { workload: "revocation", nemeses: PARTITION, gates: false }),
+        hunt: Detection::Runs(Runs { workload: "revocation", nemeses: PARTITION, gates: false }),
     },
     Mutant {
         name: "removed",
@@ -208,6 +208,6 @@ pub const ALL: &[Mutant] = &[
 
 const PARTITION: &[Nemesis] = &[Nemesis::Partition];
 
-const fn runs(workload: &'static str, nemeses: &'static [Nemesis]) -> Hunt {
-    Hunt::Runs(Runs { workload, nemeses, gates: true })
+const fn runs(workload: &'static str, nemeses: &'static [Nemesis]) -> Detection {
+    Detection::Runs(Runs { workload, nemeses, gates: true })
 }

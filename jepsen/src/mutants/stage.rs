@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use portcullis_client::{Client, v1};
 
 use crate::cluster::Cluster;
-use crate::cluster::identities::Callers;
+use crate::cluster::identities::AuthMode;
 use crate::cluster::network::Network;
 use crate::cluster::rig::Rig;
 use crate::cluster::wait;
@@ -35,7 +35,7 @@ pub struct Access(pub u64);
 
 /// The roles of the nodes.
 #[derive(Clone, Copy, Debug)]
-pub struct Cast {
+pub struct Roles {
     /// The leader.
     pub leader: u64,
     /// A follower that holds a lease.
@@ -47,7 +47,7 @@ pub struct Cast {
 impl Stage {
     /// Starts a cluster with this many nodes.
     pub async fn set(network: Network, rig: Rig, nodes: u64, binary: &Path, folder: &Path) -> anyhow::Result<Self> {
-        let cluster = Cluster::start(network, rig, Callers::Believed, nodes, binary, folder).await?;
+        let cluster = Cluster::start(network, rig, AuthMode::Believed, nodes, binary, folder).await?;
         let stage = Self { cluster, folder: folder.to_path_buf(), began: Instant::now() };
         let (id, permissions) = ("viewer".to_owned(), vec!["document#view".to_owned()]);
         let role = v1::CreateRoleRequest { id, permissions, ..<_>::default() };
@@ -66,7 +66,7 @@ impl Stage {
     }
 
     /// Returns a client for one node, with a short timeout.
-    pub fn looker(&self, node: u64) -> anyhow::Result<Client> {
+    pub fn short_timeout_client(&self, node: u64) -> anyhow::Result<Client> {
         self.cluster.client(node, LOOK_TIMEOUT)
     }
 
@@ -86,10 +86,12 @@ impl Stage {
     }
 
     /// Waits until there is a leader and all nodes hold leases, and returns the roles.
-    pub async fn cast(&self) -> anyhow::Result<Cast> {
+    pub async fn cast(&self) -> anyhow::Result<Roles> {
         let leader = wait::until("a leader, and a lease at each node", PATIENCE, async || {
             for node in self.cluster.ids() {
-                let Ok(status) = self.looker(node)?.status(v1::StatusRequest {}).await else { return Ok(None) };
+                let Ok(status) = self.short_timeout_client(node)?.status(v1::StatusRequest {}).await else {
+                    return Ok(None);
+                };
                 let holds = |node: &v1::Node| node.lease.as_ref().is_some_and(|lease| lease.held);
                 if status.leader == node && status.nodes.iter().all(holds) {
                     return Ok(Some(node));
@@ -99,7 +101,7 @@ impl Stage {
         });
         let leader = leader.await?;
         let others: Vec<u64> = self.cluster.ids().filter(|node| *node != leader).collect();
-        Ok(Cast { leader, holder: others[0], other: others[1] })
+        Ok(Roles { leader, holder: others[0], other: others[1] })
     }
 
     /// Waits until a node reports that it holds a lease.
@@ -138,7 +140,7 @@ impl Stage {
 
     /// Waits for a node to deny, and returns whether it did before the timeout.
     pub async fn denies(&self, node: u64, access: Access, patience: Duration) -> anyhow::Result<bool> {
-        let client = self.looker(node)?;
+        let client = self.short_timeout_client(node)?;
         let denied = wait::until_true("a denial", patience, async || Ok(access.check(&client).await == Some(false)));
         Ok(denied.await.is_ok())
     }

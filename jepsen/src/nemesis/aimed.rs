@@ -13,9 +13,9 @@ use rand::seq::IndexedRandom;
 use tokio::time::Instant;
 
 use super::outage::Outage;
-use super::{Act, Bite, Blow, Facility, Fault, Kind, Progress};
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use super::{Effect, Facility, Fault, Injection, Kind, Progress, ResolvedFault};
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 /// The leader's failpoints: between a commit and declaring it visible, and while sending a lease grant.
 const OF_LEADER: &[Point] =
@@ -36,7 +36,7 @@ const GONE: Duration = Duration::from_millis(3_500);
 pub(super) struct Aimed;
 
 #[derive(Clone, Copy, Debug)]
-struct At(Whom, Point, Outage);
+struct At(Target, Point, Outage);
 
 impl Kind for Aimed {
     fn name(&self) -> &'static str {
@@ -56,18 +56,18 @@ impl Kind for Aimed {
         (4_000, 5_000)
     }
 
-    fn draw(&self, whom: Whom, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
-        let (whom, points) = if whom == Whom::Leader { (whom, OF_LEADER) } else { (Whom::Holder, OF_HOLDER) };
+    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+        let (whom, points) = if whom == Target::Leader { (whom, OF_LEADER) } else { (Target::Holder, OF_HOLDER) };
         let point = *points.choose(dice).expect("INVARIANT: there are points");
         Arc::new(At(whom, point, Outage::draw(dice)))
     }
 }
 
 impl Fault for At {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let Self(whom, point, outage) = *self;
         let act = Ambush { node: chooser.one(whom), point, outage, stage: Stage::Missed };
-        Blow { victims: vec![act.node], what: act.what(), act: Box::new(act) }
+        ResolvedFault { victims: vec![act.node], what: act.what(), act: Box::new(act) }
     }
 }
 
@@ -85,8 +85,8 @@ enum Stage {
     Missed,
 }
 
-impl Act for Ambush {
-    fn strike(&mut self, _victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Ambush {
+    fn strike(&mut self, _victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         self.stage = Stage::Waiting { since: Instant::now() };
         field.cluster.rig.tripwires()?.lay(self.node, self.point)
     }
@@ -95,13 +95,13 @@ impl Act for Ambush {
         false
     }
 
-    fn go_on(&mut self, field: &mut Field<'_>) -> anyhow::Result<Progress> {
+    fn go_on(&mut self, field: &mut FaultContext<'_>) -> anyhow::Result<Progress> {
         let Self { node, point, outage, stage } = *self;
         let wires = field.cluster.rig.tripwires()?;
         match stage {
             Stage::Waiting { since } if since.elapsed() < PATIENCE && wires.lies(node, point) => Ok(Progress::UnderWay),
             Stage::Waiting { .. } => {
-                if wires.take_back(node, point)? || !field.cluster.runs(node) {
+                if wires.disarm(node, point)? || !field.cluster.runs(node) {
                     self.stage = Stage::Missed;
                     return Ok(Progress::Over);
                 }
@@ -117,15 +117,15 @@ impl Act for Ambush {
         }
     }
 
-    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         match self.stage {
             Stage::Struck { .. } => {
                 // A node that was resumed immediately may have frozen itself only afterwards.
                 field.thaw(self.node)?;
-                self.outage.end(victims, field).map(|()| Bite::Bit)
+                self.outage.end(victims, field).map(|()| Effect::Bit)
             }
             Stage::Waiting { .. } | Stage::Missed => {
-                Ok(Bite::Nothing("the node did not reach the failpoint".to_owned()))
+                Ok(Effect::Nothing("the node did not reach the failpoint".to_owned()))
             }
         }
     }

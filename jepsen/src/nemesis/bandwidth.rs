@@ -5,9 +5,9 @@ use std::sync::Arc;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind, nodes};
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use super::{Effect, Facility, Fault, Injection, Kind, ResolvedFault, nodes};
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 /// The range of the limit, in kilobits per second.
 const KILOBITS: (u32, u32) = (100, 2_000);
@@ -16,7 +16,7 @@ pub(super) struct Bandwidth;
 
 /// Limits a node's links to this many kilobits per second.
 #[derive(Clone, Copy, Debug)]
-struct Narrow(Whom, u32);
+struct Narrow(Target, u32);
 
 impl Kind for Bandwidth {
     fn name(&self) -> &'static str {
@@ -36,31 +36,31 @@ impl Kind for Bandwidth {
         (3_000, 10_000)
     }
 
-    fn draw(&self, whom: Whom, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         let everybody = !simple && dice.random_range(0..6) == 0;
-        Arc::new(Narrow(if everybody { Whom::Everybody } else { whom }, dice.random_range(KILOBITS.0..=KILOBITS.1)))
+        Arc::new(Narrow(if everybody { Target::Everybody } else { whom }, dice.random_range(KILOBITS.0..=KILOBITS.1)))
     }
 }
 
 impl Fault for Narrow {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let Self(whom, kilobits) = *self;
         let victims = chooser.choose(whom);
         let what = format!("limit the links of {} to {kilobits} kbit/s", nodes(&victims));
-        Blow { victims, what, act: Box::new(Narrowing(kilobits)) }
+        ResolvedFault { victims, what, act: Box::new(Narrowing(kilobits)) }
     }
 }
 
 struct Narrowing(u32);
 
-impl Act for Narrowing {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Narrowing {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         victims.iter().try_for_each(|node| field.cluster.network().limit(*node, Some(self.0)))
     }
 
-    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         victims.iter().try_for_each(|node| field.cluster.network().limit(*node, None))?;
         // The limit was verified before the nodes started.
-        Ok(Bite::Bit)
+        Ok(Effect::Bit)
     }
 }

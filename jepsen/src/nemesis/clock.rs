@@ -9,9 +9,9 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind, nodes};
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use super::{Effect, Facility, Fault, Injection, Kind, ResolvedFault, nodes};
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 /// The range of steps within the default error bound of 250 ms.
 const NEAR_MS: (i64, i64) = (20, 220);
@@ -46,7 +46,7 @@ enum Error {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Wall(Whom, Moves, Error);
+struct Wall(Target, Moves, Error);
 
 impl Kind for Near {
     fn name(&self) -> &'static str {
@@ -66,7 +66,7 @@ impl Kind for Near {
         (1_000, 10_000)
     }
 
-    fn draw(&self, whom: Whom, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         let sign = if dice.random_bool(0.5) { 1 } else { -1 };
         let moves = if dice.random_bool(0.5) {
             Moves::Jump(sign * dice.random_range(NEAR_MS.0..=NEAR_MS.1))
@@ -94,7 +94,7 @@ impl Kind for Far {
         (1_000, 10_000)
     }
 
-    fn draw(&self, whom: Whom, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         let sign = if dice.random_bool(0.5) { 1 } else { -1 };
         let choice = "INVARIANT: there is a choice";
         let moves = match dice.random_range(0..3) {
@@ -106,7 +106,7 @@ impl Kind for Far {
 }
 
 impl Fault for Wall {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let Self(whom, moves, error) = *self;
         let victims = chooser.choose(whom);
         let what = match moves {
@@ -116,7 +116,7 @@ impl Fault for Wall {
                 format!("change the wall clock rate of {} by {percent:.1} %", nodes(&victims))
             }
         };
-        Blow { victims, what, act: Box::new(Moving { moves, error }) }
+        ResolvedFault { victims, what, act: Box::new(Moving { moves, error }) }
     }
 }
 
@@ -125,8 +125,8 @@ struct Moving {
     error: Error,
 }
 
-impl Act for Moving {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Moving {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         victims.retain(|node| field.cluster.runs(*node));
         for node in &*victims {
             if self.error == Error::Beyond {
@@ -140,16 +140,16 @@ impl Act for Moving {
         Ok(())
     }
 
-    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         for node in victims {
-            field.cluster.rig.clocks()?.put_right(*node)?;
+            field.cluster.rig.clocks()?.reset(*node)?;
             if self.error == Error::Beyond {
-                field.excuse_no_more(*node)?;
+                field.stop_expecting_errors(*node)?;
                 field.revive(*node)?;
             }
         }
         // Each node's clock was probed before the node became a voter.
-        Ok(if victims.is_empty() { Bite::Nothing("no target node was running".to_owned()) } else { Bite::Bit })
+        Ok(if victims.is_empty() { Effect::Nothing("no target node was running".to_owned()) } else { Effect::Bit })
     }
 }
 

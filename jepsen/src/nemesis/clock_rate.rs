@@ -8,9 +8,9 @@ use std::sync::Arc;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind, nodes};
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use super::{Effect, Facility, Fault, Injection, Kind, ResolvedFault, nodes};
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 /// The range of rate changes, in parts per million. Two clocks differ by at most twice this, which is below the default
 /// drift bound of 10,000.
@@ -20,7 +20,7 @@ pub(super) struct ClockRate;
 
 /// Speeds up one node's clocks by this many parts per million, and slows another's by as much.
 #[derive(Clone, Copy, Debug)]
-struct Run(Whom, i32);
+struct Run(Target, i32);
 
 impl Kind for ClockRate {
     fn name(&self) -> &'static str {
@@ -40,20 +40,20 @@ impl Kind for ClockRate {
         (3_000, 12_000)
     }
 
-    fn draw(&self, whom: Whom, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         let sign = if dice.random_bool(0.5) { 1 } else { -1 };
         Arc::new(Run(whom, sign * dice.random_range(OFF_PPM.0..=OFF_PPM.1)))
     }
 }
 
 impl Fault for Run {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let Self(whom, ppm) = *self;
         let one = chooser.one(whom);
         let others: Vec<u64> = chooser.all().into_iter().filter(|node| *node != one).collect();
         let victims: Vec<u64> = [Some(one), chooser.any_of(&others)].into_iter().flatten().collect();
         let what = format!("change the clock rates of {} by {ppm} and {} ppm", nodes(&victims), -ppm);
-        Blow { victims, what, act: Box::new(Running { ppm }) }
+        ResolvedFault { victims, what, act: Box::new(Running { ppm }) }
     }
 }
 
@@ -61,17 +61,17 @@ struct Running {
     ppm: i32,
 }
 
-impl Act for Running {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Running {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         for (node, sign) in victims.iter().zip([1.0, -1.0]) {
             field.cluster.rig.clocks()?.run_at(*node, 1.0 + sign * f64::from(self.ppm) / 1e6)?;
         }
         Ok(())
     }
 
-    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         // The accumulated offset is kept, because a monotonic clock must not jump.
         victims.iter().try_for_each(|node| field.cluster.rig.clocks()?.run_at(*node, 1.0))?;
-        Ok(Bite::Bit)
+        Ok(Effect::Bit)
     }
 }

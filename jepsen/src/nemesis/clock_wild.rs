@@ -10,9 +10,9 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind, Progress};
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use super::{Effect, Facility, Fault, Injection, Kind, Progress, ResolvedFault};
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 /// The range of rate changes, in percent. Leases assume at most 1 %.
 const OFF_PERCENT: (i32, i32) = (3, 30);
@@ -22,7 +22,7 @@ const STRETCH: Duration = Duration::from_secs(3);
 pub(super) struct ClockWild;
 
 #[derive(Clone, Copy, Debug)]
-struct Swing(Whom, i32);
+struct Swing(Target, i32);
 
 impl Kind for ClockWild {
     fn name(&self) -> &'static str {
@@ -42,19 +42,19 @@ impl Kind for ClockWild {
         (9_000, 9_500)
     }
 
-    fn draw(&self, whom: Whom, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         let sign = if dice.random_bool(0.5) { 1 } else { -1 };
         Arc::new(Swing(whom, sign * dice.random_range(OFF_PERCENT.0..=OFF_PERCENT.1)))
     }
 }
 
 impl Fault for Swing {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let Self(whom, percent) = *self;
         let node = chooser.one(whom);
         let what = format!("change the clock rates of node {node} by {percent} %, and then by {} %", -percent);
         let act = Swinging { node, percents: [percent, -percent, 0].into_iter(), due: None };
-        Blow { victims: vec![node], what, act: Box::new(act) }
+        ResolvedFault { victims: vec![node], what, act: Box::new(act) }
     }
 }
 
@@ -65,14 +65,14 @@ struct Swinging {
     due: Option<Instant>,
 }
 
-impl Act for Swinging {
-    fn strike(&mut self, _victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Swinging {
+    fn strike(&mut self, _victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         // The node may detect the drift and log why it drops its lease, even shortly after the rate is restored.
         field.excuse(self.node)?;
         self.go_on(field).map(drop)
     }
 
-    fn go_on(&mut self, field: &mut Field<'_>) -> anyhow::Result<Progress> {
+    fn go_on(&mut self, field: &mut FaultContext<'_>) -> anyhow::Result<Progress> {
         if self.due.is_none_or(|due| due <= Instant::now()) {
             let Some(percent) = self.percents.next() else { return Ok(Progress::Over) };
             field.cluster.rig.clocks()?.run_at(self.node, 1.0 + f64::from(percent) / 100.0)?;
@@ -81,7 +81,7 @@ impl Act for Swinging {
         Ok(Progress::UnderWay)
     }
 
-    fn end(&mut self, _victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
-        field.excuse_no_more(self.node).map(|()| Bite::Bit)
+    fn end(&mut self, _victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
+        field.stop_expecting_errors(self.node).map(|()| Effect::Bit)
     }
 }

@@ -21,10 +21,10 @@ use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind, Progress};
-use crate::cluster::newcomer::{let_go, let_vote};
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use super::{Effect, Facility, Fault, Injection, Kind, Progress, ResolvedFault};
+use crate::cluster::membership::{let_go, promote};
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 /// The timeout for a corrupted node to serve reads or refuse to start.
 const DECIDE_PATIENCE: Duration = Duration::from_mins(1);
@@ -49,7 +49,7 @@ enum Damage {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Spoil(Whom, Damage);
+struct Spoil(Target, Damage);
 
 impl Kind for Corrupt {
     fn name(&self) -> &'static str {
@@ -69,7 +69,7 @@ impl Kind for Corrupt {
         (1_000, 4_000)
     }
 
-    fn draw(&self, whom: Whom, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         Arc::new(Spoil(
             whom,
             match dice.random_range(0..4) {
@@ -82,12 +82,12 @@ impl Kind for Corrupt {
 }
 
 impl Fault for Spoil {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let Self(whom, damage) = *self;
         let node = chooser.one(whom);
         let dice = chooser.dice.random();
         let act = Spoiling { node, founders: chooser.all(), damage, dice, stage: Stage::Over(None) };
-        Blow { victims: vec![node], what: "damage a file".to_owned(), act: Box::new(act) }
+        ResolvedFault { victims: vec![node], what: "damage a file".to_owned(), act: Box::new(act) }
     }
 }
 
@@ -111,8 +111,8 @@ enum Stage {
     Over(Option<String>),
 }
 
-impl Act for Spoiling {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Spoiling {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         let lost = self.founders.iter().filter(|node| field.cluster.is_retired(**node)).count();
         if lost >= self.founders.len() / 2 || field.cluster.is_retired(self.node) {
             self.node = field.cluster.ids().filter(|node| field.cluster.runs(*node)).last().unwrap_or(self.node);
@@ -137,7 +137,7 @@ impl Act for Spoiling {
         Ok(())
     }
 
-    fn go_on(&mut self, field: &mut Field<'_>) -> anyhow::Result<Progress> {
+    fn go_on(&mut self, field: &mut FaultContext<'_>) -> anyhow::Result<Progress> {
         let runs = field.cluster.runs(self.node) || field.is_down(self.node);
         match &mut self.stage {
             Stage::Deciding { .. } | Stage::Watched { .. } if !runs => {
@@ -167,18 +167,18 @@ impl Act for Spoiling {
         Ok(Progress::UnderWay)
     }
 
-    fn end(&mut self, _victims: &[u64], _field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, _victims: &[u64], _field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         match &self.stage {
-            Stage::Over(Some(why)) => Ok(Bite::Nothing(why.clone())),
+            Stage::Over(Some(why)) => Ok(Effect::Nothing(why.clone())),
             Stage::Over(None) | Stage::Deciding { .. } | Stage::Watched { .. } | Stage::Replaced { .. } => {
-                Ok(Bite::Bit)
+                Ok(Effect::Bit)
             }
         }
     }
 }
 
 /// Retires a node and replaces it with a new one. The returned flag is set when the replacement has finished or failed.
-fn replace(node: u64, why: &str, field: &mut Field<'_>) -> anyhow::Result<Arc<AtomicBool>> {
+fn replace(node: u64, why: &str, field: &mut FaultContext<'_>) -> anyhow::Result<Arc<AtomicBool>> {
     field.cluster.retire(node, why);
     let id = field.cluster.add_node()?;
     let client = field.cluster.changes()?;
@@ -187,7 +187,7 @@ fn replace(node: u64, why: &str, field: &mut Field<'_>) -> anyhow::Result<Arc<At
     field.later(id, async move {
         let ended = async {
             let_go(&client, node).await?;
-            let_vote(&client, id).await
+            promote(&client, id).await
         };
         let ended = ended.await;
         told.store(true, Ordering::SeqCst);

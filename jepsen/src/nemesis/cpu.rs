@@ -5,9 +5,9 @@ use std::sync::Arc;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind, nodes};
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use super::{Effect, Facility, Fault, Injection, Kind, ResolvedFault, nodes};
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 /// The range of the quota, in percent of one CPU.
 const LEFT_PERCENT: (u8, u8) = (2, 15);
@@ -16,7 +16,7 @@ pub(super) struct Cpu;
 
 /// Limits the target to this percentage of one CPU.
 #[derive(Clone, Copy, Debug)]
-struct Starve(Whom, u8);
+struct Starve(Target, u8);
 
 impl Kind for Cpu {
     fn name(&self) -> &'static str {
@@ -35,19 +35,19 @@ impl Kind for Cpu {
         (2_000, 10_000)
     }
 
-    fn draw(&self, whom: Whom, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         let percent = dice.random_range(LEFT_PERCENT.0..=LEFT_PERCENT.1);
         let everybody = dice.random_range(0..8) == 0;
-        Arc::new(Starve(if everybody && !simple { Whom::Everybody } else { whom }, percent))
+        Arc::new(Starve(if everybody && !simple { Target::Everybody } else { whom }, percent))
     }
 }
 
 impl Fault for Starve {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let Self(whom, percent) = *self;
         let victims = chooser.choose(whom);
         let what = format!("limit {} to {percent} % of a CPU", nodes(&victims));
-        Blow { victims, what, act: Box::new(Starving { percent, throttled: 0 }) }
+        ResolvedFault { victims, what, act: Box::new(Starving { percent, throttled: 0 }) }
     }
 }
 
@@ -57,24 +57,24 @@ struct Starving {
     throttled: u64,
 }
 
-impl Act for Starving {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Starving {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         let groups = field.cluster.rig.cpu()?;
         self.throttled = throttled(victims, field)?;
         victims.iter().try_for_each(|node| groups.limit_cpu(*node, Some(self.percent)))
     }
 
-    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         let groups = field.cluster.rig.cpu()?;
         victims.iter().try_for_each(|node| groups.limit_cpu(*node, None))?;
         if throttled(victims, field)? > self.throttled {
-            return Ok(Bite::Bit);
+            return Ok(Effect::Bit);
         }
-        Ok(Bite::Nothing(format!("{} stayed within the CPU quota", nodes(victims))))
+        Ok(Effect::Nothing(format!("{} stayed within the CPU quota", nodes(victims))))
     }
 }
 
-fn throttled(victims: &[u64], field: &Field<'_>) -> anyhow::Result<u64> {
+fn throttled(victims: &[u64], field: &FaultContext<'_>) -> anyhow::Result<u64> {
     let groups = field.cluster.rig.cpu()?;
     victims.iter().map(|node| groups.throttled(*node)).sum()
 }
@@ -87,6 +87,6 @@ mod tests {
     #[test]
     fn one_node_or_all_are_starved() {
         let victims = |whom| Starve(whom, 5).blow(&mut Chooser::new(&five(), 11)).victims;
-        assert_eq!((victims(Whom::Leader), victims(Whom::Everybody).len()), (vec![3], 5));
+        assert_eq!((victims(Target::Leader), victims(Target::Everybody).len()), (vec![3], 5));
     }
 }

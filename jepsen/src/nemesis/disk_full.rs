@@ -5,9 +5,9 @@ use std::sync::Arc;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind, Progress, nodes};
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use super::{Effect, Facility, Fault, Injection, Kind, Progress, ResolvedFault, nodes};
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 /// The free space on a nearly full disk, which is below the half GiB that nodes reserve for revocations.
 const RESERVE_BYTES: u64 = 256 << 20;
@@ -29,7 +29,7 @@ enum Left {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Fill(Whom, Left);
+struct Fill(Target, Left);
 
 impl Kind for DiskFull {
     fn name(&self) -> &'static str {
@@ -49,7 +49,7 @@ impl Kind for DiskFull {
         (2_000, 8_000)
     }
 
-    fn draw(&self, whom: Whom, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         Arc::new(Fill(
             whom,
             match dice.random_range(0..3) {
@@ -62,7 +62,7 @@ impl Kind for DiskFull {
 }
 
 impl Fault for Fill {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let Self(whom, left) = *self;
         let victims = chooser.choose(whom);
         let what = match left {
@@ -70,7 +70,7 @@ impl Fault for Fill {
             Left::Nothing => format!("fill the disk of {}", nodes(&victims)),
             Left::NothingToStartWith => format!("fill the disk of {}, and kill and restart it", nodes(&victims)),
         };
-        Blow { victims, what, act: Box::new(Filling { left, noticed: false }) }
+        ResolvedFault { victims, what, act: Box::new(Filling { left, noticed: false }) }
     }
 }
 
@@ -80,8 +80,8 @@ struct Filling {
     noticed: bool,
 }
 
-impl Act for Filling {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Filling {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         victims.retain(|node| field.cluster.runs(*node));
         for node in &*victims {
             if self.left == Left::Reserve {
@@ -102,20 +102,24 @@ impl Act for Filling {
         Ok(())
     }
 
-    fn go_on(&mut self, field: &mut Field<'_>) -> anyhow::Result<Progress> {
+    fn go_on(&mut self, field: &mut FaultContext<'_>) -> anyhow::Result<Progress> {
         self.noticed |= field.cluster.ids().any(|node| field.observer.raises(node, ALARM));
         Ok(Progress::ForItsTime)
     }
 
-    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         for node in victims {
             field.cluster.rig.disks()?.empty(*node)?;
             if self.left != Left::Reserve {
                 self.noticed |= !field.cluster.excused(*node)?.is_empty();
-                field.excuse_no_more(*node)?;
+                field.stop_expecting_errors(*node)?;
             }
             field.revive(*node)?;
         }
-        if self.noticed { Ok(Bite::Bit) } else { Ok(Bite::Nothing("no node reported being out of space".to_owned())) }
+        if self.noticed {
+            Ok(Effect::Bit)
+        } else {
+            Ok(Effect::Nothing("no node reported being out of space".to_owned()))
+        }
     }
 }

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use rand::rngs::StdRng;
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind, nodes};
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use super::{Effect, Facility, Fault, Injection, Kind, ResolvedFault, nodes};
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 pub(super) struct DiskHung;
 
 #[derive(Clone, Copy, Debug)]
-struct Hang(Whom);
+struct Hang(Target);
 
 impl Kind for DiskHung {
     fn name(&self) -> &'static str {
@@ -30,29 +30,29 @@ impl Kind for DiskHung {
         (1_000, 8_000)
     }
 
-    fn draw(&self, whom: Whom, _simple: bool, _dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, _simple: bool, _dice: &mut StdRng) -> Arc<dyn Fault> {
         Arc::new(Hang(whom))
     }
 }
 
 impl Fault for Hang {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let victims = chooser.choose(self.0);
-        Blow { what: format!("hang the disk of {}", nodes(&victims)), victims, act: Box::new(Hanging) }
+        ResolvedFault { what: format!("hang the disk of {}", nodes(&victims)), victims, act: Box::new(Hanging) }
     }
 }
 
 struct Hanging;
 
-impl Act for Hanging {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Hanging {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         victims.retain(|node| field.cluster.runs(*node));
         victims.iter().try_for_each(|node| field.cluster.rig.disks()?.hang(*node))
     }
 
-    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         // A disk is unfrozen early if its node is killed, because the process could not exit otherwise.
         victims.iter().try_for_each(|node| field.cluster.rig.disks()?.go_on(*node))?;
-        Ok(if victims.is_empty() { Bite::Nothing("no target node was running".to_owned()) } else { Bite::Bit })
+        Ok(if victims.is_empty() { Effect::Nothing("no target node was running".to_owned()) } else { Effect::Bit })
     }
 }

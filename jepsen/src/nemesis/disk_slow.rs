@@ -5,9 +5,9 @@ use std::sync::Arc;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind, nodes};
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use super::{Effect, Facility, Fault, Injection, Kind, ResolvedFault, nodes};
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 /// The range of the limit, in writes per second.
 const LEFT_WRITES: (u32, u32) = (10, 60);
@@ -16,7 +16,7 @@ pub(super) struct DiskSlow;
 
 /// Limits a disk to this many writes per second.
 #[derive(Clone, Copy, Debug)]
-struct Slow(Whom, u32);
+struct Slow(Target, u32);
 
 impl Kind for DiskSlow {
     fn name(&self) -> &'static str {
@@ -35,17 +35,17 @@ impl Kind for DiskSlow {
         (2_000, 10_000)
     }
 
-    fn draw(&self, whom: Whom, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         Arc::new(Slow(whom, dice.random_range(LEFT_WRITES.0..=LEFT_WRITES.1)))
     }
 }
 
 impl Fault for Slow {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let Self(whom, writes) = *self;
         let victims = chooser.choose(whom);
         let what = format!("limit the disk of {} to {writes} writes per second", nodes(&victims));
-        Blow { victims, what, act: Box::new(Slowing { writes, devices: Vec::new() }) }
+        ResolvedFault { victims, what, act: Box::new(Slowing { writes, devices: Vec::new() }) }
     }
 }
 
@@ -55,8 +55,8 @@ struct Slowing {
     devices: Vec<(u64, String)>,
 }
 
-impl Act for Slowing {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Slowing {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         victims.retain(|node| field.cluster.runs(*node));
         for node in &*victims {
             let device = field.cluster.rig.disks()?.device(*node)?;
@@ -66,11 +66,11 @@ impl Act for Slowing {
         Ok(())
     }
 
-    fn end(&mut self, _victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, _victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         for (node, device) in &self.devices {
             field.cluster.rig.io()?.limit_writes(*node, device, None)?;
         }
         // The limit was verified before the nodes started.
-        Ok(if self.devices.is_empty() { Bite::Nothing("no target node was running".to_owned()) } else { Bite::Bit })
+        Ok(if self.devices.is_empty() { Effect::Nothing("no target node was running".to_owned()) } else { Effect::Bit })
     }
 }

@@ -9,9 +9,9 @@ use rand::rngs::StdRng;
 use tokio::time::Instant;
 
 use super::outage::Outage;
-use super::{Act, Bite, Blow, Facility, Fault, Kind, Progress};
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use super::{Effect, Facility, Fault, Injection, Kind, Progress, ResolvedFault};
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 /// The timeout for an election.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(12);
@@ -43,18 +43,18 @@ impl Kind for Election {
         (5_000, 8_000)
     }
 
-    fn draw(&self, _whom: Whom, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, _whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         Arc::new(Again(Outage::draw(dice), Outage::draw(dice)))
     }
 }
 
 impl Fault for Again {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let Self(first, next) = *self;
-        let node = chooser.one(Whom::Leader);
+        let node = chooser.one(Target::Leader);
         let what = format!("{} node {node}, and then the next leader", first.verb());
         let act = Failing { node, first, next, stage: Stage::Over(None) };
-        Blow { victims: vec![node], what, act: Box::new(act) }
+        ResolvedFault { victims: vec![node], what, act: Box::new(act) }
     }
 }
 
@@ -74,8 +74,8 @@ enum Stage {
     Over(Option<String>),
 }
 
-impl Act for Failing {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Failing {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         if !field.cluster.runs(self.node) {
             victims.clear();
             self.stage = Stage::Over(Some("the node was not running".to_owned()));
@@ -85,7 +85,7 @@ impl Act for Failing {
         self.first.begin(&[self.node], field)
     }
 
-    fn go_on(&mut self, field: &mut Field<'_>) -> anyhow::Result<Progress> {
+    fn go_on(&mut self, field: &mut FaultContext<'_>) -> anyhow::Result<Progress> {
         match self.stage {
             Stage::Electing { term, since } => {
                 let leader = field.observer.situation().leader.filter(|leader| *leader != self.node);
@@ -115,10 +115,10 @@ impl Act for Failing {
         Ok(Progress::UnderWay)
     }
 
-    fn end(&mut self, _victims: &[u64], _field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, _victims: &[u64], _field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         match &self.stage {
-            Stage::Over(Some(why)) => Ok(Bite::Nothing(why.clone())),
-            Stage::Over(None) | Stage::Electing { .. } | Stage::Again { .. } => Ok(Bite::Bit),
+            Stage::Over(Some(why)) => Ok(Effect::Nothing(why.clone())),
+            Stage::Over(None) | Stage::Electing { .. } | Stage::Again { .. } => Ok(Effect::Bit),
         }
     }
 }

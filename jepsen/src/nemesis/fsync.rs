@@ -10,10 +10,10 @@ use std::sync::Arc;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind, nodes};
+use super::{Effect, Facility, Fault, Injection, Kind, ResolvedFault, nodes};
 use crate::cluster::shim::Fsync as Does;
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 /// The range of the added delay, in milliseconds.
 const SLOW_MS: (u32, u32) = (50, 800);
@@ -21,7 +21,7 @@ const SLOW_MS: (u32, u32) = (50, 800);
 pub(super) struct Fsync;
 
 #[derive(Clone, Copy, Debug)]
-struct Unsynced(Whom, Does);
+struct Unsynced(Target, Does);
 
 impl Kind for Fsync {
     fn name(&self) -> &'static str {
@@ -41,7 +41,7 @@ impl Kind for Fsync {
         (1_000, 8_000)
     }
 
-    fn draw(&self, whom: Whom, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         Arc::new(Unsynced(
             whom,
             match dice.random_range(0..3) {
@@ -54,7 +54,7 @@ impl Kind for Fsync {
 }
 
 impl Fault for Unsynced {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let Self(whom, does) = *self;
         let victims = chooser.choose(whom);
         let what = match does {
@@ -63,7 +63,7 @@ impl Fault for Unsynced {
             Does::Lies => format!("make fsync lie on {}, and then kill it", nodes(&victims)),
             Does::Slow(ms) => format!("delay fsync by {ms} ms on {}", nodes(&victims)),
         };
-        Blow { victims, what, act: Box::new(Unsyncing { does, before: BTreeMap::new() }) }
+        ResolvedFault { victims, what, act: Box::new(Unsyncing { does, before: BTreeMap::new() }) }
     }
 }
 
@@ -73,8 +73,8 @@ struct Unsyncing {
     before: BTreeMap<u64, u64>,
 }
 
-impl Act for Unsyncing {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Unsyncing {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         victims.retain(|node| field.cluster.runs(*node));
         for node in &*victims {
             if self.does == Does::Fails {
@@ -86,7 +86,7 @@ impl Act for Unsyncing {
         Ok(())
     }
 
-    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         let mut bit = false;
         for node in victims {
             if self.does == Does::Lies {
@@ -103,11 +103,11 @@ impl Act for Unsyncing {
                     field.cluster.kill(*node)?;
                     field.observer.forget(*node);
                 }
-                field.excuse_no_more(*node)?;
+                field.stop_expecting_errors(*node)?;
             }
             bit |= was_done;
             field.revive(*node)?;
         }
-        if bit { Ok(Bite::Bit) } else { Ok(Bite::Nothing("no fsync was called during the fault".to_owned())) }
+        if bit { Ok(Effect::Bit) } else { Ok(Effect::Nothing("no fsync was called during the fault".to_owned())) }
     }
 }

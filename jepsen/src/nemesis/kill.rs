@@ -5,14 +5,14 @@ use std::sync::Arc;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind, alone, nodes};
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use super::{Effect, Facility, Fault, Injection, Kind, ResolvedFault, alone, nodes};
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 pub(super) struct Killer;
 
 #[derive(Clone, Copy, Debug)]
-struct Kill(Whom);
+struct Kill(Target);
 
 impl Kind for Killer {
     fn name(&self) -> &'static str {
@@ -31,43 +31,43 @@ impl Kind for Killer {
         (100, 5_000)
     }
 
-    fn draw_whom(&self, dice: &mut StdRng) -> Whom {
+    fn draw_whom(&self, dice: &mut StdRng) -> Target {
         draw_whom(dice)
     }
 
-    fn draw(&self, whom: Whom, _simple: bool, _dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, _simple: bool, _dice: &mut StdRng) -> Arc<dyn Fault> {
         Arc::new(Kill(whom))
     }
 }
 
 /// Draws a single node, or occasionally a minority or all nodes.
-pub(super) fn draw_whom(dice: &mut StdRng) -> Whom {
+pub(super) fn draw_whom(dice: &mut StdRng) -> Target {
     match dice.random_range(0..8) {
-        0 => Whom::Minority,
-        1 => Whom::Everybody,
+        0 => Target::Minority,
+        1 => Target::Everybody,
         _ => alone(dice),
     }
 }
 
 impl Fault for Kill {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let victims = chooser.choose(self.0);
-        Blow { what: format!("kill {}", nodes(&victims)), victims, act: Box::new(Killing) }
+        ResolvedFault { what: format!("kill {}", nodes(&victims)), victims, act: Box::new(Killing) }
     }
 }
 
 struct Killing;
 
-impl Act for Killing {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Killing {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         // Skip nodes that are already down.
         victims.retain(|node| field.cluster.runs(*node));
         victims.iter().try_for_each(|node| field.kill(*node))
     }
 
-    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         victims.iter().try_for_each(|node| field.revive(*node))?;
-        Ok(Bite::Bit)
+        Ok(Effect::Bit)
     }
 }
 
@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn roles_are_resolved_to_nodes() {
         let victims = |whom| Kill(whom).blow(&mut Chooser::new(&five(), 11)).victims;
-        assert_eq!((victims(Whom::Leader), victims(Whom::Holder)), (vec![3], vec![2]));
-        assert_eq!((victims(Whom::Everybody).len(), victims(Whom::Minority).len()), (5, 2));
+        assert_eq!((victims(Target::Leader), victims(Target::Holder)), (vec![3], vec![2]));
+        assert_eq!((victims(Target::Everybody).len(), victims(Target::Minority).len()), (5, 2));
     }
 }

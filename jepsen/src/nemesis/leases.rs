@@ -9,11 +9,11 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind};
-use crate::cluster::newcomer::CHANGE_PATIENCE;
+use super::{Effect, Facility, Fault, Injection, Kind, ResolvedFault};
+use crate::cluster::membership::CHANGE_PATIENCE;
 use crate::cluster::wait;
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 /// The initial lease length and renewal interval, in milliseconds.
 const BEGINS_MS: (u64, u64) = (2_000, 100);
@@ -24,7 +24,7 @@ pub(super) struct Leases;
 
 /// Sets the lease length and renewal interval, and optionally removes a node from the roster.
 #[derive(Clone, Copy, Debug)]
-struct Change((u64, u64), Option<Whom>);
+struct Change((u64, u64), Option<Target>);
 
 impl Kind for Leases {
     fn name(&self) -> &'static str {
@@ -44,7 +44,7 @@ impl Kind for Leases {
         (2_000, 8_000)
     }
 
-    fn draw(&self, whom: Whom, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         let lengths = *CHANGES_MS.choose(dice).expect("INVARIANT: there is a choice");
         let off_roster = simple || dice.random_bool(0.5);
         Arc::new(Change(lengths, off_roster.then_some(whom)))
@@ -52,7 +52,7 @@ impl Kind for Leases {
 }
 
 impl Fault for Change {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let Self((length_ms, renewal_ms), off) = *self;
         let off = off.map(|whom| chooser.one(whom));
         let roster = chooser.all().into_iter().filter(|node| Some(*node) != off).collect();
@@ -60,7 +60,7 @@ impl Fault for Change {
         let what = format!("set leases to {length_ms} ms, renewed every {renewal_ms} ms{off_told}");
         let victims = off.map_or_else(|| chooser.all(), |node| vec![node]);
         let changed = request((length_ms, renewal_ms), off.map(|_| roster));
-        Blow { victims, what, act: Box::new(Changing { changed, accepted: Arc::default() }) }
+        ResolvedFault { victims, what, act: Box::new(Changing { changed, accepted: Arc::default() }) }
     }
 }
 
@@ -69,8 +69,8 @@ struct Changing {
     accepted: Arc<AtomicBool>,
 }
 
-impl Act for Changing {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Changing {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         let (client, changed, accepted) = (field.cluster.changes()?, self.changed.clone(), Arc::clone(&self.accepted));
         field.later(one(victims), async move {
             set(&client, changed).await?;
@@ -80,7 +80,7 @@ impl Act for Changing {
         Ok(())
     }
 
-    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         let (client, accepted) = (field.cluster.changes()?, Arc::clone(&self.accepted));
         let bit = accepted.load(Ordering::SeqCst);
         field.later(one(victims), async move {
@@ -89,7 +89,7 @@ impl Act for Changing {
                 .await?;
             set(&client, request(BEGINS_MS, None)).await
         });
-        if bit { Ok(Bite::Bit) } else { Ok(Bite::Nothing("the change was not accepted in time".to_owned())) }
+        if bit { Ok(Effect::Bit) } else { Ok(Effect::Nothing("the change was not accepted in time".to_owned())) }
     }
 }
 

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind, Ways, between, from_each, to_each, ways};
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use super::{
+    DirectedLinks, Effect, Facility, Fault, Injection, Kind, ResolvedFault, between, from_each, to_each, ways,
+};
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 /// The range of the loss percentage.
 const LOST_PERCENT: (u8, u8) = (5, 30);
@@ -21,11 +23,11 @@ pub(super) enum Links {
     /// All links.
     All,
     /// The links to and from one node.
-    Of(Whom),
+    Of(Target),
     /// The links to one node.
-    To(Whom),
+    To(Target),
     /// The links from one node.
-    From(Whom),
+    From(Target),
 }
 
 /// Drops this percentage of packets.
@@ -50,7 +52,7 @@ impl Kind for Loss {
         (3_000, 10_000)
     }
 
-    fn draw(&self, whom: Whom, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         let percent = dice.random_range(LOST_PERCENT.0..=LOST_PERCENT.1);
         Arc::new(Lose(Links::draw(whom, simple, dice), percent))
     }
@@ -58,7 +60,7 @@ impl Kind for Loss {
 
 impl Links {
     /// Draws a set of links. A simple fault affects both directions of one node.
-    pub(super) fn draw(whom: Whom, simple: bool, dice: &mut StdRng) -> Self {
+    pub(super) fn draw(whom: Target, simple: bool, dice: &mut StdRng) -> Self {
         match dice.random_range(0..6) {
             _ if simple => Self::Of(whom),
             0 | 1 => Self::All,
@@ -69,7 +71,7 @@ impl Links {
     }
 
     /// Returns the affected nodes, the links and a description.
-    pub(super) fn aim(self, chooser: &mut Chooser<'_>) -> (Vec<u64>, Ways, String) {
+    pub(super) fn aim(self, chooser: &mut Chooser<'_>) -> (Vec<u64>, DirectedLinks, String) {
         let all = chooser.all();
         match self {
             Self::All => (all.clone(), ways(between(&all, &all)), "on all links".to_owned()),
@@ -90,25 +92,25 @@ impl Links {
 }
 
 impl Fault for Lose {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let Self(links, percent) = *self;
         let (victims, ways, told) = links.aim(chooser);
         let losses = ways.into_iter().map(|way| (way, percent)).collect();
-        Blow { victims, what: format!("drop {percent} % of packets {told}"), act: Box::new(Losing(losses)) }
+        ResolvedFault { victims, what: format!("drop {percent} % of packets {told}"), act: Box::new(Losing(losses)) }
     }
 }
 
 /// The loss percentage of each link during the fault.
 struct Losing(BTreeMap<(u64, u64), u8>);
 
-impl Act for Losing {
-    fn strike(&mut self, _victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Losing {
+    fn strike(&mut self, _victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         field.cluster.lose(&self.0)
     }
 
-    fn end(&mut self, _victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, _victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         // Packet loss was verified before the nodes started.
-        field.cluster.lose(&BTreeMap::new()).map(|()| Bite::Bit)
+        field.cluster.lose(&BTreeMap::new()).map(|()| Effect::Bit)
     }
 }
 
@@ -120,10 +122,10 @@ mod tests {
     #[test]
     fn loss_affects_all_links_one_node_or_one_direction() {
         let lossy = |links: Links| links.aim(&mut Chooser::new(&five(), 11));
-        let ((everybody, all, _), (one, around, _)) = (lossy(Links::All), lossy(Links::Of(Whom::Leader)));
+        let ((everybody, all, _), (one, around, _)) = (lossy(Links::All), lossy(Links::Of(Target::Leader)));
         assert_eq!((all.len(), everybody.len()), (20, 5));
         assert_eq!((around.len(), one), (8, vec![3]));
-        let ((_, to, _), (_, from, _)) = (lossy(Links::To(Whom::Leader)), lossy(Links::From(Whom::Leader)));
+        let ((_, to, _), (_, from, _)) = (lossy(Links::To(Target::Leader)), lossy(Links::From(Target::Leader)));
         assert!(to.len() == 4 && to.iter().all(|(_, listener)| *listener == 3));
         assert!(from.len() == 4 && from.iter().all(|(speaker, _)| *speaker == 3));
     }

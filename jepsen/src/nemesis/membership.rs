@@ -7,11 +7,11 @@ use portcullis_client::{Client, v1};
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind};
-use crate::cluster::newcomer::{CHANGE_PATIENCE, let_go, let_vote};
+use super::{Effect, Facility, Fault, Injection, Kind, ResolvedFault};
+use crate::cluster::membership::{CHANGE_PATIENCE, let_go, promote};
 use crate::cluster::wait;
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 pub(super) struct Membership;
 
@@ -44,9 +44,9 @@ impl Kind for Membership {
         (3_000, 8_000)
     }
 
-    fn draw(&self, whom: Whom, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         Arc::new(match (dice.random_range(0..6), whom) {
-            (_, Whom::Leader) if simple => Change::Transfer,
+            (_, Target::Leader) if simple => Change::Transfer,
             (_, _) if simple => Change::Lead,
             (0, _) => Change::Transfer,
             (1, _) => Change::Dance,
@@ -57,15 +57,15 @@ impl Kind for Membership {
 }
 
 impl Fault for Change {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
-        let leader = chooser.one(Whom::Leader);
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
+        let leader = chooser.one(Target::Leader);
         let (what, victims) = match self {
             Self::Transfer => (format!("transfer leadership away from node {leader}"), vec![leader]),
             Self::Dance => ("transfer leadership repeatedly".to_owned(), chooser.all()),
             Self::Vote => ("add a voter, and remove it".to_owned(), chooser.all()),
             Self::Lead => ("add a node, make it the leader, and remove it".to_owned(), chooser.all()),
         };
-        Blow {
+        ResolvedFault {
             victims,
             what,
             act: Box::new(Changing { change: *self, newcomer: None, done: Arc::default(), ended: Arc::default() }),
@@ -82,8 +82,8 @@ struct Changing {
     ended: Arc<AtomicBool>,
 }
 
-impl Act for Changing {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Changing {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         let (change, done, ended) = (self.change, Arc::clone(&self.done), Arc::clone(&self.ended));
         match change {
             Change::Transfer | Change::Dance => {
@@ -102,7 +102,7 @@ impl Act for Changing {
         Ok(())
     }
 
-    fn end(&mut self, _victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, _victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         self.ended.store(true, Ordering::SeqCst);
         if let Some(id) = self.newcomer {
             // The task that added the node also removes it. Only this node may log its removal and exit.
@@ -110,9 +110,9 @@ impl Act for Changing {
             field.cluster.retire(id, "it was removed");
         }
         if self.done.load(Ordering::SeqCst) {
-            Ok(Bite::Bit)
+            Ok(Effect::Bit)
         } else {
-            Ok(Bite::Nothing("nothing changed in time".to_owned()))
+            Ok(Effect::Nothing("nothing changed in time".to_owned()))
         }
     }
 }
@@ -133,7 +133,7 @@ async fn hand_over(client: &Client, change: Change, done: &AtomicBool, ended: &A
 }
 
 async fn grow(client: &Client, id: u64, change: Change, done: &AtomicBool, ended: &AtomicBool) -> anyhow::Result<()> {
-    let_vote(client, id).await?;
+    promote(client, id).await?;
     done.store(true, Ordering::SeqCst);
     wait::until_true("the time to remove a node", CHANGE_PATIENCE, async || {
         match change {

@@ -9,20 +9,20 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind, Progress};
+use super::{Effect, Facility, Fault, Injection, Kind, Progress, ResolvedFault};
 use crate::cluster::duplicate::Duplicate;
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 pub(super) struct Operator;
 
 #[derive(Clone, Copy, Debug)]
 enum Mistake {
-    Firewall(Whom),
+    Firewall(Target),
     RemoveLiveVoter,
-    StartTwice(Whom),
-    StartCopy(Whom),
-    MoveLog(Whom),
+    StartTwice(Target),
+    StartCopy(Target),
+    MoveLog(Target),
 }
 
 impl Kind for Operator {
@@ -44,9 +44,9 @@ impl Kind for Operator {
         (9_000, 10_000)
     }
 
-    fn draw(&self, whom: Whom, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         Arc::new(match (dice.random_range(0..5), whom) {
-            (_, Whom::Leader) if simple => Mistake::Firewall(whom),
+            (_, Target::Leader) if simple => Mistake::Firewall(whom),
             (_, _) if simple => Mistake::RemoveLiveVoter,
             (0, _) => Mistake::Firewall(whom),
             (1, _) => Mistake::RemoveLiveVoter,
@@ -58,12 +58,12 @@ impl Kind for Operator {
 }
 
 impl Fault for Mistake {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let node = chooser.one(match *self {
             Self::Firewall(whom) | Self::StartTwice(whom) | Self::StartCopy(whom) | Self::MoveLog(whom) => whom,
-            Self::RemoveLiveVoter => Whom::Holder,
+            Self::RemoveLiveVoter => Target::Holder,
         });
-        let (what, act): (String, Box<dyn Act>) = match self {
+        let (what, act): (String, Box<dyn Injection>) = match self {
             Self::Firewall(_) => (format!("block connections to the peer port of node {node}"), Box::new(Firewall)),
             Self::RemoveLiveVoter => (format!("kill node {node} and remove a live voter"), Box::new(Removal(None))),
             Self::StartTwice(_) => {
@@ -74,34 +74,34 @@ impl Fault for Mistake {
             }
             Self::MoveLog(_) => (format!("move the log of node {node} away"), Box::new(MovedLog(None))),
         };
-        Blow { victims: vec![node], what, act }
+        ResolvedFault { victims: vec![node], what, act }
     }
 }
 
 /// Returns the victim, unless another fault has stopped it.
-fn running(victims: &mut Vec<u64>, field: &Field<'_>) -> Option<u64> {
+fn running(victims: &mut Vec<u64>, field: &FaultContext<'_>) -> Option<u64> {
     victims.retain(|node| field.cluster.runs(*node) && !field.is_frozen(*node) && !field.cluster.is_stopping(*node));
     victims.first().copied()
 }
 
 struct Firewall;
 
-impl Act for Firewall {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Firewall {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         victims.iter().try_for_each(|node| field.cluster.network().block_peer_port(*node, true))
     }
 
-    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         victims.iter().try_for_each(|node| field.cluster.network().block_peer_port(*node, false))?;
-        Ok(Bite::Bit)
+        Ok(Effect::Bit)
     }
 }
 
 /// Holds a channel that closes when the removal has been answered. Until then the victim stays down, or the removal would be valid.
 struct Removal(Option<oneshot::Receiver<()>>);
 
-impl Act for Removal {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Removal {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         let Some(dead) = running(victims, field) else { return Ok(()) };
         field.kill(dead)?;
         // A larger cluster can spare a second voter.
@@ -118,14 +118,18 @@ impl Act for Removal {
         Ok(())
     }
 
-    fn go_on(&mut self, _field: &mut Field<'_>) -> anyhow::Result<Progress> {
+    fn go_on(&mut self, _field: &mut FaultContext<'_>) -> anyhow::Result<Progress> {
         let is_under_way = self.0.as_mut().is_some_and(|answered| answered.try_recv() == Err(TryRecvError::Empty));
         Ok(if is_under_way { Progress::UnderWay } else { Progress::Over })
     }
 
-    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         victims.iter().try_for_each(|node| field.revive(*node))?;
-        Ok(if self.0.is_some() { Bite::Bit } else { Bite::Nothing("no removal would cost the majority".to_owned()) })
+        Ok(if self.0.is_some() {
+            Effect::Bit
+        } else {
+            Effect::Nothing("no removal would cost the majority".to_owned())
+        })
     }
 }
 
@@ -142,8 +146,8 @@ struct SecondStart {
     process: Option<Duplicate>,
 }
 
-impl Act for SecondStart {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for SecondStart {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         let Some(node) = running(victims, field) else { return Ok(()) };
         let folder = if self.on_copy {
             field.kill(node)?;
@@ -157,18 +161,18 @@ impl Act for SecondStart {
         Ok(())
     }
 
-    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         let (Some(mut process), Some(&node)) = (self.process.take(), victims.first()) else {
-            return Ok(Bite::Nothing("the node was not running".to_owned()));
+            return Ok(Effect::Nothing("the node was not running".to_owned()));
         };
         Ok(match process.exit_code()? {
-            Some(2) => Bite::Bit,
+            Some(2) => Effect::Bit,
             Some(code) => {
                 field.cluster.alarm(node, format!("its duplicate exited with status {code}, not 2"));
-                Bite::Bit
+                Effect::Bit
             }
             // Another fault may have stopped the original, or the run ended early.
-            None => Bite::Nothing("the duplicate had not stopped yet".to_owned()),
+            None => Effect::Nothing("the duplicate had not stopped yet".to_owned()),
         })
     }
 }
@@ -177,7 +181,7 @@ impl Act for SecondStart {
 struct MovedLog(Option<PathBuf>);
 
 impl MovedLog {
-    fn restore(&mut self, node: u64, field: &mut Field<'_>) -> anyhow::Result<()> {
+    fn restore(&mut self, node: u64, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         let Some(log) = self.0.take() else { return Ok(()) };
         field.kill(node)?;
         ensure!(!log.exists(), "node {node} has created a new log at `{}`", log.display());
@@ -185,8 +189,8 @@ impl MovedLog {
     }
 }
 
-impl Act for MovedLog {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for MovedLog {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         let Some(node) = running(victims, field) else { return Ok(()) };
         field.excuse(node)?;
         let log = field.cluster.data_dir(node).join("log");
@@ -195,7 +199,7 @@ impl Act for MovedLog {
         Ok(())
     }
 
-    fn go_on(&mut self, field: &mut Field<'_>) -> anyhow::Result<Progress> {
+    fn go_on(&mut self, field: &mut FaultContext<'_>) -> anyhow::Result<Progress> {
         // The log has to be back before another fault restarts the node.
         let is_moved = |node: &u64| self.0.as_ref().is_some_and(|log| log.starts_with(field.cluster.data_dir(*node)));
         if let Some(node) = field.cluster.ids().find(is_moved).filter(|node| !field.cluster.runs(*node)) {
@@ -204,13 +208,13 @@ impl Act for MovedLog {
         Ok(Progress::ForItsTime)
     }
 
-    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         let has_stopped = self.0.is_none();
         for node in victims {
             self.restore(*node, field)?;
-            field.excuse_no_more(*node)?;
+            field.stop_expecting_errors(*node)?;
             field.revive(*node)?;
         }
-        Ok(if has_stopped { Bite::Bit } else { Bite::Nothing("the node had not stopped yet".to_owned()) })
+        Ok(if has_stopped { Effect::Bit } else { Effect::Nothing("the node had not stopped yet".to_owned()) })
     }
 }

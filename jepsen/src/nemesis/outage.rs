@@ -4,7 +4,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::{between, ways};
-use crate::torment::Field;
+use crate::injector::FaultContext;
 
 /// How nodes are taken down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl Outage {
         }
     }
 
-    pub(super) fn begin(self, nodes: &[u64], field: &mut Field<'_>) -> anyhow::Result<()> {
+    pub(super) fn begin(self, nodes: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         match self {
             Self::Killed => nodes.iter().try_for_each(|node| field.kill(*node)),
             Self::Frozen => nodes.iter().try_for_each(|node| field.freeze(*node)),
@@ -43,7 +43,7 @@ impl Outage {
         }
     }
 
-    pub(super) fn end(self, nodes: &[u64], field: &mut Field<'_>) -> anyhow::Result<()> {
+    pub(super) fn end(self, nodes: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         match self {
             Self::Killed => nodes.iter().try_for_each(|node| field.revive(*node)),
             Self::Frozen => nodes.iter().try_for_each(|node| field.thaw(*node)),

@@ -6,9 +6,11 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind, Ways, between, from_each, nodes, to_each, ways};
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use super::{
+    DirectedLinks, Effect, Facility, Fault, Injection, Kind, ResolvedFault, between, from_each, nodes, to_each, ways,
+};
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 pub(super) struct Partition;
 
@@ -16,15 +18,15 @@ pub(super) struct Partition;
 #[derive(Clone, Copy, Debug)]
 enum Shape {
     /// One node can neither send nor receive.
-    Isolate(Whom),
+    Isolate(Target),
     /// One node can send but not receive.
-    Deafen(Whom),
+    Deafen(Target),
     /// One node can receive but not send.
-    Mute(Whom),
+    Mute(Target),
     /// A minority that includes the target is partitioned from the majority.
-    Halve(Whom),
+    Halve(Target),
     /// Two nodes cannot reach each other, but all other nodes reach both.
-    Pair(Whom),
+    Pair(Target),
     /// Each node reaches only its neighbors, so that every node sees a different majority.
     Ring,
     /// Two halves are connected only through one node.
@@ -53,7 +55,7 @@ impl Kind for Partition {
         (3_000, 10_000)
     }
 
-    fn draw(&self, whom: Whom, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         if simple {
             return Arc::new(Cut(Shape::Isolate(whom)));
         }
@@ -70,27 +72,27 @@ impl Kind for Partition {
 }
 
 impl Fault for Cut {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let (what, victims, cuts) = aim(self.0, chooser);
-        Blow { victims, what, act: Box::new(Cutting(cuts)) }
+        ResolvedFault { victims, what, act: Box::new(Cutting(cuts)) }
     }
 }
 
 /// The links that are blocked during the fault.
-struct Cutting(Ways);
+struct Cutting(DirectedLinks);
 
-impl Act for Cutting {
-    fn strike(&mut self, _victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Cutting {
+    fn strike(&mut self, _victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         field.cut(&self.0)
     }
 
-    fn end(&mut self, _victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, _victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         // Partitions were verified before the nodes started.
-        field.join_again().map(|()| Bite::Bit)
+        field.join_again().map(|()| Effect::Bit)
     }
 }
 
-fn aim(shape: Shape, chooser: &mut Chooser<'_>) -> (String, Vec<u64>, Ways) {
+fn aim(shape: Shape, chooser: &mut Chooser<'_>) -> (String, Vec<u64>, DirectedLinks) {
     let all = chooser.all();
     match shape {
         Shape::Isolate(whom) => {
@@ -114,20 +116,20 @@ fn aim(shape: Shape, chooser: &mut Chooser<'_>) -> (String, Vec<u64>, Ways) {
             (format!("partition {} from the others", nodes(&few)), few, cuts)
         }
         Shape::Pair(whom) => pair(whom, chooser),
-        Shape::Ring | Shape::Bridge if all.len() < 4 => pair(Whom::Anybody, chooser),
+        Shape::Ring | Shape::Bridge if all.len() < 4 => pair(Target::Anybody, chooser),
         Shape::Ring => ring(chooser),
         Shape::Bridge => bridge(chooser),
     }
 }
 
-fn pair(whom: Whom, chooser: &mut Chooser<'_>) -> (String, Vec<u64>, Ways) {
+fn pair(whom: Target, chooser: &mut Chooser<'_>) -> (String, Vec<u64>, DirectedLinks) {
     let one = chooser.one(whom);
     let others: Vec<u64> = chooser.all().into_iter().filter(|node| *node != one).collect();
     let other = chooser.any_of(&others).unwrap_or(one);
     (format!("partition nodes {one} and {other} from each other"), vec![one, other], ways(between(&[one], &[other])))
 }
 
-fn ring(chooser: &mut Chooser<'_>) -> (String, Vec<u64>, Ways) {
+fn ring(chooser: &mut Chooser<'_>) -> (String, Vec<u64>, DirectedLinks) {
     let mut ring = chooser.all();
     ring.shuffle(&mut chooser.dice);
     // Enough neighbors on each side to form a majority with the node.
@@ -142,7 +144,7 @@ fn ring(chooser: &mut Chooser<'_>) -> (String, Vec<u64>, Ways) {
     (format!("connect the nodes in the ring {}", told.join("-")), ring.clone(), ways(cuts))
 }
 
-fn bridge(chooser: &mut Chooser<'_>) -> (String, Vec<u64>, Ways) {
+fn bridge(chooser: &mut Chooser<'_>) -> (String, Vec<u64>, DirectedLinks) {
     let mut line = chooser.all();
     line.shuffle(&mut chooser.dice);
     let half = (line.len() - 1) / 2;
@@ -157,31 +159,31 @@ mod tests {
     use super::*;
     use crate::schedule::samples::{five, three};
 
-    fn cut(shape: Shape) -> (Vec<u64>, Ways) {
+    fn cut(shape: Shape) -> (Vec<u64>, DirectedLinks) {
         let (_, victims, cuts) = aim(shape, &mut Chooser::new(&five(), 11));
         (victims, cuts)
     }
 
     /// Returns the number of nodes from which a node receives, including itself.
-    fn heard(cuts: &Ways, node: u64) -> usize {
+    fn heard(cuts: &DirectedLinks, node: u64) -> usize {
         (1..=5).filter(|other| !cuts.contains(&(*other, node))).count()
     }
 
     #[test]
     fn a_node_is_partitioned_in_one_or_both_directions() {
-        let (_, isolated) = cut(Shape::Isolate(Whom::Leader));
+        let (_, isolated) = cut(Shape::Isolate(Target::Leader));
         assert_eq!((isolated.len(), heard(&isolated, 3), heard(&isolated, 1)), (8, 1, 4));
-        let (_, deaf) = cut(Shape::Deafen(Whom::Leader));
+        let (_, deaf) = cut(Shape::Deafen(Target::Leader));
         assert_eq!((deaf.len(), heard(&deaf, 3), heard(&deaf, 1)), (4, 1, 5));
-        let (_, mute) = cut(Shape::Mute(Whom::Leader));
+        let (_, mute) = cut(Shape::Mute(Target::Leader));
         assert_eq!((mute.len(), heard(&mute, 3), heard(&mute, 1)), (4, 5, 4));
-        let (victims, pair) = cut(Shape::Pair(Whom::Leader));
+        let (victims, pair) = cut(Shape::Pair(Target::Leader));
         assert_eq!((pair.len(), victims[0]), (2, 3));
     }
 
     #[test]
     fn halves_leave_a_majority_without_the_leader() {
-        let (victims, halves) = cut(Shape::Halve(Whom::Leader));
+        let (victims, halves) = cut(Shape::Halve(Target::Leader));
         assert!(victims.len() == 2 && victims.contains(&3));
         assert_eq!((halves.len(), heard(&halves, 3)), (12, 2));
     }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use rand::rngs::StdRng;
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind, kill, nodes};
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use super::{Effect, Facility, Fault, Injection, Kind, ResolvedFault, kill, nodes};
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 pub(super) struct Pause;
 
@@ -15,7 +15,7 @@ pub(super) struct Pause;
 pub(super) struct Stall;
 
 #[derive(Clone, Copy, Debug)]
-struct Freeze(Whom);
+struct Freeze(Target);
 
 impl Kind for Pause {
     fn name(&self) -> &'static str {
@@ -34,11 +34,11 @@ impl Kind for Pause {
         (500, 10_000)
     }
 
-    fn draw_whom(&self, dice: &mut StdRng) -> Whom {
+    fn draw_whom(&self, dice: &mut StdRng) -> Target {
         kill::draw_whom(dice)
     }
 
-    fn draw(&self, whom: Whom, _simple: bool, _dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, _simple: bool, _dice: &mut StdRng) -> Arc<dyn Fault> {
         Arc::new(Freeze(whom))
     }
 }
@@ -60,32 +60,32 @@ impl Kind for Stall {
         (100, 20_000)
     }
 
-    fn draw_whom(&self, dice: &mut StdRng) -> Whom {
+    fn draw_whom(&self, dice: &mut StdRng) -> Target {
         kill::draw_whom(dice)
     }
 
-    fn draw(&self, whom: Whom, _simple: bool, _dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, _simple: bool, _dice: &mut StdRng) -> Arc<dyn Fault> {
         Arc::new(Freeze(whom))
     }
 }
 
 impl Fault for Freeze {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let victims = chooser.choose(self.0);
-        Blow { what: format!("freeze {}", nodes(&victims)), victims, act: Box::new(Freezing) }
+        ResolvedFault { what: format!("freeze {}", nodes(&victims)), victims, act: Box::new(Freezing) }
     }
 }
 
 struct Freezing;
 
-impl Act for Freezing {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Freezing {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         victims.retain(|node| field.cluster.runs(*node));
         victims.iter().try_for_each(|node| field.freeze(*node))
     }
 
-    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         victims.iter().try_for_each(|node| field.thaw(*node))?;
-        Ok(Bite::Bit)
+        Ok(Effect::Bit)
     }
 }

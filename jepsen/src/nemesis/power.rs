@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use rand::rngs::StdRng;
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind, kill, nodes};
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use super::{Effect, Facility, Fault, Injection, Kind, ResolvedFault, kill, nodes};
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 pub(super) struct Power;
 
 #[derive(Clone, Copy, Debug)]
-struct CutPower(Whom);
+struct CutPower(Target);
 
 impl Kind for Power {
     fn name(&self) -> &'static str {
@@ -30,26 +30,26 @@ impl Kind for Power {
         (100, 5_000)
     }
 
-    fn draw_whom(&self, dice: &mut StdRng) -> Whom {
+    fn draw_whom(&self, dice: &mut StdRng) -> Target {
         kill::draw_whom(dice)
     }
 
-    fn draw(&self, whom: Whom, _simple: bool, _dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, _simple: bool, _dice: &mut StdRng) -> Arc<dyn Fault> {
         Arc::new(CutPower(whom))
     }
 }
 
 impl Fault for CutPower {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let victims = chooser.choose(self.0);
-        Blow { what: format!("cut the power of {}", nodes(&victims)), victims, act: Box::new(PowerLoss) }
+        ResolvedFault { what: format!("cut the power of {}", nodes(&victims)), victims, act: Box::new(PowerLoss) }
     }
 }
 
 struct PowerLoss;
 
-impl Act for PowerLoss {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for PowerLoss {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         // A node whose `fsync` lies is exempt from power loss: see `fsync`.
         victims.retain(|node| field.cluster.runs(*node) && !field.cluster.rig.lies(*node));
         for node in &*victims {
@@ -60,17 +60,17 @@ impl Act for PowerLoss {
             field.cluster.rig.disks()?.power_off(*node)?;
             field.kill(*node)?;
             field.cluster.rig.disks()?.unmount(*node)?;
-            field.excuse_no_more(*node)?;
+            field.stop_expecting_errors(*node)?;
         }
         Ok(())
     }
 
-    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         for node in victims {
             field.cluster.rig.disks()?.power_on(*node)?;
             field.revive(*node)?;
         }
         // The loss of unsynced data was verified before the nodes started.
-        Ok(if victims.is_empty() { Bite::Nothing("no target node could lose power".to_owned()) } else { Bite::Bit })
+        Ok(if victims.is_empty() { Effect::Nothing("no target node could lose power".to_owned()) } else { Effect::Bit })
     }
 }

@@ -9,16 +9,16 @@ use std::sync::Arc;
 use rand::rngs::StdRng;
 
 use super::outage::Outage;
-use super::{Act, Bite, Blow, Facility, Fault, Kind, nodes};
+use super::{Effect, Facility, Fault, Injection, Kind, ResolvedFault, nodes};
 use crate::cluster::rig::region_of;
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 pub(super) struct Region;
 
 /// Takes down the target's region with this kind of outage.
 #[derive(Clone, Copy, Debug)]
-struct Lost(Whom, Outage);
+struct Lost(Target, Outage);
 
 impl Kind for Region {
     fn name(&self) -> &'static str {
@@ -38,29 +38,29 @@ impl Kind for Region {
         (3_000, 8_000)
     }
 
-    fn draw(&self, whom: Whom, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         Arc::new(Lost(whom, Outage::draw(dice)))
     }
 }
 
 impl Fault for Lost {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let Self(whom, outage) = *self;
         let region = region_of(chooser.one(whom));
         let victims: Vec<u64> = chooser.all().into_iter().filter(|node| region_of(*node) == region).collect();
         let what = format!("{} the region `{region}`: {}", outage.verb(), nodes(&victims));
-        Blow { victims, what, act: Box::new(*self) }
+        ResolvedFault { victims, what, act: Box::new(*self) }
     }
 }
 
-impl Act for Lost {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Lost {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         victims.retain(|node| field.cluster.runs(*node));
         self.1.begin(victims, field)
     }
 
-    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         self.1.end(victims, field)?;
-        Ok(if victims.is_empty() { Bite::Nothing("no target node was running".to_owned()) } else { Bite::Bit })
+        Ok(if victims.is_empty() { Effect::Nothing("no target node was running".to_owned()) } else { Effect::Bit })
     }
 }

@@ -7,9 +7,9 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind, Progress, nodes};
-use crate::schedule::{Chooser, Whom};
-use crate::torment::{Field, Then, Turn, Turns};
+use super::{Effect, Facility, Fault, Injection, Kind, Progress, ResolvedFault, nodes};
+use crate::injector::{FaultContext, RestartSequence, Then, Turn};
+use crate::schedule::{Chooser, Target};
 
 /// The range of the number of restarts in a restart storm.
 const STORM_STOPS: (usize, usize) = (3, 5);
@@ -22,11 +22,11 @@ pub(super) struct Restarter;
 #[derive(Clone, Copy, Debug)]
 enum Orderly {
     /// One node.
-    Once(Whom),
+    Once(Target),
     /// Each node in turn, once the previous one is ready.
     Rolling,
     /// One node several times in a row, ready or not.
-    Storm(Whom),
+    Storm(Target),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +51,7 @@ impl Kind for Restarter {
         (1_000, 5_000)
     }
 
-    fn draw(&self, whom: Whom, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         if simple {
             return Arc::new(Restart(Orderly::Once(whom)));
         }
@@ -64,21 +64,25 @@ impl Kind for Restarter {
 }
 
 impl Fault for Restart {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let (what, turns) = aim(self.0, chooser);
         let mut victims: Vec<u64> = turns.iter().map(|turn| turn.node).collect();
         victims.dedup();
-        Blow { victims, act: Box::new(Restarting { turns: Turns::new(&turns), whole: what.clone() }), what }
+        ResolvedFault {
+            victims,
+            act: Box::new(Restarting { turns: RestartSequence::new(&turns), whole: what.clone() }),
+            what,
+        }
     }
 }
 
 struct Restarting {
-    turns: Turns,
+    turns: RestartSequence,
     whole: String,
 }
 
-impl Act for Restarting {
-    fn strike(&mut self, _victims: &mut Vec<u64>, _field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Restarting {
+    fn strike(&mut self, _victims: &mut Vec<u64>, _field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         Ok(())
     }
 
@@ -87,11 +91,11 @@ impl Act for Restarting {
         false
     }
 
-    fn bears_another(&self) -> bool {
+    fn allows_overlap(&self) -> bool {
         true
     }
 
-    fn go_on(&mut self, field: &mut Field<'_>) -> anyhow::Result<Progress> {
+    fn go_on(&mut self, field: &mut FaultContext<'_>) -> anyhow::Result<Progress> {
         if let Some(node) = self.turns.go_on(field)? {
             return Ok(Progress::Struck { node, what: format!("stop node {node}: {}", self.whole) });
         }
@@ -102,8 +106,8 @@ impl Act for Restarting {
         self.turns.finish();
     }
 
-    fn end(&mut self, _victims: &[u64], _field: &mut Field<'_>) -> anyhow::Result<Bite> {
-        Ok(Bite::Bit)
+    fn end(&mut self, _victims: &[u64], _field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
+        Ok(Effect::Bit)
     }
 }
 
@@ -142,12 +146,12 @@ mod tests {
     #[test]
     fn a_rolling_restart_hits_each_node_once_and_a_storm_hits_one() {
         let turns = |orderly| aim(orderly, &mut Chooser::new(&five(), 11)).1;
-        assert_eq!(turns(Orderly::Once(Whom::Leader)), [Turn { node: 3, then: Then::Ready }]);
+        assert_eq!(turns(Orderly::Once(Target::Leader)), [Turn { node: 3, then: Then::Ready }]);
         let rolling = turns(Orderly::Rolling);
         assert!(rolling.iter().all(|turn| turn.then == Then::Ready));
         assert_eq!(rolling.iter().map(|turn| turn.node).collect::<BTreeSet<_>>(), BTreeSet::from([1, 2, 3, 4, 5]));
         assert_eq!(rolling, turns(Orderly::Rolling), "the same seed gives the same order");
-        let storm = turns(Orderly::Storm(Whom::Holder));
+        let storm = turns(Orderly::Storm(Target::Holder));
         assert!(storm.len() >= STORM_STOPS.0 && storm.iter().all(|turn| turn.node == 2), "{storm:?}");
         assert_eq!(storm.iter().filter(|turn| turn.then == Then::Ready).count(), 1);
         assert_eq!(storm.last().map(|turn| turn.then), Some(Then::Ready));

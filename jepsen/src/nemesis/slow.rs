@@ -7,10 +7,10 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::loss::Links;
-use super::{Act, Bite, Blow, Facility, Fault, Kind};
-use crate::cluster::switch::Slowness;
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use super::{Effect, Facility, Fault, Injection, Kind, ResolvedFault};
+use crate::cluster::switch::Impairment;
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 /// The range of the base delay, in milliseconds.
 const DELAY_MS: (u32, u32) = (10, 400);
@@ -20,7 +20,7 @@ const ODD_PERCENT_MAX: u8 = 30;
 pub(super) struct Slow;
 
 #[derive(Clone, Copy, Debug)]
-struct Delay(Links, Slowness);
+struct Delay(Links, Impairment);
 
 impl Kind for Slow {
     fn name(&self) -> &'static str {
@@ -40,41 +40,41 @@ impl Kind for Slow {
         (3_000, 10_000)
     }
 
-    fn draw(&self, whom: Whom, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         let links = Links::draw(whom, simple, dice);
         let delay_ms = dice.random_range(DELAY_MS.0..=DELAY_MS.1);
         let jitter_ms = dice.random_range(0..=delay_ms);
         let mut odd = || if dice.random_bool(0.5) { dice.random_range(1..=ODD_PERCENT_MAX) } else { 0 };
         let (overtake_percent, twice_percent) = (odd(), odd());
-        Arc::new(Delay(links, Slowness { delay_ms, jitter_ms, overtake_percent, twice_percent }))
+        Arc::new(Delay(links, Impairment { delay_ms, jitter_ms, overtake_percent, twice_percent }))
     }
 }
 
 impl Fault for Delay {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let Self(links, slowness) = *self;
         let (victims, ways, told) = links.aim(chooser);
-        let Slowness { delay_ms, jitter_ms, overtake_percent, twice_percent } = slowness;
+        let Impairment { delay_ms, jitter_ms, overtake_percent, twice_percent } = slowness;
         let most_ms = delay_ms + jitter_ms;
         let odd = format!("{overtake_percent} % reordered, {twice_percent} % duplicated");
         let what = format!("delay packets by {delay_ms} to {most_ms} ms {told}; {odd}");
         let ways = ways.into_iter().map(|way| (way, slowness)).collect();
-        Blow { victims, what, act: Box::new(Delaying { ways, seed: chooser.dice.random() }) }
+        ResolvedFault { victims, what, act: Box::new(Delaying { ways, seed: chooser.dice.random() }) }
     }
 }
 
 struct Delaying {
-    ways: BTreeMap<(u64, u64), Slowness>,
+    ways: BTreeMap<(u64, u64), Impairment>,
     seed: u64,
 }
 
-impl Act for Delaying {
-    fn strike(&mut self, _victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Delaying {
+    fn strike(&mut self, _victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         field.cluster.network().slow(self.ways.clone(), self.seed)
     }
 
-    fn end(&mut self, _victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, _victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         // Packet delay was verified before the nodes started.
-        field.cluster.network().slow(BTreeMap::new(), self.seed).map(|()| Bite::Bit)
+        field.cluster.network().slow(BTreeMap::new(), self.seed).map(|()| Effect::Bit)
     }
 }

@@ -15,10 +15,10 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
 
-use super::{Act, Bite, Blow, Facility, Fault, Kind, Progress, Ways, between, ways};
+use super::{DirectedLinks, Effect, Facility, Fault, Injection, Kind, Progress, ResolvedFault, between, ways};
 use crate::cluster::rig::SNAPSHOT_EVERY;
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 /// The number of entries that the node must miss, which is more than the others can retain.
 const MISSED: u64 = 3 * SNAPSHOT_EVERY as u64;
@@ -44,7 +44,7 @@ enum Kept {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Miss(Whom, Kept);
+struct Miss(Target, Kept);
 
 impl Kind for Snapshot {
     fn name(&self) -> &'static str {
@@ -65,7 +65,7 @@ impl Kind for Snapshot {
         (8_000, 15_000)
     }
 
-    fn draw(&self, whom: Whom, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         Arc::new(Miss(
             whom,
             match dice.random_range(0..3) {
@@ -78,7 +78,7 @@ impl Kind for Snapshot {
 }
 
 impl Fault for Miss {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let Self(whom, kept) = *self;
         let node = chooser.one(whom);
         let how = match kept {
@@ -88,14 +88,18 @@ impl Fault for Miss {
         };
         let what = format!("keep node {node} {how} until it misses {MISSED} entries");
         let cuts = ways(between(&[node], &chooser.all()));
-        Blow { victims: vec![node], what, act: Box::new(Missing { node, kept, cuts, stage: Stage::Over(None) }) }
+        ResolvedFault {
+            victims: vec![node],
+            what,
+            act: Box::new(Missing { node, kept, cuts, stage: Stage::Over(None) }),
+        }
     }
 }
 
 struct Missing {
     node: u64,
     kept: Kept,
-    cuts: Ways,
+    cuts: DirectedLinks,
     stage: Stage,
 }
 
@@ -108,8 +112,8 @@ enum Stage {
     Over(Option<String>),
 }
 
-impl Act for Missing {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Missing {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         if !field.cluster.runs(self.node) {
             victims.clear();
             self.stage = Stage::Over(Some("the node was not running".to_owned()));
@@ -126,7 +130,7 @@ impl Act for Missing {
         }
     }
 
-    fn go_on(&mut self, field: &mut Field<'_>) -> anyhow::Result<Progress> {
+    fn go_on(&mut self, field: &mut FaultContext<'_>) -> anyhow::Result<Progress> {
         match &self.stage {
             Stage::Away { generation, visible, since, enough } => {
                 let missed = field.observer.visible().saturating_sub(*visible);
@@ -151,15 +155,15 @@ impl Act for Missing {
         Ok(Progress::UnderWay)
     }
 
-    fn end(&mut self, _victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, _victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         match &self.stage {
-            Stage::Over(None) => Ok(Bite::Bit),
-            Stage::Over(Some(why)) => Ok(Bite::Nothing(why.clone())),
-            Stage::Back { .. } => Ok(Bite::Nothing("the fault phase ended first".to_owned())),
+            Stage::Over(None) => Ok(Effect::Bit),
+            Stage::Over(Some(why)) => Ok(Effect::Nothing(why.clone())),
+            Stage::Back { .. } => Ok(Effect::Nothing("the fault phase ended first".to_owned())),
             Stage::Away { enough, .. } => {
                 enough.store(true, Ordering::SeqCst);
                 self.back(field)?;
-                Ok(Bite::Nothing("the fault phase ended first".to_owned()))
+                Ok(Effect::Nothing("the fault phase ended first".to_owned()))
             }
         }
     }
@@ -167,7 +171,7 @@ impl Act for Missing {
 
 impl Missing {
     /// Writes through the other nodes until the returned flag is set.
-    fn write(&self, field: &mut Field<'_>) -> anyhow::Result<Arc<AtomicBool>> {
+    fn write(&self, field: &mut FaultContext<'_>) -> anyhow::Result<Arc<AtomicBool>> {
         let enough = Arc::new(AtomicBool::new(false));
         let others: Vec<u64> = field.cluster.ids().filter(|id| *id != self.node && field.cluster.runs(*id)).collect();
         for (id, writer) in others.into_iter().flat_map(|id| (0..WRITERS).map(move |writer| (id, writer))) {
@@ -187,7 +191,7 @@ impl Missing {
         Ok(enough)
     }
 
-    fn back(&self, field: &mut Field<'_>) -> anyhow::Result<()> {
+    fn back(&self, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         match self.kept {
             Kept::Down => field.revive(self.node),
             Kept::Frozen => field.thaw(self.node),

@@ -8,10 +8,10 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::loss::Links;
-use super::{Act, Bite, Blow, Facility, Fault, Kind, Ways};
-use crate::cluster::switch::Slowness;
-use crate::schedule::{Chooser, Whom};
-use crate::torment::Field;
+use super::{DirectedLinks, Effect, Facility, Fault, Injection, Kind, ResolvedFault};
+use crate::cluster::switch::Impairment;
+use crate::injector::FaultContext;
+use crate::schedule::{Chooser, Target};
 
 pub(super) struct Wan;
 
@@ -38,37 +38,38 @@ impl Kind for Wan {
         (12_000, 15_000)
     }
 
-    fn draw(&self, _whom: Whom, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, _whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
         Arc::new(Link { one_way_ms: dice.random_range(10..=60), mbit: dice.random_range(8..=20) })
     }
 }
 
 impl Fault for Link {
-    fn blow(&self, chooser: &mut Chooser<'_>) -> Blow {
+    fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let (victims, ways, _) = Links::All.aim(chooser);
         let what = format!("give all nodes a round trip of {} ms and {} Mbit/s", self.one_way_ms * 2, self.mbit);
-        Blow { victims, what, act: Box::new(Shaping { link: *self, ways }) }
+        ResolvedFault { victims, what, act: Box::new(Shaping { link: *self, ways }) }
     }
 }
 
 struct Shaping {
     link: Link,
-    ways: Ways,
+    ways: DirectedLinks,
 }
 
-impl Act for Shaping {
-    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut Field<'_>) -> anyhow::Result<()> {
+impl Injection for Shaping {
+    fn strike(&mut self, victims: &mut Vec<u64>, field: &mut FaultContext<'_>) -> anyhow::Result<()> {
         let network = field.cluster.network();
-        let slowness = Slowness { delay_ms: self.link.one_way_ms, jitter_ms: 0, overtake_percent: 0, twice_percent: 0 };
+        let slowness =
+            Impairment { delay_ms: self.link.one_way_ms, jitter_ms: 0, overtake_percent: 0, twice_percent: 0 };
         network.slow(self.ways.iter().map(|way| (*way, slowness)).collect(), 0)?;
         victims.iter().try_for_each(|node| network.limit(*node, Some(self.link.mbit * 1_000)))
     }
 
-    fn end(&mut self, victims: &[u64], field: &mut Field<'_>) -> anyhow::Result<Bite> {
+    fn end(&mut self, victims: &[u64], field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         let network = field.cluster.network();
         network.slow(BTreeMap::new(), 0)?;
         victims.iter().try_for_each(|node| network.limit(*node, None))?;
         // Both facilities were verified before the nodes started.
-        Ok(Bite::Bit)
+        Ok(Effect::Bit)
     }
 }

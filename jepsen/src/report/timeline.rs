@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use crate::history::{Action, Call, History, Phase, Seen, Strike};
+use crate::history::{Action, Call, FaultStart, History, Phase, Seen};
 use crate::verdict::Judgement;
 
 use super::bands::bands;
@@ -194,7 +194,7 @@ impl Picture {
     }
 }
 
-fn colour(strike: &Strike) -> &'static str {
+fn colour(strike: &FaultStart) -> &'static str {
     match strike.nemesis.as_str() {
         "partition" => "#d1495b",
         "kill" => "#30343f",

@@ -6,7 +6,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 
-use super::Whom;
+use super::Target;
 
 /// The last known roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,30 +43,30 @@ impl<'a> Chooser<'a> {
     }
 
     /// Picks a node with this role, or any node if none has it.
-    pub fn one(&mut self, whom: Whom) -> u64 {
+    pub fn one(&mut self, whom: Target) -> u64 {
         let leader = self.situation.leader;
         let chosen = match whom {
-            Whom::Leader => leader,
-            Whom::Holder => {
+            Target::Leader => leader,
+            Target::Holder => {
                 let holders = self.situation.holders.iter().copied().filter(|holder| Some(*holder) != leader);
                 let holders: Vec<u64> = holders.collect();
                 self.any_of(&holders)
             }
-            Whom::Anybody | Whom::Minority | Whom::Everybody => None,
+            Target::Anybody | Target::Minority | Target::Everybody => None,
         };
         let all = self.all();
         chosen.or_else(|| self.any_of(&all)).expect("INVARIANT: a cluster has nodes")
     }
 
     /// Returns the nodes for a target.
-    pub fn choose(&mut self, whom: Whom) -> Vec<u64> {
+    pub fn choose(&mut self, whom: Target) -> Vec<u64> {
         match whom {
-            Whom::Leader | Whom::Holder | Whom::Anybody => vec![self.one(whom)],
-            Whom::Minority => {
-                let first = self.one(Whom::Anybody);
+            Target::Leader | Target::Holder | Target::Anybody => vec![self.one(whom)],
+            Target::Minority => {
+                let first = self.one(Target::Anybody);
                 self.minority_with(first)
             }
-            Whom::Everybody => self.all(),
+            Target::Everybody => self.all(),
         }
     }
 
@@ -111,7 +111,7 @@ mod tests {
     fn any_node_is_picked_if_none_has_the_role() {
         let situation = three();
         let mut chooser = Chooser::new(&situation, 11);
-        assert!((1..=3).contains(&chooser.one(Whom::Leader)) && (1..=3).contains(&chooser.one(Whom::Holder)));
-        assert_eq!(chooser.choose(Whom::Minority).len(), 1);
+        assert!((1..=3).contains(&chooser.one(Target::Leader)) && (1..=3).contains(&chooser.one(Target::Holder)));
+        assert_eq!(chooser.choose(Target::Minority).len(), 1);
     }
 }

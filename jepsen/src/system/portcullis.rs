@@ -4,7 +4,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_client::{Client, Error, v1};
 
-use super::{Change, Line, Lines, System};
+use super::{Change, NodeClient, NodeClients, System};
 use crate::history::Outcome;
 use crate::messages::{Delete, Touch, create_role, grant, may_view, revision, updates};
 use crate::outcome;
@@ -25,20 +25,20 @@ impl System for Portcullis {
         self.0.iter().map(|connections| connections.node).collect()
     }
 
-    fn connect(&self, node: u64) -> anyhow::Result<Lines> {
+    fn connect(&self, node: u64) -> anyhow::Result<NodeClients> {
         let found = self.0.iter().find(|connections| connections.node == node);
         let Connections { node, check, write, hasty, last, .. } =
             found.cloned().ok_or_else(|| anyhow::anyhow!("there is no node {node}"))?;
         let [check, write, hasty, last] =
-            [check, write, hasty, last].map(|client| Box::new(Own(client)) as Box<dyn Line>);
-        Ok(Lines { node, check, write, hasty, last })
+            [check, write, hasty, last].map(|client| Box::new(Own(client)) as Box<dyn NodeClient>);
+        Ok(NodeClients { node, check, write, hasty, last })
     }
 }
 
 /// A connection to one Portcullis node.
 struct Own(Client);
 
-impl Line for Own {
+impl NodeClient for Own {
     fn set_up(&self) -> BoxFuture<'_, anyhow::Result<()>> {
         async move { Ok(set_up(&self.0).await?) }.boxed()
     }

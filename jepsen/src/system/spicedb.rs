@@ -20,7 +20,7 @@ use v1::permissions_service_client::PermissionsServiceClient;
 use v1::relationship_update::Operation::{self, Delete, Touch};
 use v1::schema_service_client::SchemaServiceClient;
 
-use super::{Change, Line, Lines, System};
+use super::{Change, NodeClient, NodeClients, System};
 use crate::history::{Answer, Outcome};
 use crate::traffic::{CHECK_TIMEOUT, FINAL_TIMEOUT, HASTY_TIMEOUT, WRITE_TIMEOUT};
 use crate::workload::revocation::{Access, INNERMOST, MINUTES, READER, SHELF, Way};
@@ -73,7 +73,7 @@ impl System for SpiceDb {
         (1..=self.addresses.len() as u64).collect()
     }
 
-    fn connect(&self, node: u64) -> anyhow::Result<Lines> {
+    fn connect(&self, node: u64) -> anyhow::Result<NodeClients> {
         let place = usize::try_from(node)?.checked_sub(1).context("nodes are numbered from 1")?;
         let address = self.addresses.get(place).context("there is no such node")?;
         let bearer = MetadataValue::from_str(&format!("Bearer {}", self.token))
@@ -81,10 +81,10 @@ impl System for SpiceDb {
         let channel = Endpoint::from_shared(format!("http://{address}"))?.connect_lazy();
         let line = |timeout: Duration| {
             let (channel, bearer, consistency) = (channel.clone(), bearer.clone(), self.consistency);
-            Box::new(Connection { channel, bearer, consistency, timeout }) as Box<dyn Line>
+            Box::new(Connection { channel, bearer, consistency, timeout }) as Box<dyn NodeClient>
         };
         let (check, last) = (line(CHECK_TIMEOUT), line(FINAL_TIMEOUT));
-        Ok(Lines { node, check, write: line(WRITE_TIMEOUT), hasty: line(HASTY_TIMEOUT), last })
+        Ok(NodeClients { node, check, write: line(WRITE_TIMEOUT), hasty: line(HASTY_TIMEOUT), last })
     }
 }
 
@@ -96,7 +96,7 @@ struct Connection {
     timeout: Duration,
 }
 
-impl Line for Connection {
+impl NodeClient for Connection {
     fn set_up(&self) -> BoxFuture<'_, anyhow::Result<()>> {
         async move {
             let written = self.request(v1::WriteSchemaRequest { schema: SCHEMA.to_owned() });

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::{Kind, Workload};
 use crate::history;
 use crate::messages::{Touch, create_role, grant, may_view, revision, updates};
-use crate::traffic::{Connections, Desk, Worker};
+use crate::traffic::{Connections, SharedState, Worker};
 use crate::{checker, outcome};
 
 /// The workload.
@@ -65,7 +65,7 @@ pub enum Content {
     List(Vec<u64>),
 }
 
-impl history::Deed for Deed {
+impl history::Request for Deed {
     /// The transaction with its read results filled in.
     type Answer = Vec<Step>;
 
@@ -91,7 +91,7 @@ const VIEWER: &str = "viewer";
 const PAGE_SIZE: u32 = 1_000;
 
 struct Append {
-    desk: Arc<Desk>,
+    desk: Arc<SharedState>,
     /// The number of blocks.
     blocks: AtomicU64,
     /// The blocks that receive appends, each with its next element.

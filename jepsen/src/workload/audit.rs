@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{Kind, Workload};
-use crate::history::{self, Came};
+use crate::history::{self, EventOutcome};
 use crate::messages::{create_role, grant, revision};
-use crate::traffic::{Connections, Desk, Worker};
+use crate::traffic::{Connections, SharedState, Worker};
 use crate::{checker, outcome};
 
 /// The workload.
@@ -52,7 +52,7 @@ pub enum Deed {
 /// Changes, each with its revision.
 pub type Changes = Vec<(u64, Change)>;
 
-impl history::Deed for Deed {
+impl history::Request for Deed {
     type Answer = Changes;
 
     fn writes(&self) -> bool {
@@ -65,7 +65,7 @@ const PAUSE_MS: u64 = 60;
 const VIEWER: &str = "viewer";
 
 struct Audit {
-    desk: Arc<Desk>,
+    desk: Arc<SharedState>,
     next_key: AtomicU64,
     /// The highest acknowledged revision.
     newest: AtomicU64,
@@ -98,7 +98,7 @@ impl Workload for Audit {
             for change in [Change::Grant(key)].into_iter().chain(key.is_multiple_of(2).then_some(Change::Revoke(key))) {
                 let call = write(&at.write, change).map(outcome::written);
                 let came = self.desk.ask(worker.id, at.node, &Deed::Write(change), call).await;
-                let Came::Ok { revision, .. } = came else { return worker.pause(PAUSE_MS).await };
+                let EventOutcome::Ok { revision, .. } = came else { return worker.pause(PAUSE_MS).await };
                 self.newest.fetch_max(revision, Ordering::SeqCst);
                 self.read_anywhere(worker, revision).await;
             }
@@ -118,7 +118,7 @@ impl Workload for Audit {
     }
 }
 
-fn answered(read: Result<Changes, Error>) -> Came {
+fn answered(read: Result<Changes, Error>) -> EventOutcome {
     outcome::read(read.map(|changes| {
         let newest = changes.iter().map(|(revision, _)| *revision).max().unwrap_or_default();
         (changes, newest)

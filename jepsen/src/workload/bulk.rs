@@ -9,11 +9,11 @@ use portcullis_client::{Client, Error, v1};
 use serde::{Deserialize, Serialize};
 
 use super::{Kind, Workload, revocation};
-use crate::checker::{self, Findings, Judge};
-use crate::history::{self, Came, History};
+use crate::checker::{self, Checker, Findings};
+use crate::history::{self, EventOutcome, History};
 use crate::messages::{Touch, revision, updates};
 use crate::outcome;
-use crate::traffic::{Connections, Desk, Worker};
+use crate::traffic::{Connections, SharedState, Worker};
 
 /// The workload.
 pub const KIND: Kind = Kind {
@@ -26,7 +26,7 @@ pub const KIND: Kind = Kind {
     },
 };
 
-const COVERAGE: Judge = Judge { name: "bulk", what: "large writes and imports were acknowledged", judge: coverage };
+const COVERAGE: Checker = Checker { name: "bulk", what: "large writes and imports were acknowledged", judge: coverage };
 
 const TENANT: &str = "bulk";
 /// The clients that do bulk work. In `revocation` they would only read.
@@ -51,7 +51,7 @@ pub enum Deed {
     Import,
 }
 
-impl history::Deed for Deed {
+impl history::Request for Deed {
     type Answer = ();
 
     fn writes(&self) -> bool {
@@ -61,7 +61,7 @@ impl history::Deed for Deed {
 
 struct Bulk {
     revocation: Arc<dyn Workload>,
-    desk: Arc<Desk>,
+    desk: Arc<SharedState>,
     next: AtomicU64,
 }
 
@@ -117,7 +117,7 @@ impl Workload for Bulk {
             let call = async {
                 tokio::select! {
                     written = call => outcome::written(written),
-                    () = worker.until_stopped() => Came::Unknown { error: "the run ended".to_owned() },
+                    () = worker.until_stopped() => EventOutcome::Unknown { error: "the run ended".to_owned() },
                 }
             };
             self.desk.ask(client, at.node, &deed, call).await;

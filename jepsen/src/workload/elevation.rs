@@ -22,9 +22,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Kind, Workload};
 use crate::checker;
-use crate::history::{self, Came};
+use crate::history::{self, EventOutcome};
 use crate::messages::create_role;
-use crate::traffic::{Connections, Desk, FINAL_READS_AT_ONCE, Worker};
+use crate::traffic::{Connections, FINAL_READS_AT_ONCE, SharedState, Worker};
 
 /// The workload.
 pub const KIND: Kind = Kind {
@@ -108,7 +108,7 @@ pub enum Ending {
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
     /// The request's state.
-    Stands(Standing),
+    Stands(RequestState),
     /// The listed grants, or the one that was changed.
     Grants(Vec<Held>),
     /// Whether the check was allowed.
@@ -120,7 +120,7 @@ pub enum Answer {
 /// The state of an access request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Standing {
+pub enum RequestState {
     /// It awaits approval.
     Pending,
     /// It was approved and its grant was created.
@@ -148,7 +148,7 @@ pub struct Held {
     pub end_us: u64,
 }
 
-impl history::Deed for Deed {
+impl history::Request for Deed {
     type Answer = Answer;
 
     fn writes(&self) -> bool {
@@ -211,7 +211,7 @@ const VIEWER: &str = "viewer";
 const VAULT: &str = "document:vault";
 
 struct Elevation {
-    desk: Arc<Desk>,
+    desk: Arc<SharedState>,
     next_key: AtomicU64,
     recent: Mutex<VecDeque<u64>>,
 }
@@ -225,7 +225,7 @@ impl Elevation {
         let start_us = if key.is_multiple_of(2) { self.desk.recorder.now_us() + LATER_US } else { 0 };
         self.note(key);
         let asked = self.at_once(worker, vec![Deed::Ask { key, approvals, start_us }]).await;
-        if asked.iter().all(|came| matches!(came, Came::Fail { .. })) {
+        if asked.iter().all(|came| matches!(came, EventOutcome::Fail { .. })) {
             return;
         }
         if approvals > 0 {
@@ -242,7 +242,7 @@ impl Elevation {
         let mut deeds = endings(&mut worker.dice, key);
         for _ in 0..ATTEMPTS_MAX {
             let came = self.at_once(worker, deeds).await;
-            if worker.is_stopped() || !came.iter().any(|came| matches!(came, Came::Unknown { .. })) {
+            if worker.is_stopped() || !came.iter().any(|came| matches!(came, EventOutcome::Unknown { .. })) {
                 break;
             }
             deeds = vec![Deed::End { key, how: Ending::Revoke }];
@@ -251,7 +251,7 @@ impl Elevation {
     }
 
     /// Makes these calls concurrently, each on a random node.
-    async fn at_once(&self, worker: &mut Worker, deeds: Vec<Deed>) -> Vec<Came> {
+    async fn at_once(&self, worker: &mut Worker, deeds: Vec<Deed>) -> Vec<EventOutcome> {
         let deeds: Vec<(Deed, Connections)> = deeds.into_iter().map(|deed| (deed, worker.any())).collect();
         // Half of the writers use a short timeout, so that their next call overlaps an unknown outcome.
         let is_hasty = (worker.id / WRITERS_SHARE).is_multiple_of(2);
@@ -268,7 +268,7 @@ impl Elevation {
         join_all(all.map(|(at, deed)| self.call(client, at.node, &at.check, deed))).await;
     }
 
-    async fn call(&self, client: u32, node: u64, connection: &Client, deed: Deed) -> Came {
+    async fn call(&self, client: u32, node: u64, connection: &Client, deed: Deed) -> EventOutcome {
         let call = calls::call(&self.desk.recorder, connection, deed);
         self.desk.ask(client, node, &deed, call).await
     }

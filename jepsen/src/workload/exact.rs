@@ -17,10 +17,10 @@ use v1::consistency::Mode;
 
 use super::revocation::Access;
 use super::{Kind, Workload};
-use crate::history::{self, Came, Key};
+use crate::history::{self, EventOutcome, Key};
 use crate::messages::{consistency, may_view, revision};
 use crate::system::portcullis;
-use crate::traffic::{Connections, Desk, FINAL_READS_AT_ONCE, Worker};
+use crate::traffic::{Connections, FINAL_READS_AT_ONCE, SharedState, Worker};
 use crate::{checker, outcome};
 
 /// The workload.
@@ -69,7 +69,7 @@ pub enum Way {
     Lookup,
 }
 
-impl history::Deed for Deed {
+impl history::Request for Deed {
     /// Whether the access was granted; `None` for writes.
     type Answer = Option<bool>;
 
@@ -92,7 +92,7 @@ const KEYS_MAX: u64 = 6;
 const FINAL_QUESTIONS_MAX: usize = 1_500;
 
 struct Exact {
-    desk: Arc<Desk>,
+    desk: Arc<SharedState>,
     next_key: AtomicU64,
     /// The revisions to query, each with the key written at it.
     past: Mutex<VecDeque<Moment>>,
@@ -113,13 +113,13 @@ impl Exact {
         let key = self.next_key.fetch_add(1, Ordering::SeqCst);
         let access = Access { key: Key(key) };
         portcullis::prepare(&worker.any().write, access).await;
-        if matches!(self.change(worker, Deed::Give { key }).await, Came::Ok { .. }) {
+        if matches!(self.change(worker, Deed::Give { key }).await, EventOutcome::Ok { .. }) {
             worker.pause(PAUSE_MS).await;
             self.change(worker, Deed::Take { key }).await;
         }
     }
 
-    async fn change(&self, worker: &mut Worker, deed: Deed) -> Came {
+    async fn change(&self, worker: &mut Worker, deed: Deed) -> EventOutcome {
         let at = worker.any();
         let call = async {
             let (key, changed) = match deed {

@@ -20,7 +20,7 @@ use super::{Kind, Workload};
 use crate::history;
 use crate::messages::{Touch, create_role, grant, may_view, revision, updates};
 use crate::recorder::Recorder;
-use crate::traffic::{Connections, Desk, FINAL_READS_AT_ONCE, Worker};
+use crate::traffic::{Connections, FINAL_READS_AT_ONCE, SharedState, Worker};
 use crate::{checker, outcome};
 
 /// The workload.
@@ -70,7 +70,7 @@ pub enum Window {
     },
 }
 
-impl history::Deed for Deed {
+impl history::Request for Deed {
     /// Whether the check was allowed; `None` for writes.
     type Answer = Option<bool>;
 
@@ -109,7 +109,7 @@ definition document {
 }";
 
 struct Expiry {
-    desk: Arc<Desk>,
+    desk: Arc<SharedState>,
     next_key: AtomicU64,
     current: Mutex<VecDeque<(u64, Window)>>,
 }

@@ -23,9 +23,9 @@ use rand::seq::IteratorRandom;
 use serde::{Deserialize, Serialize};
 
 use super::{Kind, Workload};
-use crate::history::{self, Came};
+use crate::history::{self, EventOutcome};
 use crate::messages::{create_role, revision};
-use crate::traffic::{Connections, Desk, FINAL_READS_AT_ONCE, Worker};
+use crate::traffic::{Connections, FINAL_READS_AT_ONCE, SharedState, Worker};
 use crate::{checker, outcome};
 
 /// The workload.
@@ -80,14 +80,14 @@ pub enum Deed {
         /// The secret's number.
         secret: u32,
         /// The kind of call.
-        errand: Errand,
+        errand: CallKind,
     },
 }
 
 /// The kind of an authenticated call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Errand {
+pub enum CallKind {
     /// A `WhoAmI` call, which needs no permission.
     Name,
     /// A check.
@@ -110,7 +110,7 @@ pub enum Answer {
     KeptOut(String),
 }
 
-impl history::Deed for Deed {
+impl history::Request for Deed {
     type Answer = Answer;
 
     fn writes(&self) -> bool {
@@ -119,14 +119,14 @@ impl history::Deed for Deed {
                 true
             }
             Self::Call { errand, .. } => match errand {
-                Errand::Write => true,
-                Errand::Name | Errand::Check => false,
+                CallKind::Write => true,
+                CallKind::Name | CallKind::Check => false,
             },
         }
     }
 }
 
-impl Errand {
+impl CallKind {
     /// All kinds of call.
     pub const ALL: [Self; 3] = [Self::Name, Self::Check, Self::Write];
 
@@ -184,7 +184,7 @@ struct Held {
 }
 
 struct Keys {
-    desk: Arc<Desk>,
+    desk: Arc<SharedState>,
     next_key: AtomicU64,
     recent: Mutex<VecDeque<Pass>>,
 }
@@ -196,7 +196,7 @@ impl Keys {
         let Some((id, first)) = self.make(worker, key, None).await else { return };
         let mut held = Held { id, key, passes: vec![first], round: 1 };
         self.call_everywhere(worker, &held.passes).await;
-        self.insist(worker, &held.id, Deed::Give { key, round: 1 }).await;
+        self.retry_until_known(worker, &held.id, Deed::Give { key, round: 1 }).await;
         for _ in 0..worker.dice.random_range(0..=CHANGES_MAX) {
             self.call_everywhere(worker, &held.passes).await;
             worker.pause(WRITER_PAUSE_MS).await;
@@ -207,7 +207,7 @@ impl Keys {
             }
         }
         if !worker.dice.random_ratio(1, KEPT_SHARE) {
-            self.insist(worker, &held.id, Deed::Revoke { key, secret: 0 }).await;
+            self.retry_until_known(worker, &held.id, Deed::Revoke { key, secret: 0 }).await;
         }
         self.call_everywhere(worker, &held.passes).await;
     }
@@ -219,17 +219,17 @@ impl Keys {
         held.passes.push(next);
         self.call_everywhere(worker, &held.passes).await;
         let revoked = held.passes.remove(worker.dice.random_range(0..held.passes.len()));
-        self.insist(worker, &held.id, Deed::Revoke { key, secret: revoked.secret }).await;
+        self.retry_until_known(worker, &held.id, Deed::Revoke { key, secret: revoked.secret }).await;
         self.call_everywhere(worker, &[revoked]).await;
     }
 
     /// Revokes a service account's permission and grants it again, leaving its key valid.
     async fn take_and_give(&self, worker: &mut Worker, held: &mut Held) {
         let key = held.key;
-        self.insist(worker, &held.id, Deed::Take { key, round: held.round }).await;
+        self.retry_until_known(worker, &held.id, Deed::Take { key, round: held.round }).await;
         self.call_everywhere(worker, &held.passes).await;
         held.round += 1;
-        self.insist(worker, &held.id, Deed::Give { key, round: held.round }).await;
+        self.retry_until_known(worker, &held.id, Deed::Give { key, round: held.round }).await;
     }
 
     /// Creates a key or adds a secret, and returns the key's public ID and the credential. Does not retry, which would
@@ -253,7 +253,7 @@ impl Keys {
     }
 
     /// Retries a change on random nodes until its outcome is known.
-    async fn insist(&self, worker: &mut Worker, id: &str, deed: Deed) {
+    async fn retry_until_known(&self, worker: &mut Worker, id: &str, deed: Deed) {
         for _ in 0..ATTEMPTS_MAX {
             let at = worker.any();
             // Half of the writers use a short timeout, and retry on another node while the outcome is unknown.
@@ -263,19 +263,19 @@ impl Keys {
                 outcome::written(changed.map(|position| (Answer::Done, revision(position))))
             };
             let came = self.desk.ask(worker.id, at.node, &deed, call).await;
-            if worker.is_stopped() || !matches!(came, Came::Unknown { .. }) {
+            if worker.is_stopped() || !matches!(came, EventOutcome::Unknown { .. }) {
                 return;
             }
         }
     }
 
     async fn call_everywhere(&self, worker: &mut Worker, passes: &[Pass]) {
-        let errand = Errand::ALL[worker.dice.random_range(0..Errand::ALL.len())];
+        let errand = CallKind::ALL[worker.dice.random_range(0..CallKind::ALL.len())];
         let calls = self.desk.nodes.iter().flat_map(|at| passes.iter().map(move |pass| (at, pass)));
         join_all(calls.map(|(at, pass)| self.call(worker.id, at.node, &at.check, pass, errand))).await;
     }
 
-    async fn call(&self, client: u32, node: u64, connection: &Client, pass: &Pass, errand: Errand) {
+    async fn call(&self, client: u32, node: u64, connection: &Client, pass: &Pass, errand: CallKind) {
         let deed = Deed::Call { key: pass.key, secret: pass.secret, errand };
         let call = async {
             let own = connection.with_credential(pass.credential.clone());
@@ -324,8 +324,8 @@ impl Workload for Keys {
             if let Some(pass) = self.choose(&mut worker.dice) {
                 // With a target share of writes, these writes would use it up and leave none for key changes.
                 let errands =
-                    Errand::ALL.into_iter().filter(|errand| self.desk.writes.is_none() || *errand != Errand::Write);
-                let (own, errand) = (worker.own(), errands.choose(&mut worker.dice).unwrap_or(Errand::Check));
+                    CallKind::ALL.into_iter().filter(|errand| self.desk.writes.is_none() || *errand != CallKind::Write);
+                let (own, errand) = (worker.own(), errands.choose(&mut worker.dice).unwrap_or(CallKind::Check));
                 self.call(worker.id, own.node, &own.check, &pass, errand).await;
             }
             worker.pause(CALLER_PAUSE_MS).await;
@@ -337,7 +337,7 @@ impl Workload for Keys {
         async move {
             let passes: Vec<Pass> = self.lock().iter().cloned().collect();
             let calls = stream::iter(passes).map(|pass| async move {
-                self.call(0, at.node, &at.last, &pass, Errand::Check).await;
+                self.call(0, at.node, &at.last, &pass, CallKind::Check).await;
             });
             calls.buffer_unordered(FINAL_READS_AT_ONCE).collect::<()>().await;
         }

@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 use v1::consistency::Mode;
 
 use super::{Kind, Workload};
-use crate::history::{self, Came};
+use crate::history::{self, EventOutcome};
 use crate::messages::{Delete, Touch, consistency, create_role, grant, may_view, revision, updates};
-use crate::traffic::{Connections, Desk, FINAL_READS_AT_ONCE, Worker};
+use crate::traffic::{Connections, FINAL_READS_AT_ONCE, SharedState, Worker};
 use crate::{checker, outcome};
 
 /// The workload.
@@ -56,7 +56,7 @@ pub enum Deed {
     },
 }
 
-impl history::Deed for Deed {
+impl history::Request for Deed {
     /// Whether the check was allowed; `None` for writes.
     type Answer = Option<bool>;
 
@@ -102,7 +102,7 @@ const FINAL_KEYS_MAX: u64 = 500;
 const VIEWER: &str = "viewer";
 
 struct NewEnemy {
-    desk: Arc<Desk>,
+    desk: Arc<SharedState>,
     next_key: AtomicU64,
     newest: Mutex<VecDeque<Policy>>,
 }
@@ -147,9 +147,9 @@ impl NewEnemy {
                 }))
             };
             match self.desk.ask(worker.id, at.node, &deed, call).await {
-                Came::Ok { .. } => return Some(position.unwrap_or_default().token),
-                Came::Unknown { .. } if !worker.is_stopped() => {}
-                Came::Fail { .. } | Came::Unknown { .. } => return None,
+                EventOutcome::Ok { .. } => return Some(position.unwrap_or_default().token),
+                EventOutcome::Unknown { .. } if !worker.is_stopped() => {}
+                EventOutcome::Fail { .. } | EventOutcome::Unknown { .. } => return None,
             }
         }
         None

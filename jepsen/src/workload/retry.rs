@@ -17,9 +17,9 @@ use rand::seq::IteratorRandom;
 use serde::{Deserialize, Serialize};
 
 use super::{Kind, Workload};
-use crate::history::{self, Came};
+use crate::history::{self, EventOutcome};
 use crate::messages::{create_role, grant, revision};
-use crate::traffic::{Connections, Desk, FINAL_READS_AT_ONCE, Worker};
+use crate::traffic::{Connections, FINAL_READS_AT_ONCE, SharedState, Worker};
 use crate::{checker, outcome};
 
 /// The workload.
@@ -76,7 +76,7 @@ pub enum Answer {
     Done,
 }
 
-impl history::Deed for Deed {
+impl history::Request for Deed {
     type Answer = Answer;
 
     fn writes(&self) -> bool {
@@ -98,7 +98,7 @@ const FINAL_KEYS_MAX: u64 = 3_000;
 const VIEWER: &str = "viewer";
 
 struct Retry {
-    desk: Arc<Desk>,
+    desk: Arc<SharedState>,
     next_key: AtomicU64,
     used: Mutex<VecDeque<u64>>,
 }
@@ -219,7 +219,7 @@ async fn create(client: &Client, key: u64, scope: &str) -> Result<(Answer, u64),
     Ok((Answer::Made(made.grant.unwrap_or_default().id), revision(made.position)))
 }
 
-async fn change(client: &Client, deed: Deed) -> Came {
+async fn change(client: &Client, deed: Deed) -> EventOutcome {
     match deed {
         Deed::Misuse { key } => outcome::written(create(client, key, "folder:elsewhere").await),
         Deed::Provide { key } => {

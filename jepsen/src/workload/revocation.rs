@@ -13,7 +13,7 @@
 //! If a target share of writes is set, every client reads or writes as needed to meet it.
 
 mod access;
-mod board;
+mod key_pool;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,15 +24,15 @@ use rand::Rng;
 use rand::RngCore;
 
 pub use access::{Access, INNERMOST, MINUTES, READER, SHELF, Way};
-use board::Board;
+use key_pool::KeyPool;
 
 use super::{Kind, Workload};
 use crate::checker;
 use crate::history::{Action, Key, Outcome};
 use crate::recorder::Call;
 use crate::system::portcullis::Portcullis;
-use crate::system::{Change, Line, Lines, System};
-use crate::traffic::{Connections, Desk, FINAL_READS_AT_ONCE, Worker};
+use crate::system::{Change, NodeClient, NodeClients, System};
+use crate::traffic::{Connections, FINAL_READS_AT_ONCE, SharedState, Worker};
 
 /// The workload.
 pub const KIND: Kind = Kind {
@@ -63,17 +63,17 @@ const FINAL_KEYS_MAX: u64 = 2_000;
 
 /// The workload instance of one run.
 pub struct Revocation {
-    desk: Arc<Desk>,
-    nodes: Vec<Lines>,
-    board: Board,
+    desk: Arc<SharedState>,
+    nodes: Vec<NodeClients>,
+    board: KeyPool,
     next_key: AtomicU64,
 }
 
 impl Revocation {
     /// Creates the workload for a system.
-    pub fn on(system: &dyn System, desk: Arc<Desk>) -> anyhow::Result<Self> {
+    pub fn on(system: &dyn System, desk: Arc<SharedState>) -> anyhow::Result<Self> {
         let nodes = system.nodes().into_iter().map(|node| system.connect(node)).collect::<Result<_, _>>()?;
-        Ok(Self { desk, nodes, board: Board::default(), next_key: AtomicU64::new(1) })
+        Ok(Self { desk, nodes, board: KeyPool::default(), next_key: AtomicU64::new(1) })
     }
 
     /// Does the final reads on a node.
@@ -85,14 +85,14 @@ impl Revocation {
         reads.buffer_unordered(FINAL_READS_AT_ONCE).collect::<()>().await;
     }
 
-    async fn check(&self, client: u32, access: Access, node: u64, line: &dyn Line) {
+    async fn check(&self, client: u32, access: Access, node: u64, line: &dyn NodeClient) {
         self.desk.count(false);
         let (key, way, action) = (access.key, access.way().name(), Action::Check);
         let open = self.desk.recorder.begin(Call { client, node, key, way, action });
         open.end(line.check(access).await);
     }
 
-    async fn check_at(&self, client: u32, access: Access, lines: &Lines) {
+    async fn check_at(&self, client: u32, access: Access, lines: &NodeClients) {
         self.check(client, access, lines.node, &*lines.check).await;
     }
 
@@ -171,7 +171,7 @@ impl Revocation {
         outcome
     }
 
-    fn any(&self, worker: &mut Worker) -> &Lines {
+    fn any(&self, worker: &mut Worker) -> &NodeClients {
         &self.nodes[self.desk.member_from(worker.dice.random_range(0..self.nodes.len()))]
     }
 }

@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::{Kind, Workload};
-use crate::history::{self, Came};
+use crate::history::{self, EventOutcome};
 use crate::messages::{Delete, Touch, create_role, grant, revision, updates};
-use crate::traffic::{Connections, Desk, Worker};
+use crate::traffic::{Connections, SharedState, Worker};
 use crate::{checker, outcome};
 
 /// The workload.
@@ -55,7 +55,7 @@ pub enum Answer {
     Checkpoint,
 }
 
-impl history::Deed for Deed {
+impl history::Request for Deed {
     type Answer = Answer;
 
     fn writes(&self) -> bool {
@@ -83,7 +83,7 @@ const LAST_WATCHERS: u32 = 1_000_000;
 const BEGINNING: u32 = 0;
 
 struct Watching {
-    desk: Arc<Desk>,
+    desk: Arc<SharedState>,
     next_key: AtomicU64,
     /// The highest acknowledged revision.
     reached: AtomicU64,
@@ -135,7 +135,7 @@ impl Watching {
             };
             let came = self.desk.ask(worker.id, at.node, &Deed::Change(write.told()), call).await;
             // If the write may not have happened, the effect of the next one would be unknown.
-            let Came::Ok { revision, .. } = came else { return };
+            let EventOutcome::Ok { revision, .. } = came else { return };
             self.reached.fetch_max(revision, Ordering::SeqCst);
             worker.pause(PAUSE_MS).await;
         }

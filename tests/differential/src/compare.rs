@@ -8,11 +8,11 @@ use portcullis_schema::print;
 
 use crate::answer::Answer;
 use crate::differences::says_the_same;
+use crate::fixture::Fixture;
 use crate::generate::IDS;
 use crate::ours::Ours;
-use crate::questions::{Question, Questions, ResourceLookup, STRANGER, SubjectLookup};
+use crate::queries::{Question, Questions, ResourceLookup, STRANGER, SubjectLookup};
 use crate::spicedb::{Answers, Lookup, Row, SpiceDb};
-use crate::world::World;
 
 /// A query and both results.
 #[derive(Clone, Debug)]
@@ -35,7 +35,7 @@ pub(crate) struct Comparison {
 /// Runs the queries against both implementations.
 pub(crate) fn compare(
     spicedb: &mut SpiceDb,
-    world: &World,
+    world: &Fixture,
     questions: &Questions,
     now: Timestamp,
 ) -> Result<Comparison> {

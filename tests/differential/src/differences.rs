@@ -5,17 +5,17 @@ use portcullis_schema::{Definition, Expression, Problem, ProblemKind, Schema};
 
 use crate::answer::Answer;
 use crate::compare::{Compared, Comparison};
+use crate::fixture::{Fixture, Source};
 use crate::generate::are_confused;
 use crate::ours::Ours;
-use crate::questions::Question;
-use crate::world::{Source, World};
+use crate::queries::Question;
 
 /// An intentional difference.
 pub(crate) struct Difference {
     pub(crate) name: &'static str,
     /// How the implementations differ.
     pub(crate) reason: &'static str,
-    is_it: fn(&World, &Comparison, &Compared) -> bool,
+    is_it: fn(&Fixture, &Comparison, &Compared) -> bool,
 }
 
 /// All intentional differences. The first that explains a mismatch applies.
@@ -147,7 +147,7 @@ pub(crate) const DIFFERENCES: &[Difference] = &[
 ];
 
 /// Returns the intentional difference that explains a mismatch.
-pub(crate) fn explain(world: &World, comparison: &Comparison, compared: &Compared) -> Option<&'static Difference> {
+pub(crate) fn explain(world: &Fixture, comparison: &Comparison, compared: &Compared) -> Option<&'static Difference> {
     DIFFERENCES.iter().find(|one| (one.is_it)(world, comparison, compared))
 }
 
@@ -182,7 +182,7 @@ fn has_problem(comparison: &Comparison, is_it: impl Fn(&Problem) -> bool) -> boo
 /// Returns fixtures in which the wildcard relationships of a userset's type are copied to that userset. The copies are
 /// unchanged, without expiration, or also limited to those without a caveat, since SpiceDB does not expect a userset to
 /// have a wildcard's qualifiers.
-fn wildcards_name(world: &World, subject: &Subject) -> Vec<World> {
+fn wildcards_name(world: &Fixture, subject: &Subject) -> Vec<Fixture> {
     let Subject::Userset { object, .. } = subject else { return Vec::new() };
     let everyone = Subject::Wildcard(object.object_type.clone());
     let wildcards = world.tuples.iter().filter(|tuple| tuple.relationship.subject == everyone);
@@ -200,10 +200,10 @@ fn wildcards_name(world: &World, subject: &Subject) -> Vec<World> {
     let without_caveat = without_end.iter().filter(|tuple| tuple.qualifier.is_none()).cloned().collect();
     let with_all = |tuples: Vec<Tuple>| [&tuples[..], &world.tuples].concat();
     let worlds = [as_said, without_end, without_caveat].map(with_all);
-    worlds.map(|tuples| World { source: world.source.clone(), tuples }).into()
+    worlds.map(|tuples| Fixture { source: world.source.clone(), tuples }).into()
 }
 
-fn confuses(world: &World) -> bool {
+fn confuses(world: &Fixture) -> bool {
     let Source::Sound(schema) = &world.source else { return false };
     let mut relations = schema.definitions.iter().flat_map(|one| &one.relations);
     relations.any(|relation| {

@@ -11,8 +11,8 @@ use rand::{Rng, SeedableRng as _};
 pub(crate) use schema::are_confused;
 pub(crate) use tuples::IDS;
 
-use crate::questions::Questions;
-use crate::world::{Source, World};
+use crate::fixture::{Fixture, Source};
+use crate::queries::Questions;
 
 /// The share of fixtures with a corrupted schema. For those, only acceptance of the schema is compared.
 const DAMAGED_SHARE: f64 = 0.15;
@@ -22,7 +22,7 @@ const LOOPING_SHARE: f64 = 0.02;
 const ATTEMPTS: usize = 12;
 
 /// Returns the fixture and the queries for a seed.
-pub(crate) fn case(seed: u64) -> (World, Questions) {
+pub(crate) fn case(seed: u64) -> (Fixture, Questions) {
     let mut dice = StdRng::seed_from_u64(seed);
     let mut made = schema::random(&mut dice);
     for _ in 1..ATTEMPTS {
@@ -33,12 +33,12 @@ pub(crate) fn case(seed: u64) -> (World, Questions) {
     }
     if dice.random_bool(DAMAGED_SHARE) {
         let words = damage::damaged(&mut dice, &made.to_string());
-        return (World { source: Source::Damaged(words), tuples: Vec::new() }, Questions::default());
+        return (Fixture { source: Source::Damaged(words), tuples: Vec::new() }, Questions::default());
     }
     let may_loop = dice.random_bool(LOOPING_SHARE);
     let tuples = tuples::random(&mut dice, &made, may_loop);
     let questions = Questions::random(&mut dice, &made, &tuples);
-    (World { source: Source::Sound(made), tuples }, questions)
+    (Fixture { source: Source::Sound(made), tuples }, questions)
 }
 
 #[cfg(test)]

@@ -12,14 +12,14 @@ mod answer;
 mod compare;
 mod condition;
 mod differences;
+mod fixture;
 mod generate;
 mod ours;
-mod questions;
+mod queries;
 mod report;
 mod shrink;
 mod spicedb;
 mod validation;
-mod world;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

@@ -2,16 +2,16 @@
 
 use portcullis_eval::memory::{Fact, Memory};
 use portcullis_eval::{
-    Budget, Circumstances, Error, Query, ResourceQuery, SubjectQuery, Verdict, check, check_anyone, check_resources,
-    check_subjects, resource_candidates, subject_candidates,
+    Budget, Error, EvaluationContext, Query, ResourceQuery, SubjectQuery, Verdict, check, check_anyone,
+    check_resources, check_subjects, resource_candidates, subject_candidates,
 };
 use portcullis_machine::command::check_tuple;
 use portcullis_model::{Clock, Context, Object, ObjectKey, PermissionName, Subject, Timestamp};
 use portcullis_schema::{Problems, Schema, compile};
 
 use crate::answer::Answer;
-use crate::questions::{ResourceLookup, SubjectLookup};
-use crate::world::World;
+use crate::fixture::Fixture;
+use crate::queries::{ResourceLookup, SubjectLookup};
 
 /// A loaded fixture, or the reasons for rejecting it.
 pub(crate) struct Ours {
@@ -23,7 +23,7 @@ pub(crate) struct Ours {
 }
 
 impl Ours {
-    pub(crate) fn new(world: &World, now: Timestamp) -> Self {
+    pub(crate) fn new(world: &Fixture, now: Timestamp) -> Self {
         let schema = compile(&world.text());
         let (mut memory, mut refused) = (Memory::default(), None);
         if let Ok(schema) = &schema {
@@ -38,8 +38,8 @@ impl Ours {
         Self { schema, refused, memory, now }
     }
 
-    fn circumstances<'a>(&self, context: &'a Context) -> Circumstances<'a> {
-        Circumstances { clock: Some(Clock { reading: self.now, error_ms: 0 }), context: Some(context) }
+    fn circumstances<'a>(&self, context: &'a Context) -> EvaluationContext<'a> {
+        EvaluationContext { clock: Some(Clock { reading: self.now, error_ms: 0 }), context: Some(context) }
     }
 
     pub(crate) fn check(
@@ -51,7 +51,7 @@ impl Ours {
     ) -> Answer {
         let query = Query { subject, permission, resource };
         match check(&self.memory, query, self.circumstances(context), &Budget::new(&|| false)) {
-            Err(error) => Answer::Error(told(&error)),
+            Err(error) => Answer::Error(error_chain(&error)),
             Ok(outcome) => match outcome.bounds.decided() {
                 Some(true) => Answer::Yes,
                 Some(false) => Answer::No,
@@ -84,7 +84,7 @@ impl Ours {
                 place.map_or(Answer::No, |place| answer(&verdicts[place]))
             }))
         };
-        found().map(Iterator::collect).map_err(|error: Error| told(&error))
+        found().map(Iterator::collect).map_err(|error: Error| error_chain(&error))
     }
 
     /// Returns the result of a subject lookup for each of these ids, or its error.
@@ -115,7 +115,7 @@ impl Ours {
                 place.map_or_else(|| others.clone(), |place| answer(&verdicts[place]))
             }))
         };
-        found().map(Iterator::collect).map_err(|error: Error| told(&error))
+        found().map(Iterator::collect).map_err(|error: Error| error_chain(&error))
     }
 }
 
@@ -128,9 +128,9 @@ fn answer(verdict: &Verdict) -> Answer {
 }
 
 /// Formats an error with its sources.
-fn told(error: &dyn std::error::Error) -> String {
+fn error_chain(error: &dyn std::error::Error) -> String {
     match error.source() {
-        Some(source) => format!("{error}: {}", told(source)),
+        Some(source) => format!("{error}: {}", error_chain(source)),
         None => error.to_string(),
     }
 }

@@ -6,8 +6,8 @@ use std::fmt::Write as _;
 use crate::answer::Answer;
 use crate::compare::Compared;
 use crate::differences::{DIFFERENCES, Difference};
-use crate::questions::Question;
-use crate::world::{Source, World};
+use crate::fixture::{Fixture, Source};
+use crate::queries::Question;
 
 /// Runs with fewer fixtures are exempt from the coverage requirements.
 const MEANINGFUL_WORLDS: u64 = 200;
@@ -28,7 +28,7 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    pub(crate) fn count_world(&mut self, world: &World) {
+    pub(crate) fn count_world(&mut self, world: &Fixture) {
         self.worlds += 1;
         self.damaged += u64::from(matches!(world.source, Source::Damaged(_)));
     }

@@ -6,9 +6,9 @@ use portcullis_model::{Qualifier, Timestamp};
 use crate::answer::Answer;
 use crate::compare::{Compared, compare};
 use crate::differences::explain;
-use crate::questions::{Question, Questions};
+use crate::fixture::{Expression, Fixture, Permission, Schema, Source, Which};
+use crate::queries::{Question, Questions};
 use crate::spicedb::SpiceDb;
-use crate::world::{Expression, Permission, Schema, Source, Which, World};
 
 /// The maximum number of smaller fixtures to try.
 const TRIES_MAX: usize = 3_000;
@@ -16,10 +16,10 @@ const TRIES_MAX: usize = 3_000;
 /// Shrinks a fixture while the query still has an unexplained mismatch.
 pub(crate) fn shrink(
     spicedb: &mut SpiceDb,
-    world: &World,
+    world: &Fixture,
     compared: &Compared,
     now: Timestamp,
-) -> Result<(World, Compared)> {
+) -> Result<(Fixture, Compared)> {
     let (mut world, mut compared) = (world.clone(), compared.clone());
     let mut tries = 0;
     'smaller: loop {
@@ -39,7 +39,7 @@ pub(crate) fn shrink(
 
 fn still_differs(
     spicedb: &mut SpiceDb,
-    world: &World,
+    world: &Fixture,
     compared: &Compared,
     now: Timestamp,
 ) -> Result<Option<Compared>> {
@@ -59,9 +59,9 @@ fn still_differs(
 }
 
 /// Returns fixtures that are one step smaller, largest steps first.
-fn smaller(world: &World, question: &Question) -> Vec<World> {
+fn smaller(world: &Fixture, question: &Question) -> Vec<Fixture> {
     let mut found = Vec::new();
-    let mut with_tuples = |tuples| found.push(World { source: world.source.clone(), tuples });
+    let mut with_tuples = |tuples| found.push(Fixture { source: world.source.clone(), tuples });
     let count = world.tuples.len();
     let mut size = count;
     while size > 0 {
@@ -85,7 +85,7 @@ fn smaller(world: &World, question: &Question) -> Vec<World> {
                 for start in (0..words.len()).step_by(size) {
                     let end = (start + size).min(words.len());
                     let words = [&words[..start], &words[end..]].concat();
-                    found.push(World { source: Source::Damaged(words), tuples: Vec::new() });
+                    found.push(Fixture { source: Source::Damaged(words), tuples: Vec::new() });
                 }
                 size /= 2;
             }
@@ -93,7 +93,9 @@ fn smaller(world: &World, question: &Question) -> Vec<World> {
         Source::Sound(schema) => {
             let schemas = smaller_schemas(schema);
             found.extend(
-                schemas.into_iter().map(|schema| World { source: Source::Sound(schema), tuples: world.tuples.clone() }),
+                schemas
+                    .into_iter()
+                    .map(|schema| Fixture { source: Source::Sound(schema), tuples: world.tuples.clone() }),
             );
         }
     }
@@ -162,7 +164,7 @@ fn smaller_schemas(schema: &Schema) -> Vec<Schema> {
 }
 
 /// Removes a relation or permission and the references to it.
-fn remove_member(schema: &mut Schema, place: usize, name: &str, remove: impl Fn(&mut crate::world::Definition)) {
+fn remove_member(schema: &mut Schema, place: usize, name: &str, remove: impl Fn(&mut crate::fixture::Definition)) {
     remove(&mut schema.definitions[place]);
     let object_type = schema.definitions[place].name.clone();
     for relation in schema.definitions.iter_mut().flat_map(|one| &mut one.relations) {

@@ -9,8 +9,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::answer::Answer;
-use crate::questions::Questions;
-use crate::world::{Source, World};
+use crate::fixture::{Fixture, Source};
+use crate::queries::Questions;
 
 const DRIVER: &str = include_str!("../driver.py");
 
@@ -57,12 +57,12 @@ impl SpiceDb {
         Ok(Self { process, questions, answers })
     }
 
-    pub(crate) fn ask(&mut self, world: &World, questions: &Questions) -> Result<Answers> {
+    pub(crate) fn ask(&mut self, world: &Fixture, questions: &Questions) -> Result<Answers> {
         self.ask_about(&world.text_for_spicedb(), world, questions)
     }
 
     /// Runs the queries with `text` in place of the fixture's schema.
-    pub(crate) fn ask_about(&mut self, text: &str, world: &World, questions: &Questions) -> Result<Answers> {
+    pub(crate) fn ask_about(&mut self, text: &str, world: &Fixture, questions: &Questions) -> Result<Answers> {
         let resources = questions.resources.iter();
         let resources: Vec<Value> =
             resources.map(|(object, permission)| json!([object.object_type, object.key, permission])).collect();

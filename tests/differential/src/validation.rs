@@ -4,10 +4,10 @@ use std::fmt::Write as _;
 
 use crate::answer::Answer;
 use crate::compare::Compared;
-use crate::world::World;
+use crate::fixture::Fixture;
 
 /// Returns a file that asserts the result of Portcullis and shows both results in comments.
-pub(crate) fn file(seed: u64, world: &World, compared: &Compared) -> String {
+pub(crate) fn file(seed: u64, world: &Fixture, compared: &Compared) -> String {
     let mut file = String::new();
     let mut line = |text: &str| writeln!(file, "{text}").expect("INVARIANT: a String grows");
     line(&format!("# Seed {seed}, {}.", compared.question.kind()));

@@ -10,14 +10,14 @@ use futures::{StreamExt, stream};
 use portcullis_consensus::Timing;
 use portcullis_machine::command::Update;
 use portcullis_model::{TenantId, Tuple};
-use portcullis_node::{Action, Draft, Node};
+use portcullis_node::{Action, Node, WriteRequest};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
 
 use crate::client::{draft, parsed};
 use crate::fault::Fault;
-use crate::history::{Asked, Key, Outcome};
+use crate::history::{Key, Operation, Outcome};
 use crate::host::{Host, Order, name};
 use crate::nemesis::leader;
 use crate::run::Run;
@@ -73,7 +73,7 @@ impl Import {
         let (host, node) = (Arc::clone(host), Arc::clone(node));
         let tenant: TenantId = parsed(&format!("bulk-{}", self.number));
         tokio::spawn(async move {
-            let create = Draft { tenant: TenantId::system(), ..draft(Action::CreateTenant(tenant.clone())) };
+            let create = WriteRequest { tenant: TenantId::system(), ..draft(Action::CreateTenant(tenant.clone())) };
             write(&node, create, &format!("bulk-{}", self.number)).await;
             let writes = stream::iter(0..self.writes).for_each_concurrent(CONCURRENCY, |nth| {
                 let (host, node, tenant) = (&host, &node, tenant.clone());
@@ -81,7 +81,7 @@ impl Import {
                     let updates = (0..self.relationships).map(|row| Update::touch(relationship(nth, row))).collect();
                     write(
                         node,
-                        Draft { tenant, ..draft(Action::WriteRelationships(updates)) },
+                        WriteRequest { tenant, ..draft(Action::WriteRelationships(updates)) },
                         &format!("write-{nth}"),
                     )
                     .await;
@@ -98,8 +98,8 @@ fn relationship(write: u64, row: usize) -> Tuple {
     parsed(&format!("document:{id}#parent@folder:{id}"))
 }
 
-async fn write(node: &Node, draft: Draft, key: &str) {
-    let draft = Draft { idempotency_key: Some(parsed(key)), ..draft };
+async fn write(node: &Node, draft: WriteRequest, key: &str) {
+    let draft = WriteRequest { idempotency_key: Some(parsed(key)), ..draft };
     while node.write(draft.clone(), Instant::now() + ATTEMPT_TIMEOUT).await.is_err() {
         pass(RETRY_PAUSE).await;
     }
@@ -120,18 +120,18 @@ pub fn slow_down(run: &mut Run, link: Link) {
 pub fn grants(run: &mut Run, count: usize) -> Result<Vec<Key>> {
     let keys: Vec<Key> = (0..count).map(|_| run.world.new_grant()).collect();
     for key in &keys {
-        run.world.hosts[&1].order(Order::Ask(*key, Asked::Grant));
-        run.until("a grant", REVOCATION_MAX, |world| world.answer_to(*key, Asked::Grant).is_some())?;
+        run.world.hosts[&1].order(Order::Ask(*key, Operation::Grant));
+        run.until("a grant", REVOCATION_MAX, |world| world.answer_to(*key, Operation::Grant).is_some())?;
     }
     Ok(keys)
 }
 
 /// Revokes a grant and returns how long that took. Fails unless it is acknowledged within [`REVOCATION_MAX`].
 pub fn revoke(run: &mut Run, node: u64, key: Key) -> Result<Duration> {
-    run.world.hosts[&node].order(Order::Ask(key, Asked::Revoke));
+    run.world.hosts[&node].order(Order::Ask(key, Operation::Revoke));
     let mut call = None;
     run.until("a connected majority to acknowledge a revocation", REVOCATION_MAX, |world| {
-        call = world.answer_to(key, Asked::Revoke);
+        call = world.answer_to(key, Operation::Revoke);
         call.is_some()
     })?;
     let took = call.filter(|call| call.outcome == Outcome::Done).and_then(|call| call.took());

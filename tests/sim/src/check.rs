@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::history::{Asked, Call, History, Key, Outcome, Window};
+use crate::history::{Call, History, Key, Operation, Outcome, Window};
 
 /// A decision that must not have been returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,16 +40,18 @@ pub fn check(history: &History) -> (Vec<Violation>, Margin) {
 }
 
 fn check_grant(calls: &[&Call], violations: &mut Vec<Violation>, margin: &mut Margin) {
-    let writes = |asked: Asked| calls.iter().copied().filter(move |call| call.asked == asked);
-    let done = |asked: Asked| writes(asked).filter(|call| call.outcome == Outcome::Done);
-    let granted = done(Asked::Grant).min_by_key(|call| call.returned);
-    let grants = |call: &&Call| matches!(call.asked, Asked::Grant | Asked::GrantEarly | Asked::GrantTimed(_));
+    let writes = |asked: Operation| calls.iter().copied().filter(move |call| call.asked == asked);
+    let done = |asked: Operation| writes(asked).filter(|call| call.outcome == Outcome::Done);
+    let granted = done(Operation::Grant).min_by_key(|call| call.returned);
+    let grants =
+        |call: &&Call| matches!(call.asked, Operation::Grant | Operation::GrantEarly | Operation::GrantTimed(_));
     let granting = calls.iter().copied().filter(grants).map(|call| call.invoked).min();
     let window =
-        calls.iter().find_map(|call| if let Asked::GrantTimed(window) = call.asked { Some(window) } else { None });
-    let revoked = done(Asked::Revoke).min_by_key(|call| call.returned);
+        calls.iter().find_map(|call| if let Operation::GrantTimed(window) = call.asked { Some(window) } else { None });
+    let revoked = done(Operation::Revoke).min_by_key(|call| call.returned);
     // A revocation with an unknown outcome may take effect any time after its invocation. A failed one never does.
-    let revoking = writes(Asked::Revoke).filter(|call| call.outcome != Outcome::Nothing).map(|call| call.invoked).min();
+    let revoking =
+        writes(Operation::Revoke).filter(|call| call.outcome != Outcome::Nothing).map(|call| call.invoked).min();
 
     let answers: Vec<&Call> = calls.iter().copied().filter(|call| allowed(call).is_some()).collect();
     // The earliest check that observed the grant, and the earliest that observed its removal.
@@ -57,7 +59,7 @@ fn check_grant(calls: &[&Call], violations: &mut Vec<Violation>, margin: &mut Ma
     let shown_granted = answers.iter().filter(|call| shows(call, true)).min_by_key(|call| call.returned);
     let first = [granted, shown_granted.copied()].into_iter().flatten().filter_map(|call| call.returned).min();
     let came = |call: &&&Call| first.is_some_and(|first| first < call.invoked);
-    let is_plain = |call: &&&Call| call.asked == Asked::Check;
+    let is_plain = |call: &&&Call| call.asked == Operation::Check;
     let gone = answers.iter().filter(is_plain).filter(|call| shows(call, false)).filter(came);
     let shown_revoked = gone.min_by_key(|call| call.returned);
     let mut wrong = |what: &'static str, before: Option<&Call>, answer: &Call| {
@@ -126,7 +128,7 @@ mod tests {
     const DENY: Outcome = Outcome::Deny(By::Lease);
 
     /// Returns the violations in calls given as operation, invocation and return times in milliseconds, and outcome.
-    fn found(calls: &[(Asked, u64, u64, Outcome)]) -> Vec<String> {
+    fn found(calls: &[(Operation, u64, u64, Outcome)]) -> Vec<String> {
         let mut history = History::default();
         for (asked, invoked, returned, outcome) in calls {
             let place = history.begin(1, Key(1), *asked, Duration::from_millis(*invoked));
@@ -135,46 +137,46 @@ mod tests {
         check(&history).0.into_iter().map(|violation| violation.what).collect()
     }
 
-    const GRANT: (Asked, u64, u64, Outcome) = (Asked::Grant, 0, 10, Outcome::Done);
-    const REVOKE: (Asked, u64, u64, Outcome) = (Asked::Revoke, 50, 60, Outcome::Done);
+    const GRANT: (Operation, u64, u64, Outcome) = (Operation::Grant, 0, 10, Outcome::Done);
+    const REVOKE: (Operation, u64, u64, Outcome) = (Operation::Revoke, 50, 60, Outcome::Done);
 
     #[test]
     fn valid_histories_pass() {
-        let check = Asked::Check;
+        let check = Operation::Check;
         assert!(
             found(&[GRANT, REVOKE, (check, 20, 21, ALLOW), (check, 60, 61, ALLOW), (check, 61, 62, DENY)]).is_empty()
         );
         assert!(found(&[GRANT, REVOKE, (check, 52, 53, DENY), (check, 40, 55, ALLOW), (check, 1, 2, DENY)]).is_empty());
-        assert!(found(&[GRANT, (Asked::CheckClosed, 20, 21, DENY), (check, 30, 31, ALLOW)]).is_empty());
-        let unknown = (Asked::Revoke, 30, 35, Outcome::Unknown);
+        assert!(found(&[GRANT, (Operation::CheckClosed, 20, 21, DENY), (check, 30, 31, ALLOW)]).is_empty());
+        let unknown = (Operation::Revoke, 30, 35, Outcome::Unknown);
         assert!(found(&[GRANT, unknown, (check, 40, 41, ALLOW), (check, 42, 43, DENY)]).is_empty());
     }
 
     #[test]
     fn stale_allows_are_found() {
-        let check = Asked::Check;
+        let check = Operation::Check;
         assert_eq!(found(&[GRANT, REVOKE, (check, 61, 62, ALLOW)]), ["an allow after the revocation returned"]);
         let back = [GRANT, REVOKE, (check, 51, 52, DENY), (check, 53, 54, ALLOW)];
         assert_eq!(found(&back), ["an allow after another check had shown the revocation"]);
-        let closed = [GRANT, REVOKE, (Asked::CheckClosed, 61, 62, ALLOW)];
+        let closed = [GRANT, REVOKE, (Operation::CheckClosed, 61, 62, ALLOW)];
         assert_eq!(found(&closed), ["an allow after the revocation returned"]);
         assert_eq!(found(&[(check, 5, 6, ALLOW)]), ["an allow before anybody granted"]);
     }
 
     #[test]
     fn stale_denials_are_found() {
-        let check = Asked::Check;
+        let check = Operation::Check;
         assert_eq!(found(&[GRANT, REVOKE, (check, 20, 21, DENY)]), ["a denial after the grant returned"]);
-        let failed = (Asked::Revoke, 15, 16, Outcome::Nothing);
+        let failed = (Operation::Revoke, 15, 16, Outcome::Nothing);
         assert_eq!(found(&[GRANT, failed, (check, 20, 21, DENY)]), ["a denial after the grant returned"]);
-        let unknown = (Asked::Grant, 0, 90, Outcome::Unknown);
+        let unknown = (Operation::Grant, 0, 90, Outcome::Unknown);
         let back = [unknown, (check, 20, 21, ALLOW), (check, 30, 31, DENY)];
         assert_eq!(found(&back), ["a denial after another check had shown the grant"]);
     }
 
     #[test]
     fn a_quorum_acknowledged_grant_may_be_denied_until_it_is_observed() {
-        let (check, early) = (Asked::Check, (Asked::GrantEarly, 0, 10, Outcome::Done));
+        let (check, early) = (Operation::Check, (Operation::GrantEarly, 0, 10, Outcome::Done));
         assert!(found(&[early, (check, 20, 21, DENY), (check, 22, 23, ALLOW)]).is_empty());
         let back = [early, (check, 20, 21, ALLOW), (check, 22, 23, DENY)];
         assert_eq!(found(&back), ["a denial after another check had shown the grant"]);
@@ -184,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_timed_grant_is_allowed_only_within_its_window_and_never_after_it_ends() {
-        let (check, timed) = (Asked::Check, Asked::GrantTimed(Window { start_ms: 20, end_ms: 50 }));
+        let (check, timed) = (Operation::Check, Operation::GrantTimed(Window { start_ms: 20, end_ms: 50 }));
         let granted = (timed, 0, 5, Outcome::Done);
         let within =
             [granted, (check, 10, 11, DENY), (check, 19, 20, ALLOW), (check, 40, 60, ALLOW), (check, 41, 61, DENY)];
@@ -198,7 +200,7 @@ mod tests {
     #[test]
     fn the_margin_is_the_closest_allow() {
         let mut history = History::default();
-        for (asked, invoked, returned, outcome) in [GRANT, REVOKE, (Asked::Check, 57, 58, ALLOW)] {
+        for (asked, invoked, returned, outcome) in [GRANT, REVOKE, (Operation::Check, 57, 58, ALLOW)] {
             let place = history.begin(1, Key(1), asked, Duration::from_millis(invoked));
             history.end(place, outcome, Duration::from_millis(returned));
         }

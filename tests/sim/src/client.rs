@@ -7,13 +7,13 @@ use futures::FutureExt;
 use portcullis_consensus::Ack;
 use portcullis_machine::command::{ConfigureLeases, End};
 use portcullis_model::{Actor, Context, GrantId, NodeId, Object, Subject, TenantId, Verified};
-use portcullis_node::{Action, Decision, Draft, Freshness, Node, Question, ServedBy, WriteError};
+use portcullis_node::{Action, CheckQuery, Decision, Freshness, Node, ServedBy, WriteError, WriteRequest};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
 
 use crate::clocks::Clocks;
-use crate::history::{Asked, By, Key, Outcome, Window};
+use crate::history::{By, Key, Operation, Outcome, Window};
 use crate::host::Host;
 use crate::time::pass;
 use crate::world::{Phase, World};
@@ -41,7 +41,7 @@ pub(crate) fn start(world: &Arc<World>, host: &Arc<Host>, node: &Arc<Node>, seed
 }
 
 /// Sends one request to a node.
-pub(crate) fn ask(world: &Arc<World>, host: &Arc<Host>, node: &Arc<Node>, key: Key, asked: Asked) {
+pub(crate) fn ask(world: &Arc<World>, host: &Arc<Host>, node: &Arc<Node>, key: Key, asked: Operation) {
     let client = Client { world: Arc::clone(world), host: Arc::clone(host), node: Arc::clone(node) };
     tokio::spawn(async move { client.call(key, asked).await });
 }
@@ -58,7 +58,7 @@ pub fn check_at_once(node: &Arc<Node>, key: Key) -> Option<bool> {
 /// Changes the lease length or roster through this node, as an administrator would. Failure is ignored.
 pub(crate) fn configure(node: &Arc<Node>, change: ConfigureLeases) {
     let node = Arc::clone(node);
-    let draft = Draft { tenant: TenantId::system(), ..draft(Action::ConfigureLeases(change)) };
+    let draft = WriteRequest { tenant: TenantId::system(), ..draft(Action::ConfigureLeases(change)) };
     tokio::spawn(async move { node.write(draft, Instant::now() + WRITE_TIMEOUT).await });
 }
 
@@ -107,7 +107,7 @@ impl Client {
         match dice.random_range(0..100) {
             0..10 => {
                 let key = self.world.new_grant();
-                let asked = if drawn.is_multiple_of(4) { Asked::GrantEarly } else { Asked::Grant };
+                let asked = if drawn.is_multiple_of(4) { Operation::GrantEarly } else { Operation::Grant };
                 if self.call(key, asked).await == Outcome::Done {
                     self.world.granted(key);
                 }
@@ -117,28 +117,28 @@ impl Client {
                 let now = u64::try_from(self.world.now().as_millis()).expect("INVARIANT: a simulation ends");
                 let start_ms = now + dice.random_range(0..=START_MS_MAX);
                 let window = Window { start_ms, end_ms: start_ms + dice.random_range(LASTS_MS) };
-                if self.call(key, Asked::GrantTimed(window)).await == Outcome::Done {
+                if self.call(key, Operation::GrantTimed(window)).await == Outcome::Done {
                     self.world.granted_for_a_time(key, window);
                 }
             }
             12..22 => {
                 if let Some(key) = self.world.grant_to_revoke(drawn) {
-                    self.call(key, Asked::Revoke).await;
+                    self.call(key, Operation::Revoke).await;
                 }
             }
             22..34 => {
                 if let Some(key) = self.world.timed_grant_to_check(drawn) {
-                    self.call(key, Asked::Check).await;
+                    self.call(key, Operation::Check).await;
                 }
             }
             34..39 => {
                 if let Some(key) = self.world.grant_to_check(drawn) {
-                    self.call(key, Asked::CheckClosed).await;
+                    self.call(key, Operation::CheckClosed).await;
                 }
             }
             _ => {
                 if let Some(key) = self.world.grant_to_check(drawn) {
-                    self.call(key, Asked::Check).await;
+                    self.call(key, Operation::Check).await;
                 }
             }
         }
@@ -147,7 +147,7 @@ impl Client {
     /// Grants and revokes through this node, and checks that both take effect.
     async fn prove(&self) {
         let key = self.world.new_grant();
-        let steps = [Asked::Grant, Asked::Check, Asked::Revoke, Asked::Check];
+        let steps = [Operation::Grant, Operation::Check, Operation::Revoke, Operation::Check];
         for (nth, asked) in steps.into_iter().enumerate() {
             let outcome = self.call(key, asked).await;
             let expected = match nth {
@@ -163,15 +163,15 @@ impl Client {
     }
 
     /// Calls the node and records the outcome.
-    async fn call(&self, key: Key, asked: Asked) -> Outcome {
+    async fn call(&self, key: Key, asked: Operation) -> Outcome {
         let place = self.world.call(self.host.id, key, asked);
         let outcome = match asked {
-            Asked::Grant => self.write(key, grant(key), Ack::Everywhere).await,
-            Asked::GrantEarly => self.write(key, grant(key), Ack::Quorum).await,
-            Asked::GrantTimed(window) => self.write(key, grant_within(key, window), Ack::Everywhere).await,
-            Asked::Revoke => self.write(key, Action::RevokeGrants([grant_id(key)].into()), Ack::Everywhere).await,
-            Asked::Check => self.check(key, Freshness::Linearizable).await,
-            Asked::CheckClosed => self.check(key, Freshness::FailClosed).await,
+            Operation::Grant => self.write(key, grant(key), Ack::Everywhere).await,
+            Operation::GrantEarly => self.write(key, grant(key), Ack::Quorum).await,
+            Operation::GrantTimed(window) => self.write(key, grant_within(key, window), Ack::Everywhere).await,
+            Operation::Revoke => self.write(key, Action::RevokeGrants([grant_id(key)].into()), Ack::Everywhere).await,
+            Operation::Check => self.check(key, Freshness::Linearizable).await,
+            Operation::CheckClosed => self.check(key, Freshness::FailClosed).await,
         };
         if self.host.trap.is_dead() {
             // The machine has crashed, so the caller never gets a reply.
@@ -186,7 +186,7 @@ impl Client {
 
     async fn write(&self, key: Key, action: Action, ack: Ack) -> Outcome {
         let verb = if matches!(action, Action::RevokeGrants(_)) { "revoke" } else { "grant" };
-        let mut draft = Draft { ack, ..draft(action) };
+        let mut draft = WriteRequest { ack, ..draft(action) };
         // Half of the writes have an idempotency key, like those of the client library, so that they can be retried.
         draft.idempotency_key = has_key(key).then(|| parsed(&format!("{verb}-{}", key.0)));
         match self.node.write(draft, Instant::now() + WRITE_TIMEOUT).await {
@@ -236,8 +236,8 @@ fn has_key(key: Key) -> bool {
 }
 
 /// Returns a write request from an administrator.
-pub(crate) fn draft(action: Action) -> Draft {
-    Draft {
+pub(crate) fn draft(action: Action) -> WriteRequest {
+    WriteRequest {
         tenant: TenantId::default_tenant(),
         actor: Actor { caller: parsed("user:admin"), on_behalf_of: None, verified: Verified::Assumed },
         reason: None,
@@ -254,8 +254,8 @@ pub(crate) fn role() -> Action {
 }
 
 /// Returns the check request that a grant allows.
-pub(crate) fn question(key: Key) -> Question {
-    Question { subject: subject(key), permission: parsed("view"), resource: scope(key), context: Context::default() }
+pub(crate) fn question(key: Key) -> CheckQuery {
+    CheckQuery { subject: subject(key), permission: parsed("view"), resource: scope(key), context: Context::default() }
 }
 
 /// Returns the action that creates a grant.

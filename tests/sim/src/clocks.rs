@@ -7,7 +7,7 @@ use std::time::Duration;
 use portcullis_consensus::clock::{Clock, Reading};
 use portcullis_model::Timestamp;
 
-use crate::time::Truth;
+use crate::time::TrueTime;
 
 /// Two machines may drift apart by one percent, so each may be off by slightly less than half of that.
 pub const PPM_MAX: i64 = 4_900;
@@ -17,7 +17,7 @@ const WALL_MS: i64 = 1_700_000_000_000;
 
 /// One of the clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hand {
+pub enum ClockKind {
     /// `CLOCK_BOOTTIME`.
     Boot,
     /// `CLOCK_MONOTONIC_RAW`.
@@ -30,7 +30,7 @@ pub enum Hand {
 
 /// The kind of pause, which determines the clocks that keep running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stood {
+pub enum PauseKind {
     /// The process was stopped: all clocks kept running.
     Process,
     /// The machine was suspended: only `CLOCK_BOOTTIME` and the wall clock kept running.
@@ -39,7 +39,7 @@ pub enum Stood {
 
 /// The clocks of one machine.
 pub struct Clocks {
-    truth: Arc<Truth>,
+    truth: Arc<TrueTime>,
     state: Mutex<State>,
 }
 
@@ -47,7 +47,7 @@ pub struct Clocks {
 struct State {
     /// The true time at which the clocks had the values in `hands`.
     anchor: Duration,
-    /// Each clock's value in nanoseconds, in the order of [`Hand`].
+    /// Each clock's value in nanoseconds, in the order of [`ClockKind`].
     hands: [i128; 4],
     /// How much faster than true time each clock runs, in parts per million.
     ppm: [i64; 4],
@@ -56,7 +56,7 @@ struct State {
 
 impl Clocks {
     /// Creates clocks that are offset by `offset` and run faster than true time by `ppm`.
-    pub fn new(truth: Arc<Truth>, offset: Duration, ppm: i64) -> Arc<Self> {
+    pub fn new(truth: Arc<TrueTime>, offset: Duration, ppm: i64) -> Arc<Self> {
         let start = |base: Duration| i128::try_from(base.as_nanos()).expect("INVARIANT: it is small");
         let hands = [start(offset * 3), start(offset * 2), start(offset), i128::from(WALL_MS) * 1_000_000];
         let state = State { anchor: truth.now(), hands, ppm: [ppm; 4], stands: false };
@@ -71,7 +71,7 @@ impl Clocks {
     /// Sets the wall clock so that its error is `off_ms` milliseconds.
     pub fn set_wall(&self, off_ms: i64) {
         let now = i128::try_from(self.truth.now().as_nanos()).expect("INVARIANT: it is small");
-        self.at_present().hands[Hand::Wall as usize] = now + i128::from(WALL_MS + off_ms) * 1_000_000;
+        self.at_present().hands[ClockKind::Wall as usize] = now + i128::from(WALL_MS + off_ms) * 1_000_000;
     }
 
     /// Changes the rate of all clocks.
@@ -83,11 +83,11 @@ impl Clocks {
     /// Changes the rate of `CLOCK_MONOTONIC`, as a time daemon may.
     pub fn steer(&self, ppm: i64) {
         let mut state = self.at_present();
-        state.ppm[Hand::Monotonic as usize] = state.ppm[Hand::Raw as usize] + ppm;
+        state.ppm[ClockKind::Monotonic as usize] = state.ppm[ClockKind::Raw as usize] + ppm;
     }
 
     /// Steps one clock.
-    pub fn jump(&self, hand: Hand, by_ms: i64) {
+    pub fn jump(&self, hand: ClockKind, by_ms: i64) {
         let mut state = self.at_present();
         let hand = &mut state.hands[hand as usize];
         *hand = (*hand + i128::from(by_ms) * 1_000_000).max(0);
@@ -95,7 +95,7 @@ impl Clocks {
 
     /// Steps all elapsed-time clocks.
     pub fn jump_all(&self, by_ms: i64) {
-        for hand in [Hand::Boot, Hand::Raw, Hand::Monotonic] {
+        for hand in [ClockKind::Boot, ClockKind::Raw, ClockKind::Monotonic] {
             self.jump(hand, by_ms);
         }
     }
@@ -106,15 +106,15 @@ impl Clocks {
     }
 
     /// Resumes the clocks. Each includes the pause only if it would on a real machine.
-    pub fn go_on(&self, stood: Stood) {
+    pub fn go_on(&self, stood: PauseKind) {
         let mut state = self.state();
         let still = state.hands;
         state.stands = false;
         drop(state);
         let mut state = self.at_present();
-        if stood == Stood::Machine {
-            state.hands[Hand::Raw as usize] = still[Hand::Raw as usize];
-            state.hands[Hand::Monotonic as usize] = still[Hand::Monotonic as usize];
+        if stood == PauseKind::Machine {
+            state.hands[ClockKind::Raw as usize] = still[ClockKind::Raw as usize];
+            state.hands[ClockKind::Monotonic as usize] = still[ClockKind::Monotonic as usize];
         }
     }
 
@@ -138,7 +138,7 @@ impl Clocks {
         state
     }
 
-    fn hand(state: &State, hand: Hand) -> Duration {
+    fn hand(state: &State, hand: ClockKind) -> Duration {
         Duration::from_nanos(u64::try_from(state.hands[hand as usize]).unwrap_or(0))
     }
 }
@@ -147,11 +147,11 @@ impl Clock for Clocks {
     fn read(&self) -> Reading {
         let state = self.at_present();
         let hand = |hand| Self::hand(&state, hand);
-        Reading { boot: hand(Hand::Boot), raw: hand(Hand::Raw), monotonic: hand(Hand::Monotonic) }
+        Reading { boot: hand(ClockKind::Boot), raw: hand(ClockKind::Raw), monotonic: hand(ClockKind::Monotonic) }
     }
 
     fn wall(&self) -> Timestamp {
-        let wall = Self::hand(&self.at_present(), Hand::Wall).as_millis();
+        let wall = Self::hand(&self.at_present(), ClockKind::Wall).as_millis();
         Timestamp(i64::try_from(wall).unwrap_or(i64::MAX))
     }
 }
@@ -162,8 +162,8 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn clocks(ppm: i64) -> (Arc<Truth>, Arc<Clocks>) {
-        let truth = Arc::new(Truth::default());
+    fn clocks(ppm: i64) -> (Arc<TrueTime>, Arc<Clocks>) {
+        let truth = Arc::new(TrueTime::default());
         (Arc::clone(&truth), Clocks::new(truth, SECOND * 100, ppm))
     }
 
@@ -186,13 +186,13 @@ mod tests {
         clocks.stand_still();
         truth.begin_step(SECOND);
         assert_eq!(clocks.read(), start);
-        clocks.go_on(Stood::Machine);
+        clocks.go_on(PauseKind::Machine);
         let woken = clocks.read();
         assert_eq!(woken.boot, start.boot + SECOND);
         assert_eq!(woken.raw, start.raw);
         clocks.stand_still();
         truth.begin_step(SECOND * 2);
-        clocks.go_on(Stood::Process);
+        clocks.go_on(PauseKind::Process);
         assert_eq!(clocks.read().lazy_since(&woken), SECOND);
     }
 

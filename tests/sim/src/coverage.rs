@@ -5,7 +5,7 @@ use std::fmt;
 use std::ops::AddAssign;
 
 use crate::fault::LOST;
-use crate::history::{Asked, By, History, Key, Outcome};
+use crate::history::{By, History, Key, Operation, Outcome};
 use crate::nemesis::Nemesis;
 
 /// The coverage counters.
@@ -48,23 +48,24 @@ impl Coverage {
     pub fn of(history: &History, nemesis: &Nemesis, snapshots: u64) -> Self {
         let powerless = history.events.iter().filter(|(_, event)| event.contains(LOST)).count() as u64;
         let mut covered = Self { snapshots, powerless, ..Self::default() };
-        let timed = history.calls.iter().filter(|call| matches!(call.asked, Asked::GrantTimed(_)));
+        let timed = history.calls.iter().filter(|call| matches!(call.asked, Operation::GrantTimed(_)));
         let timed: BTreeSet<Key> = timed.map(|call| call.key).collect();
         for call in &history.calls {
             let is_allow = matches!(call.outcome, Outcome::Allow(_));
             covered.allowed_in_time += u64::from(is_allow && timed.contains(&call.key));
             let count = match (call.asked, call.outcome) {
-                (Asked::Grant | Asked::GrantEarly, Outcome::Done) => &mut covered.granted,
-                (Asked::GrantTimed(_), Outcome::Done) => &mut covered.timed,
-                (Asked::Revoke, Outcome::Done) => &mut covered.revoked,
-                (Asked::Grant | Asked::GrantEarly | Asked::GrantTimed(_) | Asked::Revoke, Outcome::Unknown) => {
-                    &mut covered.unknown
-                }
+                (Operation::Grant | Operation::GrantEarly, Outcome::Done) => &mut covered.granted,
+                (Operation::GrantTimed(_), Outcome::Done) => &mut covered.timed,
+                (Operation::Revoke, Outcome::Done) => &mut covered.revoked,
+                (
+                    Operation::Grant | Operation::GrantEarly | Operation::GrantTimed(_) | Operation::Revoke,
+                    Outcome::Unknown,
+                ) => &mut covered.unknown,
                 (_, Outcome::Allow(By::Lease)) => &mut covered.allowed,
                 (_, Outcome::Deny(By::Lease)) => &mut covered.denied,
                 (_, Outcome::Allow(By::Waiting) | Outcome::Deny(By::Waiting)) => &mut covered.waited,
                 (_, Outcome::Allow(By::Leader) | Outcome::Deny(By::Leader)) => &mut covered.led,
-                (Asked::Check | Asked::CheckClosed, Outcome::Unknown) => &mut covered.unanswered,
+                (Operation::Check | Operation::CheckClosed, Outcome::Unknown) => &mut covered.unanswered,
                 (_, Outcome::Done | Outcome::Nothing) => continue,
             };
             *count += 1;

@@ -24,8 +24,8 @@ use portcullis_storage::log::Writing;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
+use crate::failpoints::FailpointHook;
 use crate::time::pass;
-use crate::trap::Trap;
 
 /// The maximum duration of a sync, unless the disk is slowed down.
 const SYNC_MS_MAX: u64 = 2;
@@ -55,7 +55,7 @@ impl Disk {
     }
 
     /// Returns a log writer that runs each write as a task of the calling host, after a simulated sync delay.
-    pub fn writing(self: &Arc<Self>, trap: &Arc<Trap>) -> Writing {
+    pub fn writing(self: &Arc<Self>, trap: &Arc<FailpointHook>) -> Writing {
         let (disk, trap) = (Arc::clone(self), Arc::clone(trap));
         Writing::Turns(Arc::new(move |turn| {
             let (sync, trap) = (disk.sync(), Arc::clone(&trap));

@@ -8,9 +8,9 @@ use portcullis_machine::command::ConfigureLeases;
 
 use portcullis_fault::Point;
 
-use crate::clocks::{Hand, Stood};
+use crate::clocks::{ClockKind, PauseKind};
+use crate::failpoints::FailpointAction;
 use crate::host::{Order, name};
-use crate::trap::Deed;
 use crate::world::World;
 
 /// Identifies the event for a power loss that discarded data.
@@ -33,13 +33,13 @@ pub enum Fault {
     Crash(u64),
     /// Triggers an action if a node passes a failpoint before the fault ends. A machine that crashed restarts when the
     /// fault ends.
-    At(u64, Point, Deed, u64),
+    At(u64, Point, FailpointAction, u64),
     /// A node shuts down gracefully, and restarts when the fault ends.
     Stop(u64),
     /// A process is stopped or its machine is suspended. It does nothing, and time has passed when it resumes.
-    Suspend(u64, Stood),
+    Suspend(u64, PauseKind),
     /// One of a node's clocks steps by this many milliseconds.
-    Jump(u64, Hand, i64),
+    Jump(u64, ClockKind, i64),
     /// A node's wall clock is set so that its error is this many milliseconds.
     SetWall(u64, i64),
     /// All of a node's elapsed-time clocks step back by this many milliseconds.
@@ -145,7 +145,7 @@ impl Fault {
             Self::Isolate(_) | Self::Deafen(_) | Self::Mute(_) | Self::Split(..) | Self::Hold(_) => {}
             Self::Crash(node) => {
                 host.trap.die();
-                bury(sim, world, node);
+                remove_crashed(sim, world, node);
             }
             Self::At(_, point, deed, skips) => host.trap.arm(point, deed, skips),
             Self::Stop(_) => host.order(Order::Stop),
@@ -216,7 +216,7 @@ impl Fault {
 }
 
 /// Removes a crashed machine from the simulation.
-pub(crate) fn bury(sim: &mut turmoil::Sim<'_>, world: &Arc<World>, node: u64) {
+pub(crate) fn remove_crashed(sim: &mut turmoil::Sim<'_>, world: &Arc<World>, node: u64) {
     sim.crash(name(node));
     if let Some(lost) = world.hosts[&node].lose_power() {
         world.event(format!("node {node} {LOST} {lost} bytes of its state"));

@@ -19,7 +19,7 @@ pub struct Window {
 
 /// An operation on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Asked {
+pub enum Operation {
     /// Creates the grant.
     Grant,
     /// Creates the grant with a quorum acknowledgement. Nodes may briefly still deny what it allows.
@@ -34,7 +34,7 @@ pub enum Asked {
     CheckClosed,
 }
 
-impl Asked {
+impl Operation {
     /// Whether the operation is a write.
     pub fn is_write(self) -> bool {
         match self {
@@ -78,7 +78,7 @@ pub struct Call {
     /// The grant concerned.
     pub key: Key,
     /// The operation.
-    pub asked: Asked,
+    pub asked: Operation,
     /// The invocation time.
     pub invoked: Duration,
     /// The return time; `None` if the call never returned.
@@ -98,7 +98,7 @@ pub struct History {
 
 impl History {
     /// Records the start of a call, and returns the index for recording its outcome.
-    pub fn begin(&mut self, node: u64, key: Key, asked: Asked, now: Duration) -> usize {
+    pub fn begin(&mut self, node: u64, key: Key, asked: Operation, now: Duration) -> usize {
         self.calls.push(Call { node, key, asked, invoked: now, returned: None, outcome: Outcome::Unknown });
         self.calls.len() - 1
     }

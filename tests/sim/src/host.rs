@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use portcullis_machine::command::ConfigureLeases;
 use portcullis_model::{NodeId, limit};
-use portcullis_node::{ClockSync, Config, Databases, Entropy, Node, Seams};
+use portcullis_node::{ClockSync, Config, Databases, Dependencies, Entropy, Node};
 use portcullis_server::{GrpcTransport, serve_peers};
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
@@ -19,10 +19,10 @@ use crate::bandwidth::Bandwidth;
 use crate::bulk::Import;
 use crate::clocks::Clocks;
 use crate::disk::Disk;
-use crate::history::{Asked, Key};
+use crate::failpoints::FailpointHook;
+use crate::history::{Key, Operation};
 use crate::network::{Counted, PEER_PORT, dial, listen};
 use crate::time::{TICK, pass};
-use crate::trap::Trap;
 use crate::world::World;
 use crate::{client, formation, watcher};
 
@@ -48,7 +48,7 @@ pub enum Order {
     /// Shuts down gracefully.
     Stop,
     /// Sends this operation to the host's node.
-    Ask(Key, Asked),
+    Ask(Key, Operation),
     /// Promotes a learner to voter.
     Promote(u64),
     /// Removes a node permanently.
@@ -68,7 +68,7 @@ pub struct Host {
     /// Its disk.
     pub disk: Arc<Disk>,
     /// Its node's failpoint hook.
-    pub trap: Arc<Trap>,
+    pub trap: Arc<FailpointHook>,
     /// How many messages its node has sent to others.
     pub sent: AtomicU64,
     /// The rate of its outgoing links.
@@ -85,9 +85,9 @@ pub struct Host {
 }
 
 /// A seeded random number generator.
-struct Dice(Mutex<StdRng>);
+struct SeededEntropy(Mutex<StdRng>);
 
-impl Entropy for Dice {
+impl Entropy for SeededEntropy {
     fn bytes(&self) -> [u8; 16] {
         let mut bytes = [0; 16];
         self.0.lock().expect("INVARIANT: nothing panics while holding the dice").fill_bytes(&mut bytes);
@@ -102,7 +102,7 @@ impl Host {
         Arc::new(Self {
             id,
             clocks,
-            trap: Trap::new(&folder, &disk),
+            trap: FailpointHook::new(&folder, &disk),
             disk,
             sent: AtomicU64::new(0),
             bandwidth: Arc::default(),
@@ -170,10 +170,10 @@ impl Host {
         let start = self.starts.fetch_add(1, Ordering::Relaxed);
         let seed = self.seed.wrapping_add(start.wrapping_mul(0x9E37_79B9_7F4A_7C15));
         let transport = GrpcTransport::dialling(NodeId(self.id), dial(&self));
-        let seams = Seams {
+        let seams = Dependencies {
             transport: Arc::new(Counted { transport: Arc::clone(&transport), host: Arc::clone(&self) }),
             clock: Arc::clone(&self.clocks) as Arc<_>,
-            entropy: Arc::new(Dice(Mutex::new(StdRng::seed_from_u64(seed)))),
+            entropy: Arc::new(SeededEntropy(Mutex::new(StdRng::seed_from_u64(seed)))),
             writing: self.disk.writing(&self.trap),
             long: None,
             faults: world.shape.faults,

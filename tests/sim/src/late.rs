@@ -19,7 +19,7 @@ const RST_STREAM: u8 = 3;
 const UNKNOWN: u8 = 0xff;
 
 /// Tracks the frames in both directions at the server end of a connection.
-pub(crate) struct Sieve {
+pub(crate) struct LateDataFilter {
     incoming: Frames,
     outgoing: Frames,
     ended: BTreeSet<u32>,
@@ -27,7 +27,7 @@ pub(crate) struct Sieve {
     pub(crate) sifted: VecDeque<u8>,
 }
 
-impl Sieve {
+impl LateDataFilter {
     pub(crate) fn new() -> Self {
         let incoming = Frames { rest: PREFACE.len(), ..Frames::default() };
         Self { incoming, outgoing: Frames::default(), ended: BTreeSet::new(), sifted: VecDeque::new() }
@@ -105,7 +105,7 @@ mod tests {
                 .concat()
         };
         for size in 1..=incoming(DATA).len() {
-            let mut sieve = Sieve::new();
+            let mut sieve = LateDataFilter::new();
             sent.chunks(size).for_each(|bytes| sieve.sent(bytes));
             incoming(DATA).chunks(size).for_each(|bytes| sieve.arrived(bytes));
             assert_eq!(sieve.sifted, incoming(UNKNOWN), "in pieces of {size}");

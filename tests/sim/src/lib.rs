@@ -8,7 +8,7 @@
 //! links instead ([`bulk`]).
 //!
 //! Two things are not covered. A power loss only truncates files ([`disk`]). Clients call the node directly and not
-//! through its listener, so the revalidation of a response before it is sent (`crates/server/src/emission.rs`) is not
+//! through its listener, so the revalidation of a response before it is sent (`crates/server/src/response_guard.rs`) is not
 //! exercised.
 
 pub mod bandwidth;
@@ -18,6 +18,7 @@ pub mod client;
 pub mod clocks;
 pub mod coverage;
 mod disk;
+pub mod failpoints;
 pub mod fault;
 mod formation;
 pub mod history;
@@ -30,6 +31,5 @@ pub mod passed;
 pub mod regions;
 pub mod run;
 pub mod time;
-pub mod trap;
 pub mod watcher;
 pub mod world;

@@ -77,12 +77,12 @@ fn link(one: u64, other: u64, lasting: &[Fault]) -> Link {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clocks::Stood;
+    use crate::clocks::PauseKind;
 
     #[test]
     fn ending_one_fault_leaves_the_others_in_effect() {
-        let stopped = Fault::Suspend(2, Stood::Process);
-        assert_eq!(link(2, 3, &[stopped, Fault::Suspend(3, Stood::Machine)]), Link::Held);
+        let stopped = Fault::Suspend(2, PauseKind::Process);
+        assert_eq!(link(2, 3, &[stopped, Fault::Suspend(3, PauseKind::Machine)]), Link::Held);
         assert_eq!(link(2, 3, &[stopped]), Link::Held);
         assert_eq!(link(2, 3, &[stopped, Fault::Deafen(3)]), Link::Held);
         assert_eq!(link(2, 3, &[Fault::Deafen(3)]), Link::CutThere);

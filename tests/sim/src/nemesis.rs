@@ -8,11 +8,11 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use crate::clocks::{Hand, PPM_MAX, Stood};
+use crate::clocks::{ClockKind, PPM_MAX, PauseKind};
+use crate::failpoints::FailpointAction;
 use crate::fault::Fault;
 use crate::host::Order;
 use crate::run::Run;
-use crate::trap::Deed;
 use crate::watcher::WATCHERS;
 use crate::world::World;
 
@@ -175,7 +175,7 @@ impl Nemesis {
             | Fault::Length(..)
             | Fault::Unroster(_) => None,
         };
-        let Some(node) = was_away.filter(|_| Points::CAN_BE_TOLD && self.dice.random_bool(MET_AGAIN)) else { return };
+        let Some(node) = was_away.filter(|_| Points::HAS_HOOKS && self.dice.random_bool(MET_AGAIN)) else { return };
         let point = *WHEN_BACK.choose(&mut self.dice).expect("INVARIANT: it is not empty");
         let deed = self.draw_deed(point);
         self.begin(Fault::At(node, point, deed, 0), run);
@@ -208,7 +208,7 @@ impl Nemesis {
         let other = *free.iter().filter(|other| **other != node).collect::<Vec<_>>().choose(&mut self.dice)?;
         let ms = self.dice.random_range(50..6_000_i64);
         let signed = if self.dice.random_bool(0.5) { ms } else { -ms };
-        if Points::CAN_BE_TOLD && self.dice.random_bool(AT_POINTS) {
+        if Points::HAS_HOOKS && self.dice.random_bool(AT_POINTS) {
             return Some(self.draw_point(world, node, leader, any));
         }
         Some(match self.dice.random_range(0..24) {
@@ -219,10 +219,10 @@ impl Nemesis {
             5 | 6 => Fault::Hold(node),
             7 | 8 => Fault::Crash(node),
             9 => Fault::Stop(node),
-            10 | 11 => Fault::Suspend(node, Stood::Process),
-            12 => Fault::Suspend(node, Stood::Machine),
+            10 | 11 => Fault::Suspend(node, PauseKind::Process),
+            12 => Fault::Suspend(node, PauseKind::Machine),
             13 => {
-                let hands = [Hand::Boot, Hand::Raw, Hand::Monotonic];
+                let hands = [ClockKind::Boot, ClockKind::Raw, ClockKind::Monotonic];
                 match hands.get(self.dice.random_range(0..4)) {
                     Some(hand) => Fault::Jump(node, *hand, signed),
                     None => Fault::SetWall(node, signed / 10),
@@ -264,11 +264,11 @@ impl Nemesis {
         Fault::At(node, point, deed, skips)
     }
 
-    fn draw_deed(&mut self, point: Point) -> Deed {
+    fn draw_deed(&mut self, point: Point) -> FailpointAction {
         match self.dice.random_range(0..10) {
-            0..6 => Deed::Die,
-            6 | 7 if point.kind() == Kind::Fails => Deed::Fail,
-            _ => Deed::Hold(self.dice.random_range(1..=1_500)),
+            0..6 => FailpointAction::Die,
+            6 | 7 if point.kind() == Kind::Fails => FailpointAction::Fail,
+            _ => FailpointAction::Hold(self.dice.random_range(1..=1_500)),
         }
     }
 

@@ -17,10 +17,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
 use crate::bandwidth::Bandwidth;
+use crate::failpoints::FailpointHook;
 use crate::host::Host;
-use crate::late::Sieve;
+use crate::late::LateDataFilter;
 use crate::time::pass;
-use crate::trap::Trap;
 
 /// The port of a node's peer listener.
 pub(crate) const PEER_PORT: u16 = 7_001;
@@ -86,7 +86,7 @@ pub(crate) async fn listen(
 ) -> io::Result<impl Stream<Item = io::Result<Wire>> + Send + use<>> {
     let listener = TcpListener::bind(("0.0.0.0", port)).await?;
     Ok(stream::unfold((listener, Arc::clone(host)), async |(listener, host)| {
-        let serving = |(stream, _)| Wire::new(stream, &host, Some(Sieve::new()));
+        let serving = |(stream, _)| Wire::new(stream, &host, Some(LateDataFilter::new()));
         let accepted = listener.accept().await.map(serving);
         Some((accepted, (listener, host)))
     }))
@@ -95,16 +95,16 @@ pub(crate) async fn listen(
 /// A connection that works until the machine crashes.
 pub(crate) struct Wire {
     stream: TcpStream,
-    trap: Arc<Trap>,
+    trap: Arc<FailpointHook>,
     /// Set at the server end.
-    sieve: Option<Sieve>,
+    sieve: Option<LateDataFilter>,
     bandwidth: Arc<Bandwidth>,
     /// Lasts until the link has carried the last write.
     transmitting: Option<BoxFuture<'static, ()>>,
 }
 
 impl Wire {
-    fn new(stream: TcpStream, host: &Host, sieve: Option<Sieve>) -> Self {
+    fn new(stream: TcpStream, host: &Host, sieve: Option<LateDataFilter>) -> Self {
         let (trap, bandwidth) = (Arc::clone(&host.trap), Arc::clone(&host.bandwidth));
         Self { stream, trap, sieve, bandwidth, transmitting: None }
     }

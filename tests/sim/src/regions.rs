@@ -8,7 +8,7 @@ use portcullis_consensus::Timing;
 use portcullis_machine::command::ConfigureLeases;
 
 use crate::fault::Fault;
-use crate::history::{Asked, Call, Key, Outcome};
+use crate::history::{Call, Key, Operation, Outcome};
 use crate::host::{Order, name};
 use crate::nemesis::leader;
 use crate::run::Run;
@@ -129,19 +129,19 @@ pub fn measure(run: &mut Run, map: &Map, leading: usize, rounds: u64) -> Result<
         })
         .collect();
     let standing = run.world.new_grant();
-    done(run.ask(1, standing, Asked::Grant)?)?;
+    done(run.ask(1, standing, Operation::Grant)?)?;
     for round in 0..rounds {
         for caller in 0..map.names.len() {
             let keys = [run.world.new_grant(), run.world.new_grant()];
             for key in keys {
-                done(run.ask(id(caller), key, Asked::Grant)?)?;
+                done(run.ask(id(caller), key, Operation::Grant)?)?;
             }
             run.pass(QUIET + Duration::from_millis(round * 7))?;
             ensure!(leader(&run.world) == Some(id(leading)), "the leader changed");
             let [alone, behind] = keys;
-            rows[caller].alone.push(done(run.ask(id(caller), alone, Asked::Revoke)?)?);
+            rows[caller].alone.push(done(run.ask(id(caller), alone, Operation::Revoke)?)?);
             check_all(run, (standing, alone), &mut rows)?;
-            rows[caller].behind.push(done(run.ask(id(caller), behind, Asked::Revoke)?)?);
+            rows[caller].behind.push(done(run.ask(id(caller), behind, Operation::Revoke)?)?);
         }
     }
     for row in &mut rows {
@@ -164,27 +164,27 @@ pub struct Loss {
 pub fn lose_leader(run: &mut Run, leading: usize) -> Result<Loss> {
     let survivors: Vec<u64> = run.world.shape.nodes().filter(|node| *node != id(leading)).collect();
     let standing = run.world.new_grant();
-    done(run.ask(survivors[0], standing, Asked::Grant)?)?;
+    done(run.ask(survivors[0], standing, Operation::Grant)?)?;
     run.pass(QUIET)?;
     run.begin(Fault::Crash(id(leading)));
     let died = run.sim.elapsed();
     // Use a grant with an idempotency key, so that the write is retried until it is known to be applied.
     let key = std::iter::repeat_with(|| run.world.new_grant()).find(|key| key.0.is_multiple_of(2));
     let key = key.expect("INVARIANT: every other number is even");
-    run.world.hosts[&survivors[0]].order(Order::Ask(key, Asked::Grant));
+    run.world.hosts[&survivors[0]].order(Order::Ask(key, Operation::Grant));
     let written = loop {
         for node in &survivors {
-            run.world.hosts[node].order(Order::Ask(standing, Asked::Check));
+            run.world.hosts[node].order(Order::Ask(standing, Operation::Check));
         }
         run.pass(ASK_EVERY)?;
-        match run.world.answer_to(key, Asked::Grant) {
+        match run.world.answer_to(key, Operation::Grant) {
             Some(answer) => break done(answer)?,
             None => ensure!(run.sim.elapsed() < died + SETTLING_MAX, "writes did not resume"),
         }
     };
     run.pass(SETTLING_MAX)?;
     let checks = run.world.history().calls;
-    let late = |call: &&Call| call.asked == Asked::Check && call.invoked >= died && call.took() > Some(ASK_EVERY);
+    let late = |call: &&Call| call.asked == Operation::Check && call.invoked >= died && call.took() > Some(ASK_EVERY);
     let pause = |node: &u64| {
         let at = || checks.iter().filter(late).filter(|call| call.node == *node).map(|call| call.invoked);
         at().max().zip(at().min()).map_or(Duration::ZERO, |(last, first)| last.abs_diff(first) + ASK_EVERY)
@@ -195,10 +195,10 @@ pub fn lose_leader(run: &mut Run, leading: usize) -> Result<Loss> {
 /// Checks a valid grant and a just revoked one on every node.
 fn check_all(run: &mut Run, (standing, revoked): (Key, Key), rows: &mut [Row]) -> Result<()> {
     for (node, row) in rows.iter_mut().enumerate() {
-        let other = run.ask(id(node), standing, Asked::Check)?;
+        let other = run.ask(id(node), standing, Operation::Check)?;
         ensure!(matches!(other.outcome, Outcome::Allow(_)), "unexpected outcome: {other}");
         row.others.push(other);
-        let same = run.ask(id(node), revoked, Asked::Check)?;
+        let same = run.ask(id(node), revoked, Operation::Check)?;
         ensure!(matches!(same.outcome, Outcome::Deny(_)), "unexpected outcome: {same}");
         row.same.push(same);
     }

@@ -15,16 +15,16 @@ use tempfile::TempDir;
 
 use crate::bulk;
 use crate::check::{Margin, Violation, check};
-use crate::clocks::{Clocks, PPM_MAX, Stood};
+use crate::clocks::{Clocks, PPM_MAX, PauseKind};
 use crate::coverage::Coverage;
-use crate::fault::{Fault, bury};
-use crate::history::{Asked, Call, History, Key};
+use crate::failpoints::{FailpointAction, Fired};
+use crate::fault::{Fault, remove_crashed};
+use crate::history::{Call, History, Key, Operation};
 use crate::host::{Host, Order, name};
 use crate::links::Links;
 use crate::nemesis::Nemesis;
 use crate::passed::Passed;
-use crate::time::{TICK, Truth};
-use crate::trap::{Deed, Sprung};
+use crate::time::{TICK, TrueTime};
 use crate::watcher;
 use crate::world::{NEVER, Phase, Shape, World};
 
@@ -100,7 +100,7 @@ impl Run {
         builder.tcp_capacity(4_096).enable_random_order();
         let mut sim = builder.build();
         let folder = folder()?;
-        let truth = Arc::new(Truth::default());
+        let truth = Arc::new(TrueTime::default());
         let host = |id: u64, dice: &mut StdRng| {
             let (offset, ppm) =
                 (Duration::from_secs(dice.random_range(20..100_000)), dice.random_range(-PPM_MAX..=PPM_MAX));
@@ -130,12 +130,12 @@ impl Run {
     fn see_to_points(&mut self) {
         let world = Arc::clone(&self.world);
         for (node, host) in &world.hosts {
-            let Some(Sprung { point, deed }) = host.trap.take_sprung() else { continue };
+            let Some(Fired { point, deed }) = host.trap.take_sprung() else { continue };
             world.event(format!("node {node} at {point}: {deed:?}"));
             match deed {
-                Deed::Die => bury(&mut self.sim, &world, *node),
-                Deed::Hold(_) => self.begin(Fault::Suspend(*node, Stood::Process)),
-                Deed::Fail => {}
+                FailpointAction::Die => remove_crashed(&mut self.sim, &world, *node),
+                FailpointAction::Hold(_) => self.begin(Fault::Suspend(*node, PauseKind::Process)),
+                FailpointAction::Fail => {}
             }
         }
     }
@@ -169,7 +169,7 @@ impl Run {
 
     /// Ends a fault.
     pub fn end(&mut self, fault: Fault) {
-        let suspended = Fault::Suspend(fault.node(), Stood::Process);
+        let suspended = Fault::Suspend(fault.node(), PauseKind::Process);
         if matches!(fault, Fault::At(..)) && self.lasting.contains(&suspended) {
             // A failpoint has paused the node's process.
             self.end(suspended);
@@ -181,7 +181,7 @@ impl Run {
     }
 
     /// Calls a node and waits for the outcome.
-    pub fn ask(&mut self, node: u64, key: Key, asked: Asked) -> Result<Call> {
+    pub fn ask(&mut self, node: u64, key: Key, asked: Operation) -> Result<Call> {
         let place = self.world.calls();
         self.world.hosts[&node].order(Order::Ask(key, asked));
         let mut answered = None;

@@ -92,7 +92,7 @@ impl Outcome {
         println!("{points} failpoints passed, faults injected at {struck} of them");
         println!("{POINTS}{}", passed.line());
         let mut missing = covered.missing(seeds - failed);
-        if Points::CAN_BE_TOLD && seeds - failed >= ALL_POINTS_WITHIN {
+        if Points::HAS_HOOKS && seeds - failed >= ALL_POINTS_WITHIN {
             missing.extend(passed.missing().into_iter().map(|point| format!("`{point}` was never passed")));
         }
         for missing in &missing {

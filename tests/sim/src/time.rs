@@ -8,11 +8,11 @@ pub const TICK: Duration = Duration::from_millis(1);
 
 /// True time since the simulation began, which no node can read.
 #[derive(Debug, Default)]
-pub struct Truth {
+pub struct TrueTime {
     step_ns: AtomicU64,
 }
 
-impl Truth {
+impl TrueTime {
     /// Sets the start time of the next step.
     pub fn begin_step(&self, at: Duration) {
         let nanos = u64::try_from(at.as_nanos()).expect("INVARIANT: a simulation does not last centuries");

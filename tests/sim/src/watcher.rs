@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use portcullis_machine::Effect;
 use portcullis_model::{GroupId, Revision, TenantId, Token};
-use portcullis_node::{Node, Told, ViewError, Wanted, WatchError, Watched};
+use portcullis_node::{Node, ViewError, WatchError, WatchEvent, WatchFilter, Watched};
 use tokio::time::Instant;
 
 use crate::host::Host;
@@ -27,7 +27,7 @@ const AGAIN: Duration = Duration::from_millis(50);
 
 /// The events that a watcher received since it last started over.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Stretch {
+pub struct WatchSegment {
     /// The revision after which the watch started.
     pub from: u64,
     /// The revision up to which all events were delivered.
@@ -48,7 +48,7 @@ struct One {
     node: u64,
     /// The number of moves between nodes. Events from a watch before the latest move are ignored.
     moves: u64,
-    stretches: Vec<Stretch>,
+    stretches: Vec<WatchSegment>,
 }
 
 impl Watchers {
@@ -59,7 +59,7 @@ impl Watchers {
     }
 
     /// Returns the events that each watcher received.
-    pub fn told(&self) -> Vec<Vec<Stretch>> {
+    pub fn told(&self) -> Vec<Vec<WatchSegment>> {
         self.all().iter().map(|one| one.stretches.clone()).collect()
     }
 
@@ -81,15 +81,15 @@ impl Watchers {
     fn begin(&self, nth: usize, moves: u64, from: u64) {
         let one = &mut self.all()[nth];
         if one.moves == moves {
-            one.stretches.push(Stretch { from, upto: from, told: Vec::new() });
+            one.stretches.push(WatchSegment { from, upto: from, told: Vec::new() });
         }
     }
 
-    fn tell(&self, nth: usize, moves: u64, told: &Told) {
+    fn tell(&self, nth: usize, moves: u64, told: &WatchEvent) {
         let one = &mut self.all()[nth];
         let Some(stretch) = one.stretches.last_mut().filter(|_| one.moves == moves) else { return };
         stretch.upto = told.position().0;
-        if let Told::Commit(commit) = told {
+        if let WatchEvent::Commit(commit) = told {
             let effects = commit.effects.iter().map(described).collect();
             stretch.told.push((commit.revision.0, effects));
         }
@@ -120,7 +120,7 @@ pub(crate) fn serve(world: &Arc<World>, host: &Arc<Host>, node: &Arc<Node>) {
 /// Delivers events to a watcher until it moves or this node can no longer serve it.
 async fn watch(world: &World, host: &Host, node: &Arc<Node>, nth: usize, moves: u64) {
     let watchers = &world.watchers;
-    let (tenant, wanted) = (TenantId::default_tenant(), Wanted::default());
+    let (tenant, wanted) = (TenantId::default_tenant(), WatchFilter::default());
     let asked = Watched { tenant, wanted, checkpoint_every: CHECKPOINT_EVERY };
     let position = watchers.position(nth);
     let since = position.map(|upto| Token { group: GroupId::FIRST, revision: Revision(upto) });
@@ -154,7 +154,7 @@ async fn watch(world: &World, host: &Host, node: &Arc<Node>, nth: usize, moves: 
 
 /// Returns the violations in the events that watchers received. `written` holds the revisions of the acknowledged
 /// writes.
-pub fn check(told: &[Vec<Stretch>], written: &[u64]) -> Vec<String> {
+pub fn check(told: &[Vec<WatchSegment>], written: &[u64]) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut all: BTreeMap<u64, &Vec<String>> = BTreeMap::new();
     for (revision, effects) in told.iter().flatten().flat_map(|stretch| &stretch.told) {
@@ -163,7 +163,7 @@ pub fn check(told: &[Vec<Stretch>], written: &[u64]) -> Vec<String> {
         }
     }
     for (nth, stretch) in told.iter().enumerate().flat_map(|(nth, stretches)| stretches.iter().map(move |s| (nth, s))) {
-        let Stretch { from, upto, told } = stretch;
+        let WatchSegment { from, upto, told } = stretch;
         let revisions: Vec<u64> = told.iter().map(|(revision, _)| *revision).collect();
         if !revisions.is_sorted_by(|one, next| one < next) {
             wrong.push(format!("watcher {nth} received events out of order or twice after {from}: {revisions:?}"));
@@ -185,9 +185,9 @@ fn described(effect: &Effect) -> String {
 mod tests {
     use super::*;
 
-    fn stretch(from: u64, upto: u64, revisions: &[u64]) -> Vec<Stretch> {
+    fn stretch(from: u64, upto: u64, revisions: &[u64]) -> Vec<WatchSegment> {
         let told = revisions.iter().map(|revision| (*revision, vec![format!("effect of {revision}")])).collect();
-        vec![Stretch { from, upto, told }]
+        vec![WatchSegment { from, upto, told }]
     }
 
     #[test]

@@ -8,9 +8,9 @@ use portcullis_consensus::Timing;
 use portcullis_lease::Faults;
 use portcullis_model::{ClusterId, Region};
 
-use crate::history::{Asked, Call, History, Key, Outcome, Window};
+use crate::history::{Call, History, Key, Operation, Outcome, Window};
 use crate::host::Host;
-use crate::time::Truth;
+use crate::time::TrueTime;
 use crate::watcher::Watchers;
 
 /// More entries than any run writes.
@@ -75,7 +75,7 @@ pub struct World {
     /// The cluster's configuration.
     pub shape: Shape,
     /// True time.
-    pub truth: Arc<Truth>,
+    pub truth: Arc<TrueTime>,
     /// The machines.
     pub hosts: BTreeMap<u64, Arc<Host>>,
     /// The watchers.
@@ -91,7 +91,7 @@ struct Shared {
     /// The revisions of the acknowledged writes.
     written: Vec<u64>,
     /// Writes with an unknown outcome that can be retried with their idempotency keys.
-    unknown: Vec<(Key, Asked)>,
+    unknown: Vec<(Key, Operation)>,
     /// The node that is being removed or has been removed.
     removed: Option<u64>,
     /// The nodes through which a write has succeeded since [`Phase::Proving`] began.
@@ -117,7 +117,7 @@ const ASKED_AFTER_END: Duration = Duration::from_secs(1);
 
 impl World {
     /// Creates the initial state.
-    pub fn new(seed: u64, shape: Shape, truth: Arc<Truth>, hosts: BTreeMap<u64, Arc<Host>>) -> Arc<Self> {
+    pub fn new(seed: u64, shape: Shape, truth: Arc<TrueTime>, hosts: BTreeMap<u64, Arc<Host>>) -> Arc<Self> {
         let shared = Shared {
             phase: Phase::Forming,
             cluster: None,
@@ -162,7 +162,7 @@ impl World {
     }
 
     /// Records the start of a call.
-    pub fn call(&self, node: u64, key: Key, asked: Asked) -> usize {
+    pub fn call(&self, node: u64, key: Key, asked: Operation) -> usize {
         let now = self.truth.now();
         self.shared().history.begin(node, key, asked, now)
     }
@@ -184,7 +184,7 @@ impl World {
     }
 
     /// Returns the latest call of this operation on a grant, once it has returned.
-    pub fn answer_to(&self, key: Key, asked: Asked) -> Option<Call> {
+    pub fn answer_to(&self, key: Key, asked: Operation) -> Option<Call> {
         let shared = self.shared();
         let mut calls = shared.history.calls.iter().rev();
         calls.find(|call| call.key == key && call.asked == asked).filter(|call| call.returned.is_some()).copied()
@@ -201,12 +201,12 @@ impl World {
     }
 
     /// Records a write that has an unknown outcome and can be retried.
-    pub fn is_unknown(&self, key: Key, asked: Asked) {
+    pub fn is_unknown(&self, key: Key, asked: Operation) {
         self.shared().unknown.push((key, asked));
     }
 
     /// Takes a write to retry, if there is one.
-    pub fn take_unknown(&self) -> Option<(Key, Asked)> {
+    pub fn take_unknown(&self) -> Option<(Key, Operation)> {
         self.shared().unknown.pop()
     }
 

@@ -6,14 +6,14 @@ use std::time::Duration;
 use anyhow::Context;
 use portcullis_client::{Client, Options, v1};
 use portcullis_model::limit;
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, schedule, wait};
 use v1::Decision::{Allow, Deny};
 use v1::access_review::State;
 use v1::create_access_review_request::Until;
 
-use crate::asking::{VIEWER, assert_allowed, assert_denied, make_viewer, may_view, views};
 use crate::callers::{key_of, right};
+use crate::checks::{VIEWER, assert_allowed, assert_denied, make_viewer, may_view, views};
 
 /// A review of all grants, with `user:lea` as the reviewer.
 fn review(id: &str, lasts: Duration) -> anyhow::Result<v1::CreateAccessReviewRequest> {
@@ -62,7 +62,7 @@ async fn a_review_ends_when_it_is_due_although_the_leader_dies() -> anyhow::Resu
     assert_denied(&cluster, &views("bob", "plan")).await;
     assert_allowed(&cluster, &views("cid", "plan")).await;
     cluster.kill(leader)?;
-    wait::until_true("the review to be completed", PATIENCE, async || {
+    wait::until_true("the review to be completed", WAIT_TIMEOUT, async || {
         let review = shown(cluster.client(other), &id).await?.review.unwrap_or_default();
         Ok(review.state() == State::Completed)
     })

@@ -3,10 +3,10 @@
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, wait};
 
-use crate::asking::{assert_allowed, make_viewer, may_view, views};
+use crate::checks::{assert_allowed, make_viewer, may_view, views};
 use crate::shell::run_in;
 
 /// The exit status after a fatal error.
@@ -25,7 +25,7 @@ async fn a_log_reader_that_is_gone_or_stuck_only_costs_log_lines() -> anyhow::Re
             command.env("RUST_LOG", "trace").stderr(writer);
         })?;
         cluster.until_ready(1).await?;
-        wait::until_true("log lines to be dropped", PATIENCE, async || {
+        wait::until_true("log lines to be dropped", WAIT_TIMEOUT, async || {
             cluster.client(1).check(views("alice", document)).await?;
             Ok(cluster.node(1).gauge("portcullis_log_lines_dropped_total").await? > 0)
         })
@@ -54,7 +54,7 @@ async fn a_panic_in_a_core_task_ends_the_process() -> anyhow::Result<()> {
     let log = cluster.node(1).log();
     assert!(expected.iter().all(|part| log.contains(part)), "{log}");
     cluster.restart(1).await?;
-    cluster.dismiss();
+    cluster.finish_unchecked();
     Ok(())
 }
 
@@ -78,7 +78,7 @@ async fn a_node_stops_when_its_data_folder_is_moved_or_emptied() -> anyhow::Resu
     assert_eq!(cluster.until_ended(1).await?.code(), Some(FAILED));
     let log = cluster.node(1).log();
     assert_eq!(log.matches("was deleted or replaced while the node ran").count(), 2, "{log}");
-    cluster.dismiss();
+    cluster.finish_unchecked();
     Ok(())
 }
 
@@ -93,7 +93,7 @@ async fn a_node_stops_when_its_write_ahead_log_is_deleted() -> anyhow::Result<()
     }
     assert_eq!(cluster.until_ended(1).await?.code(), Some(FAILED));
     assert!(cluster.node(1).log().contains("*.log` was deleted"));
-    cluster.dismiss();
+    cluster.finish_unchecked();
     Ok(())
 }
 
@@ -131,7 +131,7 @@ async fn a_node_reports_the_files_that_it_cannot_read() -> anyhow::Result<()> {
     for name in names {
         assert!(log.lines().any(|line| line.contains(name) && line.contains("cannot read")), "{name}: {log}");
     }
-    cluster.dismiss();
+    cluster.finish_unchecked();
     Ok(())
 }
 

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use portcullis_client::{Kind, v1};
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, schedule, wait};
 use v1::Decision::{Allow, Deny};
 use v1::relationship_update::Operation::{Delete, Touch};
 
-use crate::asking::{assert_allowed, make_viewer, may_view, views};
+use crate::checks::{assert_allowed, make_viewer, may_view, views};
 use crate::lease_config::lengthen_leases;
 
 /// Shorter than the remaining lease of a paused holder.
@@ -60,12 +60,12 @@ async fn an_additive_write_need_not_wait_for_lease_holders() -> anyhow::Result<(
         let consistency = Some(v1::Consistency { mode: Some(v1::consistency::Mode::FailClosed(true)) });
         let closed = client.check(v1::CheckRequest { consistency, ..views("alice", &document) }).await?;
         assert_eq!(closed.decision(), Deny);
-        let any_age = requests::question_of_any_age("user:alice", "view", &format!("document:{document}"));
+        let any_age = requests::check_minimize_latency("user:alice", "view", &format!("document:{document}"));
         assert_eq!(client.check(any_age).await?.decision(), Deny);
     }
     cluster.resume(frozen)?;
     for node in [leader, gateway] {
-        wait::until_true("the grant to be visible", PATIENCE, async || {
+        wait::until_true("the grant to be visible", WAIT_TIMEOUT, async || {
             let answer = cluster.client(leader).check(views("alice", &format!("draft-{node}"))).await?;
             Ok(answer.decision() == Allow)
         })

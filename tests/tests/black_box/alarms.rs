@@ -1,10 +1,10 @@
 //! A node's alarms and health endpoints, and the writes that it refuses when its disk is nearly full.
 
 use portcullis_client::v1;
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 
-use crate::asking::{assert_denied, make_viewer, may_view, views};
+use crate::checks::{assert_denied, make_viewer, may_view, views};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_nearly_full_disk_refuses_grants_and_accepts_revocations() -> anyhow::Result<()> {
@@ -17,7 +17,7 @@ async fn a_nearly_full_disk_refuses_grants_and_accepts_revocations() -> anyhow::
     cluster.set_flags(1, &["--disk-reserve-mib", "1000000000000", "--memory-budget-mib", "0"]);
     cluster.restart(1).await?;
     let client = cluster.client(1);
-    let refused = wait::until("a grant to be refused", PATIENCE, async || {
+    let refused = wait::until("a grant to be refused", WAIT_TIMEOUT, async || {
         Ok(client.create_grant(requests::grant("", "user:bob", "viewer", "document:plan")).await.err())
     })
     .await?;
@@ -46,7 +46,7 @@ async fn an_unsynchronized_clock_fails_readiness_if_sync_is_required() -> anyhow
     // No clock is accurate to the millisecond, and some machines do not report their error.
     let require = ["--clock-sync", "require", "--max-clock-error-ms", "0"];
     let cluster = Cluster::start_with(1, &require).await?;
-    wait::until_true("the clock alarm to be raised", PATIENCE, async || {
+    wait::until_true("the clock alarm to be raised", WAIT_TIMEOUT, async || {
         let (status, body) = cluster.node(1).http("/readyz").await?;
         Ok(status == 503 && body.starts_with("CLOCK_"))
     })
@@ -79,7 +79,11 @@ async fn a_node_is_alive_before_it_is_ready() -> anyhow::Result<()> {
     // One node of two is not a majority.
     cluster.kill(1)?;
     assert_eq!(cluster.node(2).http("/livez").await?, (200, "ok\n".to_owned()));
-    wait::until_true("the lease to run out", PATIENCE, async || Ok(cluster.node(2).http("/readyz").await?.0 == 503))
-        .await?;
+    wait::until_true(
+        "the lease to run out",
+        WAIT_TIMEOUT,
+        async || Ok(cluster.node(2).http("/readyz").await?.0 == 503),
+    )
+    .await?;
     cluster.finish()
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::stream::{Stream, StreamExt};
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, schedule, wait};
 use portcullis_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
 use portcullis_wire::authzed::{self as wire, v1};
@@ -107,7 +107,7 @@ async fn a_filter_is_not_validated_against_a_stale_schema() -> anyhow::Result<()
     }
     cluster.restart_unready(behind)?;
     let mut asked =
-        wait::until("the node to listen", PATIENCE, async || Ok(services(&cluster, behind).await.ok())).await?;
+        wait::until("the node to listen", WAIT_TIMEOUT, async || Ok(services(&cluster, behind).await.ok())).await?;
 
     let viewers = v1::RelationshipFilter { optional_relation: "viewer".to_owned(), ..filter("document") };
     let read = reading(viewers.clone());
@@ -138,7 +138,7 @@ async fn a_filter_is_not_validated_against_a_stale_schema() -> anyhow::Result<()
 
 /// Asserts that the node responds with `NOT_FRESH`. Calls cancelled by the client's own timeout are retried.
 async fn assert_not_fresh(what: &str, ask: impl AsyncFn() -> Result<(), Status>) -> anyhow::Result<()> {
-    let status = wait::until(&format!("the node to refuse to {what}"), PATIENCE, async || {
+    let status = wait::until(&format!("the node to refuse to {what}"), WAIT_TIMEOUT, async || {
         let status = ask().await.expect_err("an isolated node cannot serve fresh reads");
         Ok(Some(status).filter(|status| status.code() != Code::Cancelled))
     })

@@ -2,13 +2,13 @@
 
 use futures::future::{join, join_all};
 use portcullis_client::{Client, Credential, Error, v1};
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, schedule, wait};
 use v1::Decision::{Allow, Deny};
 
-use crate::asking::{make_viewer, may_view, views};
+use crate::checks::{make_viewer, may_view, views};
 use crate::revocation::touch;
-use crate::shell::{Ran, run_in};
+use crate::shell::{CommandOutput, run_in};
 
 /// The number of times that a revocation races with grants of the same role.
 const ROUNDS: usize = 50;
@@ -73,7 +73,7 @@ async fn a_key_is_valid_on_every_node_until_it_is_revoked() -> anyhow::Result<()
     let id = made.api_key.clone().unwrap_or_default().id;
 
     // A missing or mistyped key is rejected.
-    let refused = cluster.node(2).client_of_nobody()?.check(views("alice", "plan")).await.unwrap_err();
+    let refused = cluster.node(2).unauthenticated_client()?.check(views("alice", "plan")).await.unwrap_err();
     assert!(refused.to_string().contains("no credential was presented"), "{refused}");
     let mistyped = made.key.replace(&made.key[40..42], "__");
     let refused = cluster.node(2).client_of(&mistyped)?.check(views("alice", "plan")).await.unwrap_err();
@@ -248,7 +248,7 @@ async fn writing_relationships_cannot_escalate_privileges() -> anyhow::Result<()
 }
 
 /// Requests a new administrator in the data folder of a stopped node.
-async fn recover(cluster: &Cluster, id: u64, further: &[&str]) -> anyhow::Result<Ran> {
+async fn recover(cluster: &Cluster, id: u64, further: &[&str]) -> anyhow::Result<CommandOutput> {
     let data_dir = cluster.node(id).data_dir.display().to_string();
     let args = ["cluster", "recover", "--data-dir", &data_dir, "--admin", "user:eve"];
     run_in(&[], &[&args[..], further].concat()).await
@@ -276,7 +276,7 @@ async fn a_majority_of_data_folders_can_recover_an_administrator() -> anyhow::Re
     for id in 1..=3 {
         cluster.restart_unready(id)?;
     }
-    wait::until_true("an administrator", PATIENCE, async || {
+    wait::until_true("an administrator", WAIT_TIMEOUT, async || {
         Ok(cluster.node(2).client_of(&key)?.status(v1::StatusRequest {}).await.is_ok())
     })
     .await?;

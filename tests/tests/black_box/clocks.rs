@@ -10,8 +10,8 @@ use portcullis_model::Timestamp;
 use portcullis_tests::{Cluster, wait};
 use tempfile::TempDir;
 
-use crate::asking::{assert_allowed, assert_denied, make_viewer, may_view, views};
-use crate::shell::{Ran, run_in};
+use crate::checks::{assert_allowed, assert_denied, make_viewer, may_view, views};
+use crate::shell::{CommandOutput, run_in};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 const DAY_S: i64 = 86_400;
@@ -53,7 +53,7 @@ impl WallClock {
     }
 }
 
-async fn run(cluster: &Cluster, line: &str) -> anyhow::Result<Ran> {
+async fn run(cluster: &Cluster, line: &str) -> anyhow::Result<CommandOutput> {
     let endpoint = ["--endpoint", &cluster.node(1).client_address];
     run_in(&[], &endpoint.into_iter().chain(line.split(' ')).collect::<Vec<_>>()).await
 }
@@ -121,7 +121,7 @@ async fn a_step_of_the_leaders_clock_has_no_lasting_effect() -> anyhow::Result<(
     assert_unharmed(&cluster).await?;
     cluster.agreed_hash().await?;
     // A leader with a wrong clock logs an error.
-    cluster.dismiss();
+    cluster.finish_unchecked();
     Ok(())
 }
 

@@ -7,8 +7,8 @@ use portcullis_model::limit;
 use portcullis_tests::{Cluster, requests};
 use serde_json::Value;
 
-use crate::asking::views;
-use crate::shell::{Ran, run_in};
+use crate::checks::views;
+use crate::shell::{CommandOutput, run_in};
 
 /// Runs client commands against one endpoint.
 struct Shell {
@@ -20,12 +20,12 @@ impl Shell {
         Self { endpoint: cluster.node(1).client_address.clone() }
     }
 
-    async fn run(&self, args: &[&str]) -> Ran {
+    async fn run(&self, args: &[&str]) -> CommandOutput {
         run_in(&[("PORTCULLIS_ENDPOINT", &self.endpoint)], args).await.expect("the command runs")
     }
 
     /// Runs a command line, split at whitespace.
-    async fn line(&self, line: &str) -> Ran {
+    async fn line(&self, line: &str) -> CommandOutput {
         self.run(&line.split_whitespace().collect::<Vec<_>>()).await
     }
 

@@ -14,7 +14,7 @@ use std::time::SystemTime;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use portcullis_client::{Client, v1};
 use portcullis_eval::memory::{Fact, Memory};
-use portcullis_eval::{Budget, Circumstances, Query, check};
+use portcullis_eval::{Budget, EvaluationContext, Query, check};
 use portcullis_model::{
     Clock, Context, Object, PermissionName, Relationship, Subject, Timestamp, Tuple, TypeName, limit,
 };
@@ -172,7 +172,7 @@ impl World {
             Some(&question.context).filter(|text| !text.is_empty()).map(|text| text.parse()).transpose()?;
         let Question { resource, permission, subject, .. } = question;
         let is_late = || false;
-        let circumstances = Circumstances { clock, context: context.as_ref() };
+        let circumstances = EvaluationContext { clock, context: context.as_ref() };
         let query = Query { subject, permission, resource };
         Ok(match check(&self.memory, query, circumstances, &Budget::new(&is_late)) {
             Ok(outcome) => match outcome.bounds.decided() {

@@ -6,7 +6,7 @@ use futures::future::{join_all, try_join_all};
 use portcullis_client::{Client, v1};
 use portcullis_tests::{Cluster, requests, schedule};
 
-use crate::asking::{VIEWER, assert_allowed, assert_denied, make_viewer};
+use crate::checks::{VIEWER, assert_allowed, assert_denied, make_viewer};
 
 /// The number of writers that create the same grant id.
 const CREATORS: u64 = 1_000;

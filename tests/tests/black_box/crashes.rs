@@ -2,7 +2,7 @@
 
 use portcullis_tests::{Cluster, schedule};
 
-use crate::asking::make_viewer;
+use crate::checks::make_viewer;
 use crate::writers::Writers;
 
 #[tokio::test(flavor = "multi_thread")]

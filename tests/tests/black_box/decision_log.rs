@@ -4,12 +4,12 @@ use std::path::Path;
 
 use anyhow::Context;
 use portcullis_client::{Client, v1};
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 use serde_json::Value;
 
-use crate::asking::{make_viewer, may_view, views};
-use crate::shell::{Ran, run_in};
+use crate::checks::{make_viewer, may_view, views};
+use crate::shell::{CommandOutput, run_in};
 
 /// The number of times that a recorded check is repeated.
 const ASKED: u64 = 10;
@@ -21,7 +21,7 @@ async fn ask(client: &Client, user: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn decisions(args: &[&str]) -> anyhow::Result<Ran> {
+async fn decisions(args: &[&str]) -> anyhow::Result<CommandOutput> {
     run_in(&[], &[&["audit", "decisions"], args].concat()).await
 }
 
@@ -33,7 +33,7 @@ async fn found(data_dir: &Path) -> anyhow::Result<Value> {
 
 async fn until_recorded(data_dir: &Path, count: u64) -> anyhow::Result<()> {
     let what = format!("{count} decisions to be recorded");
-    wait::until_true(&what, PATIENCE, async || Ok(found(data_dir).await?["decisions"] == count)).await
+    wait::until_true(&what, WAIT_TIMEOUT, async || Ok(found(data_dir).await?["decisions"] == count)).await
 }
 
 /// Exports and verifies the log, and returns its decisions.

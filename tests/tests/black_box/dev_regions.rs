@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use portcullis_client::{Client, Kind, Options, v1};
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::dev::Dev;
 use portcullis_tests::{binary, requests, schedule, wait};
 
-use crate::asking::{make_viewer, may_view, views};
+use crate::checks::{make_viewer, may_view, views};
 use crate::shell::run_in;
 
 const THREE_REGIONS: [&str; 2] = ["--regions", "us-east,eu-west,ap-southeast"];
@@ -20,7 +20,7 @@ fn client(dev: &Dev, node: usize, timeout: Duration) -> anyhow::Result<Client> {
 async fn a_partitioned_region_stops_answering_and_catches_up_when_healed() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let dev = Dev::start(&THREE_REGIONS).await?;
-    let (near, far) = (client(&dev, 1, PATIENCE)?, client(&dev, 3, Duration::from_secs(1))?);
+    let (near, far) = (client(&dev, 1, WAIT_TIMEOUT)?, client(&dev, 3, Duration::from_secs(1))?);
     let environment = [("PORTCULLIS_ENDPOINT", dev.nodes[1].client.as_str())];
     make_viewer(&near).await?;
     near.create_grant(may_view("alice", "plan")).await?;
@@ -35,7 +35,7 @@ async fn a_partitioned_region_stops_answering_and_catches_up_when_healed() -> an
 
     run_in(&environment, &["dev", "heal"]).await?.done();
     let answer = async || Ok(far.check(views("alice", "plan")).await.ok());
-    assert_eq!(wait::until("node 3 to answer", PATIENCE, answer).await?.decision(), v1::Decision::Deny);
+    assert_eq!(wait::until("node 3 to answer", WAIT_TIMEOUT, answer).await?.decision(), v1::Decision::Deny);
     Ok(())
 }
 

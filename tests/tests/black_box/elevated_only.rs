@@ -8,8 +8,8 @@ use portcullis_client::{Client, v1};
 use portcullis_tests::{Cluster, requests};
 use v1::grant::State;
 
-use crate::asking::{VIEWER, assert_allowed, assert_denied, make_viewer, may_view, views};
-use crate::locks::ask_all_the_time;
+use crate::checks::{VIEWER, assert_allowed, assert_denied, make_viewer, may_view, views};
+use crate::locks::check_continuously;
 use crate::shell::run_in;
 
 /// The number of times that the role is made elevated-only.
@@ -47,7 +47,7 @@ async fn no_node_allows_by_a_standing_grant_of_an_elevated_only_role() -> anyhow
         done.store(true, Ordering::SeqCst);
         anyhow::Ok(())
     };
-    let asked = try_join_all((1..=3).map(|id| ask_all_the_time(cluster.client(id), &turns, &done)));
+    let asked = try_join_all((1..=3).map(|id| check_continuously(cluster.client(id), &turns, &done)));
     tokio::try_join!(change, asked)?;
     cluster.agreed_hash().await?;
     cluster.finish()

@@ -14,12 +14,12 @@ use tokio::task::JoinHandle;
 
 /// A received request.
 #[derive(Clone, Debug)]
-pub(crate) struct Taken {
+pub(crate) struct ReceivedRequest {
     head: String,
     pub(crate) body: String,
 }
 
-impl Taken {
+impl ReceivedRequest {
     /// Returns a header's value, or an empty string.
     pub(crate) fn header(&self, name: &str) -> &str {
         let named = |line: &&str| line.split_once(": ").is_some_and(|(found, _)| found.eq_ignore_ascii_case(name));
@@ -44,19 +44,19 @@ impl Taken {
 /// The endpoint.
 pub(crate) struct Endpoint {
     address: SocketAddr,
-    notes: Arc<Notes>,
+    notes: Arc<EndpointState>,
     task: JoinHandle<()>,
 }
 
-struct Notes {
-    taken: Mutex<Vec<Taken>>,
+struct EndpointState {
+    taken: Mutex<Vec<ReceivedRequest>>,
     status: AtomicU16,
 }
 
 impl Endpoint {
     /// Opens a loopback endpoint that accepts every request.
     pub(crate) async fn open() -> anyhow::Result<Self> {
-        let notes = Arc::new(Notes { taken: Mutex::default(), status: AtomicU16::new(204) });
+        let notes = Arc::new(EndpointState { taken: Mutex::default(), status: AtomicU16::new(204) });
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         Ok(Self { address: listener.local_addr()?, task: tokio::spawn(serve(listener, Arc::clone(&notes))), notes })
     }
@@ -85,7 +85,7 @@ impl Endpoint {
     }
 
     /// Returns all received requests, in order.
-    pub(crate) fn taken(&self) -> Vec<Taken> {
+    pub(crate) fn taken(&self) -> Vec<ReceivedRequest> {
         self.notes.taken.lock().expect("nothing panics while holding it").clone()
     }
 
@@ -101,7 +101,7 @@ impl Drop for Endpoint {
     }
 }
 
-async fn serve(listener: TcpListener, notes: Arc<Notes>) {
+async fn serve(listener: TcpListener, notes: Arc<EndpointState>) {
     // Serving sequentially suffices, because a webhook sends one request at a time.
     while let Ok((stream, _)) = listener.accept().await {
         // Incomplete requests are ignored.
@@ -109,7 +109,7 @@ async fn serve(listener: TcpListener, notes: Arc<Notes>) {
     }
 }
 
-async fn take(mut stream: TcpStream, notes: &Notes) -> anyhow::Result<()> {
+async fn take(mut stream: TcpStream, notes: &EndpointState) -> anyhow::Result<()> {
     let mut bytes = Vec::new();
     let taken = loop {
         if let Some(taken) = whole(&bytes) {
@@ -125,9 +125,9 @@ async fn take(mut stream: TcpStream, notes: &Notes) -> anyhow::Result<()> {
 }
 
 /// Parses a request, or returns `None` if it is incomplete.
-fn whole(bytes: &[u8]) -> Option<Taken> {
+fn whole(bytes: &[u8]) -> Option<ReceivedRequest> {
     let text = std::str::from_utf8(bytes).ok()?;
     let (head, body) = text.split_once("\r\n\r\n")?;
-    let taken = Taken { head: head.to_owned(), body: body.to_owned() };
+    let taken = ReceivedRequest { head: head.to_owned(), body: body.to_owned() };
     (taken.header("content-length").parse() == Ok(body.len())).then_some(taken)
 }

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use memchr::memmem;
 use portcullis_client::v1;
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 
-use crate::asking::make_viewer;
+use crate::checks::make_viewer;
 use crate::shell::run_in;
 
 /// A name that occurs nowhere else.
@@ -70,7 +70,7 @@ async fn erasure_removes_a_name_from_every_disk_and_the_audit_log_verifies() -> 
     run(&["audit", "export", "--out", &file("before")]).await?.done();
 
     run(&["audit", "erase", &subject, "--reason", "asked for it"]).await?.done();
-    wait::until_true("every file to be without the name", PATIENCE, async || {
+    wait::until_true("every file to be without the name", WAIT_TIMEOUT, async || {
         let nodes = cluster.up().into_iter().map(|id| having_the_name(&cluster.node(id).data_dir));
         Ok(nodes.collect::<anyhow::Result<Vec<_>>>()?.concat().is_empty())
     })

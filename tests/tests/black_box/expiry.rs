@@ -5,12 +5,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::Context;
 use portcullis_client::v1;
 use portcullis_model::Timestamp;
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, schedule, wait};
 use portcullis_wire::{timestamp, wire_timestamp};
 use v1::create_grant_request::Until;
 
-use crate::asking::{assert_allowed, assert_denied, make_viewer, may_view, views};
+use crate::checks::{assert_allowed, assert_denied, make_viewer, may_view, views};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_grant_ends_at_its_end_on_every_node() -> anyhow::Result<()> {
@@ -27,7 +27,7 @@ async fn a_grant_ends_at_its_end_on_every_node() -> anyhow::Result<()> {
     watch_until_denied(&cluster, "plan", Timestamp(0), end).await?;
 
     assert!(now() >= end.minus_ms(1_000), "it ended much too early");
-    wait::until_true("the grant to be shown as ended", PATIENCE, async || {
+    wait::until_true("the grant to be shown as ended", WAIT_TIMEOUT, async || {
         let id = "plan".to_owned();
         let shown = cluster.client(3).get_grant(v1::GetGrantRequest { id, ..v1::GetGrantRequest::default() }).await?;
         Ok(shown.grant.unwrap_or_default().state() == v1::grant::State::Ended)
@@ -50,7 +50,7 @@ async fn a_scheduled_grant_begins_and_ends_by_itself() -> anyhow::Result<()> {
     };
     let grant = cluster.client(3).create_grant(request).await?.grant.unwrap_or_default();
     assert_eq!(grant.state(), v1::grant::State::Scheduled);
-    wait::until_true("the grant to begin", PATIENCE, async || {
+    wait::until_true("the grant to begin", WAIT_TIMEOUT, async || {
         let answers = cluster.ask(&views("alice", "plan")).await;
         let answered = now();
         let allowed = answers.iter().filter(|(_, answer)| *answer == Ok(v1::Decision::Allow)).count();
@@ -81,7 +81,7 @@ async fn a_grant_ends_although_the_leader_dies_before() -> anyhow::Result<()> {
 
 /// Checks until every node denies. No allow may be returned before `start`, or for a check sent at or after `end`.
 async fn watch_until_denied(cluster: &Cluster, document: &str, start: Timestamp, end: Timestamp) -> anyhow::Result<()> {
-    wait::until_true("every node to deny", PATIENCE, async || {
+    wait::until_true("every node to deny", WAIT_TIMEOUT, async || {
         let sent = now();
         let answers = cluster.ask(&views("alice", document)).await;
         let allowed = answers.iter().any(|(_, answer)| *answer == Ok(v1::Decision::Allow));

@@ -5,13 +5,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::Context;
 use portcullis_client::{Client, v1};
 use portcullis_model::Timestamp;
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, schedule, wait};
 use portcullis_wire::{timestamp, wire_timestamp};
 use v1::Decision::Allow;
 use v1::grant::State;
 
-use crate::asking::{assert_allowed, assert_denied, make_viewer, may_view, views};
+use crate::checks::{assert_allowed, assert_denied, make_viewer, may_view, views};
 use crate::shell::run_in;
 
 fn in_ms(ms: u64) -> anyhow::Result<Timestamp> {
@@ -44,7 +44,7 @@ async fn the_end_of_a_contract_ends_a_grant_without_expiry() -> anyhow::Result<(
     let until = in_ms(3_000)?;
     assert_eq!(register(cluster.client(2), "user:alice", until).await?, 1);
     assert_allowed(&cluster, &views("alice", "plan")).await;
-    wait::until_true("every node to deny", PATIENCE, async || {
+    wait::until_true("every node to deny", WAIT_TIMEOUT, async || {
         let asked = in_ms(0)?;
         let answers = cluster.ask(&views("alice", "plan")).await;
         let allowed = answers.iter().filter(|(_, answer)| *answer == Ok(Allow)).count();

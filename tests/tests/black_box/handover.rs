@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use portcullis_client::v1;
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, schedule, wait};
 
-use crate::asking::make_viewer;
+use crate::checks::make_viewer;
 use crate::writers::Writers;
 
 /// The time limit for a graceful shutdown.
@@ -73,7 +73,7 @@ async fn a_node_that_is_still_starting_shuts_down_gracefully() -> anyhow::Result
     let mut cluster = Cluster::start(1).await?;
     cluster.launch_flagged(2, None, &[])?;
     let log = cluster.node(2).data_dir.join("log");
-    wait::until_true("node 2 to open its log", PATIENCE, async || Ok(log.exists())).await?;
+    wait::until_true("node 2 to open its log", WAIT_TIMEOUT, async || Ok(log.exists())).await?;
     let ended = cluster.terminate(2).await?;
     assert!(ended.success(), "{ended}");
     cluster.finish()

@@ -6,12 +6,12 @@ use std::time::{Duration, SystemTime};
 use anyhow::Context as _;
 use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_model::Timestamp;
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, schedule, wait};
 use portcullis_wire::{timestamp, wire_timestamp};
 use v1::Decision::{Allow, Deny};
 
-use crate::asking::{VIEWER, make_viewer, may_view, views};
+use crate::checks::{VIEWER, make_viewer, may_view, views};
 use crate::shell::run_in;
 
 /// Rounds of concurrent writes, which together exceed the number of versions that a node keeps in memory.
@@ -87,7 +87,7 @@ async fn every_node_serves_reads_at_an_earlier_revision() -> anyhow::Result<()> 
         .ok();
     let role = v1::UpdateRoleRequest { id: "viewer".to_owned(), ..v1::UpdateRoleRequest::default() };
     client.update_role(role).await?;
-    wait::until_true("the grant to end", PATIENCE, async || {
+    wait::until_true("the grant to end", WAIT_TIMEOUT, async || {
         let get = v1::GetGrantRequest { id: "short".to_owned(), ..v1::GetGrantRequest::default() };
         Ok(client.get_grant(get).await?.grant.unwrap_or_default().state() == v1::grant::State::Ended)
     })
@@ -126,7 +126,7 @@ async fn every_node_serves_reads_at_an_earlier_revision() -> anyhow::Result<()> 
 
 /// Creates grants on `draft` until one is created after `time`, and returns its timestamp.
 async fn later_than(client: &Client, time: Timestamp) -> anyhow::Result<Timestamp> {
-    wait::until("the clock to advance", PATIENCE, async || {
+    wait::until("the clock to advance", WAIT_TIMEOUT, async || {
         let grant = requests::grant("", "user:carol", VIEWER, "document:draft");
         let made = made_at(client.create_grant(grant).await?.grant)?;
         Ok((made > time).then_some(made))
@@ -250,7 +250,7 @@ async fn old_history_is_compacted_on_every_node() -> anyhow::Result<()> {
     later_than(client, made).await?;
     let revoked = at(client.revoke_grants(requests::revoke("plan")).await?.position);
     for id in 1..=3 {
-        let refused = wait::until("history to be compacted", PATIENCE, async || {
+        let refused = wait::until("history to be compacted", WAIT_TIMEOUT, async || {
             Ok(decision(cluster.client(id), "plan", &allowed).await.err())
         })
         .await?;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_model::{GroupId, Revision, Token};
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, schedule, wait};
 use portcullis_wire::v1::authorization_client::AuthorizationClient;
 use tonic::transport::Endpoint;
@@ -16,7 +16,7 @@ use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 use tonic_reflection::pb::v1::{ListServiceResponse, ServerReflectionRequest};
 
-use crate::asking::{make_viewer, may_view, views};
+use crate::checks::{make_viewer, may_view, views};
 
 /// A value that no enum defines.
 const NO_SUCH: i32 = 99;
@@ -36,7 +36,7 @@ fn grant_until(until: v1::create_grant_request::Until) -> v1::CreateGrantRequest
 }
 
 /// Makes calls with an invalid field, and returns each error with the text that it must contain.
-async fn senseless(client: &Client) -> Vec<(Error, [&'static str; 2])> {
+async fn invalid_calls(client: &Client) -> Vec<(Error, [&'static str; 2])> {
     use v1::create_grant_request::Until;
     use v1::precondition::Target;
     let duration = |seconds, nanos| Until::Duration(portcullis_wire::Duration { seconds, nanos });
@@ -88,7 +88,7 @@ async fn invalid_fields_are_refused_by_name_and_change_nothing() -> anyhow::Resu
     let client = cluster.client(1);
     make_viewer(client).await?;
     let before = cluster.agreed_hash().await?;
-    for (error, says) in senseless(client).await {
+    for (error, says) in invalid_calls(client).await {
         assert_eq!((error.kind(), error.reason()), (Kind::Invalid, "INVALID_FIELD"), "{error}");
         for part in says {
             assert!(error.to_string().contains(part), "`{part}` is not said in: {error}");
@@ -104,7 +104,7 @@ async fn health_and_reflection_are_served() -> anyhow::Result<()> {
     let address = format!("http://{}", cluster.node(1).client_address);
     let channel = Endpoint::from_shared(address)?.connect().await?;
     let health = HealthClient::new(channel.clone());
-    wait::until_true("health to be reported", PATIENCE, async || {
+    wait::until_true("health to be reported", WAIT_TIMEOUT, async || {
         let answer = health.clone().check(HealthCheckRequest::default()).await?.into_inner();
         Ok(answer.status() == ServingStatus::Serving)
     })
@@ -155,7 +155,7 @@ async fn an_isolated_node_is_not_healthy() -> anyhow::Result<()> {
     let address = format!("http://{}", cluster.node(1).client_address);
     let health = HealthClient::new(Endpoint::from_shared(address)?.connect().await?);
     for (status, name) in [(ServingStatus::Serving, "healthy"), (ServingStatus::NotServing, "not healthy")] {
-        wait::until_true(name, PATIENCE, async || {
+        wait::until_true(name, WAIT_TIMEOUT, async || {
             let answer = health.clone().check(HealthCheckRequest::default()).await?.into_inner();
             Ok(answer.status() == status)
         })
@@ -165,6 +165,6 @@ async fn an_isolated_node_is_not_healthy() -> anyhow::Result<()> {
             cluster.kill(3)?;
         }
     }
-    cluster.dismiss();
+    cluster.finish_unchecked();
     Ok(())
 }

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use portcullis_client::{Client, Kind, v1};
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, schedule, wait};
 
-use crate::asking::{assert_allowed, assert_denied, make_viewer, may_view, views};
+use crate::checks::{assert_allowed, assert_denied, make_viewer, may_view, views};
 
 fn millis(ms: u64) -> Option<portcullis_wire::Duration> {
     Duration::from_millis(ms).try_into().ok()
@@ -20,7 +20,7 @@ const LEFT_MIN: Duration = Duration::from_secs(25);
 pub(crate) async fn lengthen_leases(cluster: &Cluster) -> anyhow::Result<()> {
     let client = cluster.client(cluster.leader().await?);
     client.set_lease_config(v1::SetLeaseConfigRequest { length: millis(LONG_MS), ..<_>::default() }).await?;
-    wait::until_true("leases of the new length", PATIENCE, async || {
+    wait::until_true("leases of the new length", WAIT_TIMEOUT, async || {
         let status = client.status(v1::StatusRequest {}).await?;
         let is_long = |lease: &v1::Lease| lease.seconds_left > LEFT_MIN.as_secs_f64();
         Ok(status.nodes.iter().all(|node| node.lease.as_ref().is_some_and(is_long)))
@@ -59,9 +59,9 @@ async fn a_shorter_lease_applies_to_new_leaders_once_it_is_settled() -> anyhow::
     // A new leader restarts the wait, then settles the configuration itself.
     let to = cluster.followers().await?[0];
     client.transfer_leader(v1::TransferLeaderRequest { to }).await?;
-    wait::until_true("the leases to be settled", PATIENCE, async || Ok(config(&client).await?.settled)).await?;
+    wait::until_true("the leases to be settled", WAIT_TIMEOUT, async || Ok(config(&client).await?.settled)).await?;
     let leader = cluster.leader().await?;
-    wait::until_true("leases of the new length", PATIENCE, async || {
+    wait::until_true("leases of the new length", WAIT_TIMEOUT, async || {
         let left = lease(cluster.client(leader), leader).await?.seconds_left;
         Ok(left > 0.0 && left <= 0.6)
     })
@@ -92,7 +92,7 @@ async fn a_node_that_is_off_the_roster_answers_without_a_lease() -> anyhow::Resu
     let on: Vec<u64> = cluster.up().into_iter().filter(|node| *node != off).collect();
     client.set_lease_config(v1::SetLeaseConfigRequest { roster: Some(only(&on)), ..<_>::default() }).await?;
     let asked = cluster.client(leader);
-    let refused = wait::until("the node to lose its lease", PATIENCE, async || {
+    let refused = wait::until("the node to lose its lease", WAIT_TIMEOUT, async || {
         Ok(Some(lease(asked, off).await?).filter(|lease| !lease.held && !lease.reason.is_empty()))
     })
     .await?;
@@ -104,7 +104,7 @@ async fn a_node_that_is_off_the_roster_answers_without_a_lease() -> anyhow::Resu
 
     let everyone = Some(v1::LeaseRoster { all: true, nodes: Vec::new() });
     client.set_lease_config(v1::SetLeaseConfigRequest { roster: everyone, ..<_>::default() }).await?;
-    wait::until_true("the node to hold a lease", PATIENCE, async || Ok(lease(asked, off).await?.held)).await?;
+    wait::until_true("the node to hold a lease", WAIT_TIMEOUT, async || Ok(lease(asked, off).await?.held)).await?;
     cluster.finish()
 }
 

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use portcullis_client::{Kind, v1};
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, schedule, wait};
 use v1::Decision::{Allow, Deny};
 
-use crate::asking::{assert_allowed, assert_denied, make_viewer, may_view, views};
+use crate::checks::{assert_allowed, assert_denied, make_viewer, may_view, views};
 use crate::lease_config::lengthen_leases;
 
 /// The number of checks during which peer messages are counted.
@@ -92,7 +92,7 @@ async fn a_resumed_holder_never_returns_a_stale_allow() -> anyhow::Result<()> {
         cluster.pause(frozen)?;
         cluster.client(leader).revoke_grants(requests::revoke(&document)).await?;
         cluster.resume(frozen)?;
-        wait::until_true("the node that was frozen to answer", PATIENCE, async || {
+        wait::until_true("the node that was frozen to answer", WAIT_TIMEOUT, async || {
             let answer = cluster.client(frozen).check(views("alice", &document)).await;
             assert_ne!(answer.as_ref().map(v1::CheckResponse::decision), Ok(Allow), "round {round}");
             Ok(answer.is_ok())
@@ -113,7 +113,7 @@ async fn only_a_check_affected_by_a_pending_write_waits() -> anyhow::Result<()> 
     cluster.pause(frozen)?;
     let caller = cluster.client(leader).clone();
     let revoked = tokio::spawn(async move { caller.revoke_grants(requests::revoke("plan")).await });
-    wait::until_true("the revocation to be under way", PATIENCE, async || {
+    wait::until_true("the revocation to be under way", WAIT_TIMEOUT, async || {
         Ok(cluster.node(leader).gauge("portcullis_lease_pending_entries").await? > 0)
     })
     .await?;
@@ -154,7 +154,7 @@ async fn the_status_reports_lease_holders_and_why_a_lease_is_missing() -> anyhow
     for follower in &followers {
         cluster.pause(*follower)?;
     }
-    let own = wait::until("the leader's own lease to run out", PATIENCE, async || {
+    let own = wait::until("the leader's own lease to run out", WAIT_TIMEOUT, async || {
         let status = client.status(v1::StatusRequest {}).await?;
         let own = status.nodes.into_iter().find(|node| node.id == leader).and_then(|node| node.lease);
         Ok(own.filter(|lease| !lease.held && !lease.reason.is_empty()))

@@ -8,15 +8,15 @@ use futures::TryStreamExt;
 use futures::future::try_join_all;
 use portcullis_client::{Client, v1};
 use portcullis_model::{Timestamp, limit};
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, schedule, wait};
 use portcullis_wire::timestamp;
 use v1::Decision::{Allow, Deny};
 use v1::create_lock_request::Until;
 use v1::grant::State;
 
-use crate::asking::{VIEWER, assert_allowed, assert_denied, make_viewer, may_view, views};
 use crate::callers::{key_of, right};
+use crate::checks::{VIEWER, assert_allowed, assert_denied, make_viewer, may_view, views};
 use crate::revocation::touch;
 use crate::shell::run_in;
 
@@ -33,7 +33,11 @@ async fn prepare(client: &Client) -> anyhow::Result<()> {
 
 /// Repeats a check on one node. A check that runs entirely while a lock is in force must be denied. `turns` counts the
 /// transitions, and is odd while a lock is in force.
-pub(crate) async fn ask_all_the_time(client: &Client, turns: &AtomicUsize, done: &AtomicBool) -> anyhow::Result<usize> {
+pub(crate) async fn check_continuously(
+    client: &Client,
+    turns: &AtomicUsize,
+    done: &AtomicBool,
+) -> anyhow::Result<usize> {
     let mut denied = 0;
     while !done.load(Ordering::SeqCst) {
         let before = turns.load(Ordering::SeqCst);
@@ -68,7 +72,7 @@ async fn no_node_allows_after_a_lock() -> anyhow::Result<()> {
         done.store(true, Ordering::SeqCst);
         anyhow::Ok(())
     };
-    let asked = try_join_all((1..=3).map(|id| ask_all_the_time(cluster.client(id), &turns, &done)));
+    let asked = try_join_all((1..=3).map(|id| check_continuously(cluster.client(id), &turns, &done)));
     let ((), denied) = tokio::try_join!(lock, asked)?;
     assert!(denied.iter().sum::<usize>() > 0, "no check ran while a lock was in force");
     cluster.agreed_hash().await?;
@@ -98,7 +102,7 @@ async fn a_lock_ends_by_itself_although_the_leader_dies() -> anyhow::Result<()> 
     let other = 1 + leader % 3;
     assert_eq!(state(cluster.client(other), "g1").await?, State::Suspended);
     cluster.kill(leader)?;
-    wait::until_true("every node to allow", PATIENCE, async || {
+    wait::until_true("every node to allow", WAIT_TIMEOUT, async || {
         let answers = cluster.ask(&views("alice", "plan")).await;
         let allowed = answers.iter().filter(|(_, answer)| *answer == Ok(Allow)).count();
         let answered = now()?;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use portcullis_client::{Client, Options, v1};
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, ports, requests, wait};
 
-use crate::asking::{assert_denied, make_viewer, may_view, views};
+use crate::checks::{assert_denied, make_viewer, may_view, views};
 use crate::serving::copy_folder;
 use crate::shell::run_in;
 
@@ -18,7 +18,7 @@ async fn status(cluster: &Cluster, id: u64) -> anyhow::Result<v1::StatusResponse
 }
 
 async fn until_logged(cluster: &Cluster, id: u64, text: &str) -> anyhow::Result<()> {
-    wait::until_true(&format!("node {id} to log `{text}`"), PATIENCE, async || {
+    wait::until_true(&format!("node {id} to log `{text}`"), WAIT_TIMEOUT, async || {
         Ok(cluster.node(id).log().contains(text))
     })
     .await
@@ -46,7 +46,7 @@ async fn a_removal_that_would_lose_the_majority_is_refused() -> anyhow::Result<(
     client.remove_node(v1::RemoveNodeRequest { id: dead }).await?;
     client.remove_node(v1::RemoveNodeRequest { id: leader }).await?;
     assert_eq!(status(&cluster, live).await?.nodes.len(), 1);
-    cluster.dismiss();
+    cluster.finish_unchecked();
     Ok(())
 }
 
@@ -59,7 +59,7 @@ async fn a_copied_folder_does_not_campaign_and_stops_once_the_original_runs() ->
     let folder = tempfile::tempdir()?;
     copy_folder(&cluster.node(2).data_dir, folder.path())?;
     cluster.restart_unready(1)?;
-    let term = wait::until("node 1 to answer", PATIENCE, async || {
+    let term = wait::until("node 1 to answer", WAIT_TIMEOUT, async || {
         Ok(status(&cluster, 1).await.ok().map(|status| status.term).filter(|term| *term > 0))
     })
     .await?;
@@ -69,8 +69,10 @@ async fn a_copied_folder_does_not_campaign_and_stops_once_the_original_runs() ->
     let args = [&["serve", "--node-id", "2", "--data-dir", &data_dir, "--listen", &listen], &others[..]].concat();
     let original = async {
         let copy = Client::new(Options { timeout: Duration::from_secs(4), ..Options::new([&listen]) })?;
-        wait::until_true("the copy to answer", PATIENCE, async || Ok(copy.status(v1::StatusRequest {}).await.is_ok()))
-            .await?;
+        wait::until_true("the copy to answer", WAIT_TIMEOUT, async || {
+            Ok(copy.status(v1::StatusRequest {}).await.is_ok())
+        })
+        .await?;
         // The call waits for a leader for several election timeouts, and node 1 would vote for the copy.
         assert!(copy.list_tenants(v1::ListTenantsRequest::default()).await.is_err(), "the copy was elected");
         assert_eq!(status(&cluster, 1).await?.term, term);
@@ -104,7 +106,7 @@ async fn an_interrupted_join_resumes_under_another_leader() -> anyhow::Result<()
     let (leader, followers) = (cluster.leader().await?, cluster.followers().await?);
     let length = Some(portcullis_wire::Duration { seconds: 20, nanos: 0 });
     cluster.client(leader).set_lease_config(v1::SetLeaseConfigRequest { length, ..<_>::default() }).await?;
-    wait::until_true("long leases", PATIENCE, async || {
+    wait::until_true("long leases", WAIT_TIMEOUT, async || {
         let nodes = status(&cluster, leader).await?.nodes;
         Ok(nodes.iter().all(|node| node.lease.as_ref().is_some_and(|lease| lease.seconds_left > 10.0)))
     })
@@ -114,7 +116,7 @@ async fn an_interrupted_join_resumes_under_another_leader() -> anyhow::Result<()
     let last_log = async |cluster: &Cluster| cluster.node(leader).gauge("portcullis_raft_last_log_index").await;
     let before = last_log(&cluster).await?;
     cluster.launch_flagged(4, Some(leader), &[])?;
-    wait::until_true("the admission", PATIENCE, async || Ok(last_log(&cluster).await? > before)).await?;
+    wait::until_true("the admission", WAIT_TIMEOUT, async || Ok(last_log(&cluster).await? > before)).await?;
     cluster.kill(4)?;
     cluster.resume(followers[0])?;
     let client = cluster.client_of_all()?;
@@ -127,7 +129,7 @@ async fn an_interrupted_join_resumes_under_another_leader() -> anyhow::Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn flags_and_commands_that_contradict_a_join_are_refused() -> anyhow::Result<()> {
-    let mut cluster = Cluster::start_proving(1).await?;
+    let mut cluster = Cluster::start_with_tls(1).await?;
     let join = cluster.node(1).client_address.clone();
     cluster.launch_flagged(2, None, &["--tls"])?;
     until_logged(&cluster, 2, "serving").await?;
@@ -140,7 +142,7 @@ async fn flags_and_commands_that_contradict_a_join_are_refused() -> anyhow::Resu
     cluster.launch_flagged(3, None, &["--tls", "--join-token-file", "token"])?;
     assert_eq!(cluster.until_ended(3).await?.code(), Some(FAILED));
     until_logged(&cluster, 3, "is given without `--join`").await?;
-    cluster.dismiss();
+    cluster.finish_unchecked();
     Ok(())
 }
 
@@ -171,7 +173,7 @@ async fn the_status_names_a_member_address_that_belongs_to_another_cluster() -> 
     let (peer, client) = (other.node(1).peer_address.clone(), other.node(1).client_address.clone());
     cluster.client(1).add_node(v1::AddNodeRequest { id: 2, peer, client, ..<_>::default() }).await?;
     let theirs = status(&other, 1).await?.cluster_id;
-    wait::until_true("the status to name the other cluster", PATIENCE, async || {
+    wait::until_true("the status to name the other cluster", WAIT_TIMEOUT, async || {
         let mut alarms = status(&cluster, 1).await?.nodes.into_iter().flat_map(|node| node.alarms);
         Ok(alarms.any(|alarm| alarm.contains("the cluster identities differ") && alarm.contains(&theirs)))
     })
@@ -226,18 +228,18 @@ async fn clients_do_not_mix_the_endpoints_of_two_clusters() -> anyhow::Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_tls_the_status_names_a_member_address_that_belongs_to_another_cluster() -> anyhow::Result<()> {
-    let mut cluster = Cluster::start_proving(1).await?;
+    let mut cluster = Cluster::start_with_tls(1).await?;
     // Without `--join`, the node creates the authority of a new cluster.
     cluster.launch_flagged(2, None, &["--tls"])?;
     until_logged(&cluster, 2, "serving").await?;
     let (peer, client) = (cluster.node(2).peer_address.clone(), cluster.node(2).client_address.clone());
     cluster.client(1).add_node(v1::AddNodeRequest { id: 2, peer, client, ..<_>::default() }).await?;
-    wait::until_true("the status to name the other cluster", PATIENCE, async || {
+    wait::until_true("the status to name the other cluster", WAIT_TIMEOUT, async || {
         let mut alarms = status(&cluster, 1).await?.nodes.into_iter().flat_map(|node| node.alarms);
         Ok(alarms.any(|alarm| alarm.contains("the cluster identities differ")))
     })
     .await?;
-    cluster.dismiss();
+    cluster.finish_unchecked();
     Ok(())
 }
 
@@ -270,6 +272,6 @@ async fn init_creates_no_second_cluster_beside_an_endpoint_that_has_one() -> any
     let said = run_in(&[], &["--endpoint", &both, "cluster", "status"]).await?;
     assert!(said.stdout.contains(&id) && said.stderr.contains(&empty), "{said:?}");
     assert_eq!(status(&cluster, 2).await?.cluster_id, "");
-    cluster.dismiss();
+    cluster.finish_unchecked();
     Ok(())
 }

@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use portcullis_client::{Client, Error, Kind, v1};
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, schedule, wait};
 
-use crate::asking::{assert_allowed, assert_denied, make_viewer, may_view, views};
+use crate::checks::{assert_allowed, assert_denied, make_viewer, may_view, views};
 
 /// The caller's timeout.
 const DEADLINE: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ async fn a_resumed_leader_never_returns_a_stale_allow() -> anyhow::Result<()> {
         others.revoke_grants(requests::revoke(&document)).await?;
         cluster.resume(frozen)?;
         let client = cluster.client(frozen);
-        wait::until_true("the node that was frozen to answer", PATIENCE, async || {
+        wait::until_true("the node that was frozen to answer", WAIT_TIMEOUT, async || {
             let answer = client.check(views("alice", &document)).await;
             assert_ne!(answer.as_ref().map(v1::CheckResponse::decision), Ok(v1::Decision::Allow), "round {round}");
             Ok(answer.is_ok())
@@ -86,7 +86,7 @@ async fn a_resumed_leader_never_returns_a_stale_allow() -> anyhow::Result<()> {
 /// Asserts that after the lease expires, reads and writes fail by their deadline. Only `minimize_latency` reads
 /// succeed, and they report their age.
 async fn assert_cut_off(client: &Client) -> anyhow::Result<()> {
-    wait::until_true("the lease to run out", PATIENCE, async || match client.check(views("alice", "plan")).await {
+    wait::until_true("the lease to run out", WAIT_TIMEOUT, async || match client.check(views("alice", "plan")).await {
         // Nothing can be revoked meanwhile.
         Ok(answer) => {
             assert_eq!(answer.decision(), v1::Decision::Allow);
@@ -111,7 +111,7 @@ async fn assert_cut_off(client: &Client) -> anyhow::Result<()> {
     assert_eq!(error.kind(), Kind::Unavailable, "{error}");
     assert!(["NO_LEADER", "OUTCOME_UNKNOWN"].contains(&error.reason()), "{error:?}");
 
-    let any_age = requests::question_of_any_age("user:alice", "view", "document:plan");
+    let any_age = requests::check_minimize_latency("user:alice", "view", "document:plan");
     let mut ages = Vec::new();
     for _ in 0..QUESTIONS {
         let answer = client.check(any_age.clone()).await?;
@@ -134,7 +134,7 @@ async fn within_deadline<T: std::fmt::Debug>(call: impl Future<Output = Result<T
 async fn assert_works(cluster: &Cluster, returned: &[u64]) -> anyhow::Result<()> {
     let question = views("alice", "plan");
     for id in returned {
-        wait::until_true(&format!("node {id} to answer"), PATIENCE, async || {
+        wait::until_true(&format!("node {id} to answer"), WAIT_TIMEOUT, async || {
             Ok(cluster.client(*id).check(question.clone()).await.is_ok())
         })
         .await?;

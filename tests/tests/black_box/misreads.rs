@@ -4,7 +4,7 @@ use portcullis_tests::Cluster;
 use portcullis_wire::authzed::v1 as authzed;
 use tempfile::TempDir;
 
-use crate::shell::{Ran, run_in};
+use crate::shell::{CommandOutput, run_in};
 
 const SCHEMA: &str = "use expiration
 caveat same_account(account int, wanted int) { account == wanted }
@@ -26,13 +26,13 @@ impl Fixture {
         Ok(fixture)
     }
 
-    async fn run(&self, line: &str) -> anyhow::Result<Ran> {
+    async fn run(&self, line: &str) -> anyhow::Result<CommandOutput> {
         run_in(&[("PORTCULLIS_ENDPOINT", &self.cluster.node(1).client_address)], &line.split(' ').collect::<Vec<_>>())
             .await
     }
 
     /// Runs a command on a file with this content.
-    async fn run_on(&self, line: &str, content: &str) -> anyhow::Result<Ran> {
+    async fn run_on(&self, line: &str, content: &str) -> anyhow::Result<CommandOutput> {
         let file = self.folder.path().join("input");
         std::fs::write(&file, content)?;
         self.run(&format!("{line} {}", file.display())).await

@@ -5,12 +5,12 @@ use std::time::Duration;
 use portcullis_client::v1;
 use portcullis_tests::{Cluster, requests, wait};
 
-use crate::asking::make_viewer;
-use crate::shell::{Ran, run_in};
+use crate::checks::make_viewer;
+use crate::shell::{CommandOutput, run_in};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-async fn preference(cluster: &Cluster, node: u64, args: &[&str]) -> anyhow::Result<Ran> {
+async fn preference(cluster: &Cluster, node: u64, args: &[&str]) -> anyhow::Result<CommandOutput> {
     let command = ["--endpoint", &cluster.node(node).client_address, "cluster", "leader-preference"];
     run_in(&[], &[&command, args].concat()).await
 }

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use portcullis_client::{Client, Error, Kind, v1};
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, schedule, wait};
 use v1::relationship_update::Operation::{self, Delete, Touch};
 
-use crate::asking::{VIEWER, make_viewer, may_view, views};
+use crate::checks::{VIEWER, make_viewer, may_view, views};
 
 const TENANT: &str = "acme";
 
@@ -120,7 +120,7 @@ async fn rates_and_watchers_have_limits_at_each_node() -> anyhow::Result<()> {
         let error = assert_over(refused, "1 checks a second at this node");
         assert!(error.retry_after().is_some_and(|wait| wait <= Duration::from_secs(1)), "{error:?}");
     }
-    wait::until_true("the rate to allow another", PATIENCE, async || {
+    wait::until_true("the rate to allow another", WAIT_TIMEOUT, async || {
         Ok(client.check(views("alice", "plan")).await.is_ok())
     })
     .await?;
@@ -128,7 +128,7 @@ async fn rates_and_watchers_have_limits_at_each_node() -> anyhow::Result<()> {
     limit(&client, v1::Quotas { checks_per_second: Some(1_000), ..<_>::default() }).await?;
     let item = views("alice", "plan").item.unwrap_or_default();
     let batch = v1::BatchCheckRequest { items: vec![item; 10_000], ..<_>::default() };
-    wait::until_true("a batch", PATIENCE, async || Ok(client.batch_check(batch.clone()).await.is_ok())).await?;
+    wait::until_true("a batch", WAIT_TIMEOUT, async || Ok(client.batch_check(batch.clone()).await.is_ok())).await?;
     let error = assert_over(client.batch_check(batch).await, "1000 checks a second");
     assert!(error.retry_after().is_some_and(|wait| wait > Duration::from_secs(1)), "{error:?}");
     make_viewer(cluster.client(1)).await?;
@@ -146,7 +146,7 @@ async fn rates_and_watchers_have_limits_at_each_node() -> anyhow::Result<()> {
     let second = async || client.watch(v1::WatchRequest::default()).message().await;
     assert_over(second().await, "1 watchers at this node");
     drop(first);
-    wait::until_true("a place for another watcher", PATIENCE, async || Ok(second().await.is_ok())).await?;
+    wait::until_true("a place for another watcher", WAIT_TIMEOUT, async || Ok(second().await.is_ok())).await?;
 
     let (_, metrics) = cluster.node(1).http("/metrics").await?;
     for line in ["portcullis_tenant_grants{group=\"1\",tenant=\"acme\"} 0", "tenant=\"acme\"} 1"] {

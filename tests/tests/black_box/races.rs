@@ -9,7 +9,7 @@ use portcullis_client::v1::{Verdict, access_request, grant};
 use portcullis_client::{Client, Error, v1};
 use portcullis_tests::{Cluster, requests, schedule};
 
-use crate::asking::{VIEWER, make_viewer};
+use crate::checks::{VIEWER, make_viewer};
 
 const ROUNDS: usize = 1_000;
 const AT_ONCE: usize = 50;

@@ -3,7 +3,7 @@
 use portcullis_client::v1;
 use portcullis_tests::{Cluster, requests};
 
-use crate::asking::{assert_allowed, assert_denied, make_viewer, may_view, views};
+use crate::checks::{assert_allowed, assert_denied, make_viewer, may_view, views};
 
 /// The exit status of a node that fails to start or join.
 const FAILED: i32 = 2;
@@ -59,7 +59,7 @@ async fn a_node_that_is_removed_while_it_runs_ends() -> anyhow::Result<()> {
         // It also exits after a restart.
         cluster.restart_unready(removed)?;
     }
-    cluster.dismiss();
+    cluster.finish_unchecked();
     Ok(())
 }
 
@@ -83,7 +83,7 @@ async fn the_only_voter_is_not_removed_and_keeps_its_id() -> anyhow::Result<()> 
     cluster.promote(2).await?;
     cluster.client(2).remove_node(v1::RemoveNodeRequest { id: 1 }).await?;
     make_viewer(cluster.client(2)).await?;
-    cluster.dismiss();
+    cluster.finish_unchecked();
     Ok(())
 }
 

@@ -36,7 +36,7 @@ async fn a_program_written_against_8c7dcba_works() -> anyhow::Result<()> {
 async fn diagnostics_are_not_stored_but_reach_the_caller_and_its_retry() -> anyhow::Result<()> {
     let cluster = Cluster::start(3).await?;
     let schema = "definition user { relation friend: usr }".to_owned();
-    let request = v1::WriteSchemaRequest { schema, options: requests::under_key("once"), ..Default::default() };
+    let request = v1::WriteSchemaRequest { schema, options: requests::idempotency_key("once"), ..Default::default() };
     // The first call is applied and the others are retries, at the leader and at the followers.
     for node in 1..=3 {
         let refused = cluster.client(node).write_schema(request.clone()).await.unwrap_err();

@@ -8,27 +8,27 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use futures::future::try_join_all;
 use portcullis_client::{Client, v1};
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, schedule, wait};
 use ring::digest;
 use serde_json::Value;
 use v1::consistency::Mode;
 use v1::create_grant_request::Until;
 
-use crate::asking::{make_viewer, may_view, views};
-use crate::shell::{Ran, run_in};
+use crate::checks::{make_viewer, may_view, views};
+use crate::shell::{CommandOutput, run_in};
 
 /// The number of grants that are created and then ended.
 const CHANGES: u64 = 24;
 const DOCUMENTS: [&str; 4] = ["d0", "d1", "d2", "d3"];
 
-async fn replay(cluster: &Cluster, decisions: &Path) -> anyhow::Result<Ran> {
+async fn replay(cluster: &Cluster, decisions: &Path) -> anyhow::Result<CommandOutput> {
     let path = decisions.to_str().context("a path of a test is text")?;
     let environment = [("PORTCULLIS_ENDPOINT", cluster.node(1).client_address.as_str())];
     run_in(&environment, &["audit", "replay", path, "-o", "json"]).await
 }
 
-fn summary(ran: &Ran) -> anyhow::Result<Value> {
+fn summary(ran: &CommandOutput) -> anyhow::Result<Value> {
     Ok(serde_json::from_str(ran.stdout.lines().last().context("nothing was printed")?)?)
 }
 
@@ -48,7 +48,7 @@ async fn change(client: &Client) -> anyhow::Result<()> {
             _ => {}
         }
     }
-    wait::until_true("the last grants to end", PATIENCE, async || {
+    wait::until_true("the last grants to end", WAIT_TIMEOUT, async || {
         let answers = DOCUMENTS.map(|document| client.check(views("alice", document)));
         Ok(try_join_all(answers).await?.iter().all(|answer| answer.decision() == v1::Decision::Deny))
     })
@@ -87,7 +87,7 @@ async fn decisions_made_during_concurrent_writes_replay_identically() -> anyhow:
     let consistency = Some(v1::Consistency { mode: Some(Mode::AtExact(token)) });
     cluster.client(1).check(v1::CheckRequest { consistency, ..views("alice", "d1") }).await?;
     for id in 1..=3 {
-        wait::until_true("decisions to be replayed", PATIENCE, async || {
+        wait::until_true("decisions to be replayed", WAIT_TIMEOUT, async || {
             let ran = replay(&cluster, &cluster.node(id).data_dir).await?;
             assert_eq!(ran.status, Some(0), "node {id}: {ran:?}");
             let found = summary(&ran)?;
@@ -125,7 +125,7 @@ async fn a_decision_that_was_edited_is_found_although_its_log_is_intact() -> any
     let folder = tempfile::tempdir()?;
     let data_dir = cluster.node(1).data_dir.display().to_string();
     let (mut nth, mut log) = (0, String::new());
-    wait::until_true("both decisions to be recorded", PATIENCE, async || {
+    wait::until_true("both decisions to be recorded", WAIT_TIMEOUT, async || {
         nth += 1;
         let out = folder.path().join(format!("{nth}.jsonl"));
         let args = ["audit", "decisions", "export", "--data-dir", &data_dir, "--out", &out.display().to_string()];
@@ -171,7 +171,7 @@ async fn decisions_about_an_erased_subject_are_counted_as_erased() -> anyhow::Re
     client.revoke_grants(requests::revoke("g")).await?;
     let environment = [("PORTCULLIS_ENDPOINT", cluster.node(1).client_address.as_str())];
     run_in(&environment, &["audit", "erase", "user:carol"]).await?.done();
-    wait::until_true("the decision to be replayed", PATIENCE, async || {
+    wait::until_true("the decision to be replayed", WAIT_TIMEOUT, async || {
         let ran = replay(&cluster, &cluster.node(1).data_dir).await?;
         assert_eq!(ran.status, Some(0), "{ran:?}");
         Ok(summary(&ran)?["erased"] == 1)

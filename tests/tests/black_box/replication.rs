@@ -4,14 +4,14 @@ use std::path::Path;
 use std::process::Command;
 
 use portcullis_client::v1;
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 
-use crate::asking::{assert_denied, make_viewer, may_view, views};
+use crate::checks::{assert_denied, make_viewer, may_view, views};
 
 /// Waits until the alarms that node `asked` reports are exactly these, by member and name.
 async fn until_alarms(cluster: &Cluster, asked: u64, expected: &[(u64, &str)]) -> anyhow::Result<()> {
-    wait::until_true(&format!("the alarms {expected:?}"), PATIENCE, async || {
+    wait::until_true(&format!("the alarms {expected:?}"), WAIT_TIMEOUT, async || {
         let status = cluster.client(asked).status(v1::StatusRequest {}).await?;
         let alarms = status.nodes.iter().flat_map(|node| node.alarms.iter().map(|alarm| (node.id, alarm)));
         let mut alarms: Vec<(u64, &str)> =

@@ -6,7 +6,7 @@ use futures::future::{join_all, try_join_all};
 use portcullis_client::v1;
 use portcullis_tests::{Cluster, requests, schedule};
 
-use crate::asking::{VIEWER, grant_ids, make_viewer};
+use crate::checks::{VIEWER, grant_ids, make_viewer};
 
 /// The number of writes in flight when the leader is killed.
 const WRITES: usize = 40;
@@ -55,9 +55,11 @@ async fn writes_retried_across_a_leader_crash_are_applied_once() -> anyhow::Resu
     });
     // Wait until some writes are acknowledged while others are in flight.
     let seen = second.clone();
-    portcullis_tests::wait::until_true("the first of the writes", portcullis_tests::cluster::PATIENCE, async || {
-        Ok(!grant_ids(&seen, v1::GrantFilter::default()).await?.is_empty())
-    })
+    portcullis_tests::wait::until_true(
+        "the first of the writes",
+        portcullis_tests::cluster::WAIT_TIMEOUT,
+        async || Ok(!grant_ids(&seen, v1::GrantFilter::default()).await?.is_empty()),
+    )
     .await?;
     cluster.kill(leader)?;
     let sent = sending.await?;
@@ -77,7 +79,7 @@ async fn writes_retried_across_a_leader_crash_are_applied_once() -> anyhow::Resu
 
 /// A grant with a generated id, so that applying it twice would create two grants.
 fn keyed(key: &str) -> v1::CreateGrantRequest {
-    let options = requests::under_key(key);
+    let options = requests::idempotency_key(key);
     v1::CreateGrantRequest { options, ..requests::grant("", "user:alice", VIEWER, "document:plan") }
 }
 

@@ -3,7 +3,7 @@
 use portcullis_client::v1;
 use portcullis_tests::{Cluster, requests};
 
-use crate::asking::{VIEWER, assert_allowed, assert_denied, make_viewer, may_view, views};
+use crate::checks::{VIEWER, assert_allowed, assert_denied, make_viewer, may_view, views};
 
 /// The number of grants that are created and revoked.
 const ROUNDS: u64 = 50;

@@ -6,9 +6,9 @@ use futures::future::try_join_all;
 use portcullis_client::v1;
 use portcullis_tests::{Cluster, requests};
 
-use crate::asking::{assert_allowed, assert_denied, views};
 use crate::callers::{key_of, right};
-use crate::locks::ask_all_the_time;
+use crate::checks::{assert_allowed, assert_denied, views};
+use crate::locks::check_continuously;
 use crate::revocation::touch;
 
 /// The number of times that the score is raised and lowered.
@@ -44,7 +44,7 @@ async fn no_node_decides_by_an_older_score() -> anyhow::Result<()> {
         done.store(true, Ordering::SeqCst);
         anyhow::Ok(())
     };
-    let asked = try_join_all((1..=3).map(|id| ask_all_the_time(cluster.client(id), &turns, &done)));
+    let asked = try_join_all((1..=3).map(|id| check_continuously(cluster.client(id), &turns, &done)));
     let ((), denied) = tokio::try_join!(say, asked)?;
     // On every node, historical checks use the score at that revision.
     let high = cluster.client(1).set_risk_score(score("user:alice", 90)).await?.position.unwrap_or_default();

@@ -4,13 +4,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use portcullis_client::{Kind, v1};
 use portcullis_model::Timestamp;
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 use v1::Decision::{Allow, Conditional, Deny};
 use v1::relationship_update::Operation::{self, Delete, Touch};
 
-use crate::asking::{assert_allowed, assert_denied};
-use crate::shell::{Ran, run_in};
+use crate::checks::{assert_allowed, assert_denied};
+use crate::shell::{CommandOutput, run_in};
 
 const SCHEMA: &str = "
     use expiration
@@ -133,7 +133,7 @@ async fn caveats_and_expirations_apply_on_every_node() -> anyhow::Result<()> {
     let end = now().plus_ms(2_000);
     touch(&cluster, 3, &[&format!("folder:q3#viewer@user:bob[expiration:{end}]")]).await?;
     let bob = requests::question("user:bob", "view", "folder:q3");
-    wait::until_true("every node to deny", PATIENCE, async || {
+    wait::until_true("every node to deny", WAIT_TIMEOUT, async || {
         let sent = now();
         let answers = cluster.ask(&bob).await;
         let allowed = answers.iter().any(|(_, answer)| *answer == Ok(Allow));
@@ -194,8 +194,9 @@ async fn commands_write_read_compare_and_check() -> anyhow::Result<()> {
         Ok(path.display().to_string())
     };
     let endpoint = cluster.node(1).client_address.clone();
-    let run =
-        async |args: &[&str]| -> anyhow::Result<Ran> { run_in(&[("PORTCULLIS_ENDPOINT", &endpoint)], args).await };
+    let run = async |args: &[&str]| -> anyhow::Result<CommandOutput> {
+        run_in(&[("PORTCULLIS_ENDPOINT", &endpoint)], args).await
+    };
     let (old, new) = (file("old.zed", SCHEMA)?, file("new.zed", &SCHEMA.replace("- banned", ""))?);
     run(&["schema", "read"]).await?.assert_refused(&["has no schema", "`schema write`"]);
     assert!(run(&["schema", "write", &old]).await?.done().starts_with("written at revision "));

@@ -8,9 +8,9 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::callers::{assert_on_no_disk, key_of};
-use crate::proofs::{Issuer, write};
+use crate::credentials::{Issuer, write};
+use crate::hostile_connections::connect_to;
 use crate::shell::run_by;
-use crate::strangers::connect_to;
 
 /// The length of the part of a secret that is searched for, in characters.
 const MARKER_LETTERS: usize = 16;

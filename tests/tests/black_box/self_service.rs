@@ -6,8 +6,8 @@ use portcullis_client::{Client, v1};
 use portcullis_tests::{Cluster, requests};
 use v1::create_grant_request::Until;
 
-use crate::asking::{make_viewer, may_view};
 use crate::callers::{key_of, right};
+use crate::checks::{make_viewer, may_view};
 use crate::revocation::touch;
 use crate::shell::run_by;
 

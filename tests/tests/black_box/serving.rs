@@ -7,17 +7,17 @@ use std::path::{Path, PathBuf};
 use portcullis_client::v1;
 use portcullis_tests::{Cluster, requests};
 
-use crate::asking::{assert_allowed, make_viewer, may_view, views};
-use crate::shell::{Ran, run_in};
+use crate::checks::{assert_allowed, make_viewer, may_view, views};
+use crate::shell::{CommandOutput, run_in};
 
 /// Addresses of listeners on ports that the system chooses.
 const ANYWHERE: [&str; 6] = ["--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0"];
 
-async fn serve(args: &[&str]) -> Ran {
+async fn serve(args: &[&str]) -> CommandOutput {
     serve_in(&[], args).await
 }
 
-async fn serve_in(environment: &[(&str, &str)], args: &[&str]) -> Ran {
+async fn serve_in(environment: &[(&str, &str)], args: &[&str]) -> CommandOutput {
     // A repeated flag is refused, so the default `--listen` is added only if the case has none.
     let listeners = if args.contains(&"--listen") { &ANYWHERE[2..] } else { &ANYWHERE[..] };
     let args: Vec<&str> = ["serve"].iter().chain(listeners).chain(args).copied().collect();

@@ -13,14 +13,14 @@ const END_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The result of a command.
 #[derive(Debug)]
-pub(crate) struct Ran {
+pub(crate) struct CommandOutput {
     pub(crate) status: Option<i32>,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
 }
 
 /// Runs `portcullis` with these arguments and additional environment variables.
-pub(crate) async fn run_in(environment: &[(&str, &str)], args: &[&str]) -> anyhow::Result<Ran> {
+pub(crate) async fn run_in(environment: &[(&str, &str)], args: &[&str]) -> anyhow::Result<CommandOutput> {
     let mut command = Command::new(binary::portcullis()?);
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("PORTCULLIS_")) {
         command.env_remove(name);
@@ -28,7 +28,7 @@ pub(crate) async fn run_in(environment: &[(&str, &str)], args: &[&str]) -> anyho
     command.args(args).envs(environment.iter().copied()).stdin(Stdio::null()).kill_on_drop(true);
     let ended = tokio::time::timeout(END_TIMEOUT, command.output()).await;
     let output = ended.with_context(|| format!("`portcullis {}` did not end", args.join(" ")))??;
-    Ok(Ran {
+    Ok(CommandOutput {
         status: output.status.code(),
         stdout: String::from_utf8(output.stdout)?,
         stderr: String::from_utf8(output.stderr)?,
@@ -36,7 +36,7 @@ pub(crate) async fn run_in(environment: &[(&str, &str)], args: &[&str]) -> anyho
 }
 
 /// Runs `portcullis` against node 1 of a TLS cluster, authenticated with an API key or a token.
-pub(crate) async fn run_by(cluster: &Cluster, credential: &str, args: &[&str]) -> anyhow::Result<Ran> {
+pub(crate) async fn run_by(cluster: &Cluster, credential: &str, args: &[&str]) -> anyhow::Result<CommandOutput> {
     let (authorities, endpoint) = (cluster.authorities(1).display().to_string(), &cluster.node(1).client_address);
     let environment =
         [("PORTCULLIS_API_KEY", credential), ("PORTCULLIS_CA_FILE", &authorities), ("PORTCULLIS_ENDPOINT", endpoint)];
@@ -59,7 +59,7 @@ pub(crate) async fn first_lines(args: &[&str], count: usize) -> anyhow::Result<V
     Ok(lines)
 }
 
-impl Ran {
+impl CommandOutput {
     /// Asserts status 2, empty standard output, and an error that contains every string in `says`.
     pub(crate) fn assert_refused(&self, says: &[&str]) {
         assert_eq!(self.status, Some(2), "{self:?}");

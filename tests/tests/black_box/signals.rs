@@ -1,10 +1,10 @@
 //! A detection rule raises each alert once, in the audit log and to webhooks.
 
 use portcullis_client::{Client, v1};
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, schedule, wait};
 
-use crate::asking::{VIEWER, make_viewer, views};
+use crate::checks::{VIEWER, make_viewer, views};
 use crate::endpoint::Endpoint;
 use crate::shell;
 
@@ -19,7 +19,7 @@ async fn deny(client: &Client, user: &str) -> anyhow::Result<()> {
 }
 
 /// Returns the alerts delivered to an endpoint, as rule and subject.
-fn told(endpoint: &Endpoint) -> anyhow::Result<Vec<String>> {
+fn delivered(endpoint: &Endpoint) -> anyhow::Result<Vec<String>> {
     let alert = |event: serde_json::Value| {
         let text = |field: &str| event["data"]["alert"][field].as_str().unwrap_or_default().to_owned();
         format!("{} {}", text("rule"), text("subject"))
@@ -27,10 +27,10 @@ fn told(endpoint: &Endpoint) -> anyhow::Result<Vec<String>> {
     endpoint.taken().iter().map(|taken| taken.event().map(alert)).collect()
 }
 
-async fn until_told(endpoint: &Endpoint, expected: &[&str]) -> anyhow::Result<()> {
+async fn until_delivered(endpoint: &Endpoint, expected: &[&str]) -> anyhow::Result<()> {
     let what = format!("{expected:?} to be delivered");
-    wait::until_true(&what, PATIENCE, async || Ok(told(endpoint)?.len() >= expected.len())).await?;
-    assert_eq!(told(endpoint)?, expected);
+    wait::until_true(&what, WAIT_TIMEOUT, async || Ok(delivered(endpoint)?.len() >= expected.len())).await?;
+    assert_eq!(delivered(endpoint)?, expected);
     Ok(())
 }
 
@@ -45,15 +45,15 @@ async fn a_burst_of_denials_is_one_alert_wherever_it_is_seen() -> anyhow::Result
 
     let followers = cluster.followers().await?;
     deny(cluster.client(followers[0]), "eve").await?;
-    until_told(&endpoint, &["denial-burst user:eve"]).await?;
+    until_delivered(&endpoint, &["denial-burst user:eve"]).await?;
     // Another node sees the same burst and then a different one. Alerts are ordered, so a duplicate would arrive first.
     deny(cluster.client(followers[1]), "eve").await?;
     deny(cluster.client(followers[1]), "mallory").await?;
-    until_told(&endpoint, &["denial-burst user:eve", "denial-burst user:mallory"]).await?;
+    until_delivered(&endpoint, &["denial-burst user:eve", "denial-burst user:mallory"]).await?;
     // The leader evaluates the rules about writes.
     all.create_grant(requests::grant("own", "user:admin", VIEWER, "document:plan")).await?;
     let all_three = ["denial-burst user:eve", "denial-burst user:mallory", "self-expansion user:admin"];
-    until_told(&endpoint, &all_three).await?;
+    until_delivered(&endpoint, &all_three).await?;
 
     let address = &cluster.node(1).client_address;
     let log = shell::run_in(&[], &["--endpoint", address, "audit", "tail", "--since", "0"]).await?.done();

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures::stream::{self, FuturesUnordered};
 use futures::{StreamExt, TryStreamExt};
 use portcullis_client::{Client, v1};
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, schedule, wait};
 
-use crate::asking::{assert_allowed, assert_denied, grant_ids, make_viewer, may_view, views};
+use crate::checks::{assert_allowed, assert_denied, grant_ids, make_viewer, may_view, views};
 
 /// Entries between two snapshots.
 const EVERY: &str = "200";
@@ -32,7 +32,7 @@ async fn a_node_that_missed_much_catches_up_by_snapshot_under_writes() -> anyhow
 
     let all = cluster.client_of_all()?;
     let mut missed = 0;
-    wait::until_true("the log to be purged", PATIENCE, async || {
+    wait::until_true("the log to be purged", WAIT_TIMEOUT, async || {
         write_many(&all, missed..missed + MISSED).await?;
         missed += MISSED;
         let purged = cluster.up().into_iter().map(|id| cluster.node(id).gauge("portcullis_raft_purged_index"));
@@ -111,7 +111,7 @@ async fn a_learner_follows_without_being_promoted() -> anyhow::Result<()> {
     assert_allowed(&cluster, &views("bob", "draft")).await;
     cluster.kill(1)?;
     let asked = cluster.node(2).client_within(std::time::Duration::from_secs(1))?;
-    wait::until_true("the learner to refuse", PATIENCE, async || {
+    wait::until_true("the learner to refuse", WAIT_TIMEOUT, async || {
         Ok(asked.check(views("bob", "plan")).await.is_err_and(|error| error.reason() == "NOT_FRESH"))
     })
     .await?;

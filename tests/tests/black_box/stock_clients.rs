@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use portcullis_client::{Client, Error, v1};
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, schedule, wait};
 use portcullis_wire::v1::grants_client::GrantsClient;
 
-use crate::asking::{make_viewer, may_view};
+use crate::checks::{make_viewer, may_view};
 use crate::shell::run_in;
 
 /// The ids of the grants in a session and with a tag, read in pages of two.
@@ -75,7 +75,7 @@ async fn a_repeated_import_with_the_longest_key_changes_nothing() -> anyhow::Res
     let (client, membership) = (cluster.client(1), "group:eng#member@user:alice".to_owned());
     let request = v1::ImportRelationshipsRequest {
         relationships: vec![membership.clone()],
-        options: requests::under_key(&"k".repeat(128)),
+        options: requests::idempotency_key(&"k".repeat(128)),
         ..<_>::default()
     };
     let import =
@@ -106,7 +106,7 @@ async fn an_unknown_outcome_without_a_key_forbids_automatic_retries() -> anyhow:
         assert!(status.code() == tonic::Code::Unavailable && status.message().contains("unknown"), "{status}");
         status.metadata().get("grpc-retry-pushback-ms").map(|value| value.to_str().unwrap().to_owned())
     };
-    let (without_key, with_key) = tokio::join!(pushback("a", None), pushback("b", requests::under_key("b")));
+    let (without_key, with_key) = tokio::join!(pushback("a", None), pushback("b", requests::idempotency_key("b")));
     assert_eq!((without_key.as_deref(), with_key), (Some("-1"), None));
     cluster.finish()
 }
@@ -125,7 +125,8 @@ async fn a_write_whose_first_attempt_was_cut_off_has_an_unknown_outcome() -> any
         let client = client.clone();
         async move { client.create_grant(may_view("alice", "plan")).await }
     });
-    wait::until_true("the grant to be in the log", PATIENCE, async || Ok(last_log(&cluster).await? > before)).await?;
+    wait::until_true("the grant to be in the log", WAIT_TIMEOUT, async || Ok(last_log(&cluster).await? > before))
+        .await?;
     cluster.kill(leader)?;
     assert_eq!(write.await?.unwrap_err().reason(), "OUTCOME_UNKNOWN");
 

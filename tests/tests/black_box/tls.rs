@@ -4,26 +4,26 @@ use std::process::ExitStatus;
 
 use anyhow::Context;
 use portcullis_client::v1;
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::asking::{assert_allowed, assert_denied, make_viewer, may_view, views};
+use crate::checks::{assert_allowed, assert_denied, make_viewer, may_view, views};
 use crate::shell::run_in;
 
 /// The exit status of a node that fails to join.
 const FAILED: i32 = 2;
 
 /// Waits for a node to exit, and returns its status and log.
-async fn last_words(cluster: &mut Cluster, id: u64) -> anyhow::Result<(ExitStatus, String)> {
+async fn wait_for_exit(cluster: &mut Cluster, id: u64) -> anyhow::Result<(ExitStatus, String)> {
     let ended = cluster.until_ended(id).await?;
     Ok((ended, cluster.node(id).log()))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_join_with_tokens_and_a_revocation_applies_on_all() -> anyhow::Result<()> {
-    let mut cluster = Cluster::start_proving(3).await?;
+    let mut cluster = Cluster::start_with_tls(3).await?;
     make_viewer(cluster.client(1)).await?;
     cluster.client(2).create_grant(may_view("alice", "plan")).await?;
     assert_allowed(&cluster, &views("alice", "plan")).await;
@@ -39,13 +39,13 @@ async fn nodes_join_with_tokens_and_a_revocation_applies_on_all() -> anyhow::Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_join_token_admits_one_node_once() -> anyhow::Result<()> {
-    let mut cluster = Cluster::start_proving(1).await?;
+    let mut cluster = Cluster::start_with_tls(1).await?;
     let token = cluster.client(1).create_join_token(v1::CreateJoinTokenRequest::default()).await?.token;
     cluster.launch_with_token(2, 1, &token)?;
     cluster.promote(2).await?;
     // A used token is refused, both with another node id and with the same one.
     cluster.launch_with_token(3, 1, &token)?;
-    let (status, said) = last_words(&mut cluster, 3).await?;
+    let (status, said) = wait_for_exit(&mut cluster, 3).await?;
     assert_eq!(status.code(), Some(FAILED));
     assert!(said.contains("has let in node 2"), "{said}");
     assert!(!said.contains(&token), "the token is shown");
@@ -58,7 +58,7 @@ async fn a_join_token_admits_one_node_once() -> anyhow::Result<()> {
         client: "127.0.0.1:2".to_owned(),
         command_version: u32::MAX,
         idempotency_key: format!("join-{}-2", listed[0].id),
-        certificate_request: portcullis_pki::Applicant::new()?.request,
+        certificate_request: portcullis_pki::PendingKey::new()?.request,
         token: token.clone(),
         ..v1::JoinRequest::default()
     };
@@ -70,18 +70,18 @@ async fn a_join_token_admits_one_node_once() -> anyhow::Result<()> {
     let id = revoked.join_token.context("there is no token")?.id;
     cluster.client(1).revoke_join_token(v1::RevokeJoinTokenRequest { id, options: None }).await?;
     cluster.launch_with_token(4, 1, &revoked.token)?;
-    assert!(last_words(&mut cluster, 4).await?.1.contains("or was revoked"));
+    assert!(wait_for_exit(&mut cluster, 4).await?.1.contains("or was revoked"));
     cluster.launch_with_token(5, 1, &token[..50])?;
-    assert!(last_words(&mut cluster, 5).await?.1.contains("cut off or mistyped"));
+    assert!(wait_for_exit(&mut cluster, 5).await?.1.contains("cut off or mistyped"));
     cluster.launch_flagged(6, Some(1), &["--tls"])?;
-    assert!(last_words(&mut cluster, 6).await?.1.contains("there is no join token"));
-    cluster.dismiss();
+    assert!(wait_for_exit(&mut cluster, 6).await?.1.contains("there is no join token"));
+    cluster.finish_unchecked();
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn peers_reject_a_removed_node() -> anyhow::Result<()> {
-    let mut cluster = Cluster::start_proving(3).await?;
+    let mut cluster = Cluster::start_with_tls(3).await?;
     make_viewer(cluster.client(1)).await?;
     let leader = cluster.leader().await?;
     let removed = cluster.followers().await?[0];
@@ -91,19 +91,19 @@ async fn peers_reject_a_removed_node() -> anyhow::Result<()> {
     cluster.kill(removed)?;
     cluster.restart_unready(removed)?;
     let refused = format!("node {removed} is not a member");
-    wait::until_true("the others to refuse it", PATIENCE, async || {
+    wait::until_true("the others to refuse it", WAIT_TIMEOUT, async || {
         Ok(cluster.up().into_iter().filter(|id| *id != removed).any(|id| cluster.node(id).log().contains(&refused)))
     })
     .await?;
     let asked = cluster.node(removed).client().check(views("alice", "plan")).await;
     assert!(asked.is_err(), "a node that was removed answered: {asked:?}");
-    cluster.dismiss();
+    cluster.finish_unchecked();
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_authority_is_replaced_while_the_cluster_works() -> anyhow::Result<()> {
-    let mut cluster = Cluster::start_proving(3).await?;
+    let mut cluster = Cluster::start_with_tls(3).await?;
     make_viewer(cluster.client(1)).await?;
     cluster.client(1).create_grant(may_view("alice", "plan")).await?;
     let old = cluster.client(1).list_authorities(v1::ListAuthoritiesRequest {}).await?.authorities;
@@ -124,7 +124,7 @@ async fn an_authority_is_replaced_while_the_cluster_works() -> anyhow::Result<()
     cluster.client(up[0]).drop_authority(drop).await?;
     until_known(&cluster, &[1, 2, 3], 1).await?;
     for id in [1, 2, 3] {
-        cluster.trust_what_is_known(id)?;
+        cluster.reload_trust_bundle(id)?;
     }
     cluster.client(1).revoke_grants(requests::revoke("plan")).await?;
     assert_denied(&cluster, &views("alice", "plan")).await;
@@ -143,7 +143,7 @@ async fn an_authority_is_replaced_while_the_cluster_works() -> anyhow::Result<()
 
 /// Waits until the nodes trust `count` certificate authorities.
 async fn until_known(cluster: &Cluster, nodes: &[u64], count: usize) -> anyhow::Result<()> {
-    wait::until_true("nodes to have heard of authorities", PATIENCE, async || {
+    wait::until_true("nodes to have heard of authorities", WAIT_TIMEOUT, async || {
         let known = |id: &u64| std::fs::read_to_string(cluster.authorities(*id)).unwrap_or_default();
         Ok(nodes.iter().all(|id| known(id).matches("BEGIN CERTIFICATE").count() == count))
     })
@@ -154,7 +154,8 @@ async fn until_known(cluster: &Cluster, nodes: &[u64], count: usize) -> anyhow::
 fn authority_of_somebody_else() -> anyhow::Result<tempfile::TempDir> {
     let (cluster, node) = (portcullis_model::ClusterId([7; 16]), portcullis_model::NodeId(1));
     let folder = tempfile::tempdir()?;
-    portcullis_pki::Papers::found(cluster, node, &[], None, std::time::SystemTime::now())?.write(folder.path())?;
+    portcullis_pki::NodeCredentials::found(cluster, node, &[], None, std::time::SystemTime::now())?
+        .write(folder.path())?;
     Ok(folder)
 }
 
@@ -171,7 +172,7 @@ async fn a_tls_client_of_a_plaintext_node_gets_a_clear_error() -> anyhow::Result
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tls_node_serves_nothing_in_plaintext() -> anyhow::Result<()> {
-    let mut cluster = Cluster::start_proving(1).await?;
+    let mut cluster = Cluster::start_with_tls(1).await?;
     let address = cluster.node(1).client_address.clone();
     let authorities = cluster.authorities(1).display().to_string();
     let flags = ["--endpoint", &address, "--timeout", "2s", "cluster", "status"];
@@ -196,9 +197,9 @@ async fn a_tls_node_serves_nothing_in_plaintext() -> anyhow::Result<()> {
     cluster.kill(1)?;
     cluster.set_flags(1, &[]);
     cluster.restart_unready(1)?;
-    let (status, said) = last_words(&mut cluster, 1).await?;
+    let (status, said) = wait_for_exit(&mut cluster, 1).await?;
     assert_eq!(status.code(), Some(FAILED));
     assert!(said.contains("start it with `--tls`"), "{said}");
-    cluster.dismiss();
+    cluster.finish_unchecked();
     Ok(())
 }

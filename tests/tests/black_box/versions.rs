@@ -5,7 +5,7 @@ use portcullis_client::v1;
 use portcullis_storage::{codec, log};
 use portcullis_tests::Cluster;
 
-use crate::asking::{assert_allowed, make_viewer, may_view, views};
+use crate::checks::{assert_allowed, make_viewer, may_view, views};
 
 /// The exit status after a fatal error.
 const FAILED: i32 = 2;
@@ -43,7 +43,7 @@ async fn a_node_stops_at_a_command_that_it_does_not_know() -> anyhow::Result<()>
     let log = cluster.node(1).log();
     let says = "a command of version 10, and this build knows versions up to 9: upgrade this node's binary";
     assert!(log.contains(says), "{log}");
-    cluster.dismiss();
+    cluster.finish_unchecked();
     Ok(())
 }
 

@@ -6,14 +6,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, ensure};
 use portcullis_client::{Client, Options, Watch, v1};
 use portcullis_model::{Revision, Timestamp, Token};
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, schedule, wait};
 use portcullis_wire::v1::watch_client::WatchClient;
 use tonic::transport::Endpoint;
 use v1::change::Change;
 use v1::relationship_update::Operation::{self, Delete, Touch};
 
-use crate::asking::{grant_ids, make_viewer, may_view};
+use crate::checks::{grant_ids, make_viewer, may_view};
 use crate::shell;
 use crate::writers::Writers;
 
@@ -33,7 +33,7 @@ fn write(operation: Operation, relationships: &[&str]) -> v1::WriteRelationships
 
 /// Returns the next message, or fails after the test timeout.
 async fn next(watch: &mut Watch) -> anyhow::Result<v1::WatchResponse> {
-    Ok(tokio::time::timeout(PATIENCE, watch.message()).await.context("the watch delivered nothing")??)
+    Ok(tokio::time::timeout(WAIT_TIMEOUT, watch.message()).await.context("the watch delivered nothing")??)
 }
 
 async fn next_commit(watch: &mut Watch) -> anyhow::Result<v1::WatchResponse> {
@@ -274,7 +274,7 @@ async fn a_node_that_installed_a_snapshot_delivers_every_change() -> anyhow::Res
     let generation = std::fs::read_to_string(cluster.node(behind).data_dir.join("state/GENERATION"))?;
     cluster.kill(behind)?;
     let writers = Writers::start(&cluster.client_of_all()?);
-    wait::until_true("the log to be purged", PATIENCE, async || {
+    wait::until_true("the log to be purged", WAIT_TIMEOUT, async || {
         writers.go_on().await?;
         let mut is_cut_off = true;
         for id in cluster.up() {
@@ -291,12 +291,13 @@ async fn a_node_that_installed_a_snapshot_delivers_every_change() -> anyhow::Res
     let now = std::fs::read_to_string(cluster.node(behind).data_dir.join("state/GENERATION"))?;
     assert_ne!(now, generation, "the node was not sent a snapshot");
     let made = grant_ids(cluster.client(behind), v1::GrantFilter::default()).await?.len();
-    let told = wait::until("the node to be watched again", PATIENCE, async || match next_commit(&mut watch).await {
-        Ok(first) => Ok(Some([vec![first], commits(&mut watch, made - 1).await?].concat())),
-        Err(error) if error.is::<portcullis_client::Error>() => Ok(None),
-        Err(error) => Err(error),
-    })
-    .await?;
+    let told =
+        wait::until("the node to be watched again", WAIT_TIMEOUT, async || match next_commit(&mut watch).await {
+            Ok(first) => Ok(Some([vec![first], commits(&mut watch, made - 1).await?].concat())),
+            Err(error) if error.is::<portcullis_client::Error>() => Ok(None),
+            Err(error) => Err(error),
+        })
+        .await?;
     let elsewhere = cluster.followers().await?.into_iter().find(|id| *id != behind).context("no other follower")?;
     let expected = commits(&mut cluster.client(elsewhere).watch(since(&beginning)), made).await?;
     assert!(told == expected, "node {behind} and node {elsewhere} deliver different commits");
@@ -354,7 +355,7 @@ async fn invalid_watches_are_refused_with_a_reason() -> anyhow::Result<()> {
     // A watch cannot start before the retained history.
     client.create_grant(may_view("alice", "plan")).await?;
     client.revoke_grants(requests::revoke("plan")).await?;
-    let refused = wait::until("history to be compacted", PATIENCE, async || {
+    let refused = wait::until("history to be compacted", WAIT_TIMEOUT, async || {
         Ok(client.watch(since(&old)).message().await.err().filter(|error| error.reason() != "TOO_MANY_WATCHERS"))
     })
     .await?;
@@ -434,7 +435,7 @@ async fn a_stalled_watcher_is_disconnected_and_can_resume() -> anyhow::Result<()
         let done = client.write_relationships(write(Touch, &members)).await?;
         written.push(done.position.unwrap_or_default().revision);
     }
-    wait::until_true("the watcher to be disconnected", PATIENCE, async || {
+    wait::until_true("the watcher to be disconnected", WAIT_TIMEOUT, async || {
         Ok(cluster.node(1).gauge("portcullis_watchers").await? == 0)
     })
     .await?;

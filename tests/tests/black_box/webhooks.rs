@@ -8,14 +8,14 @@ use anyhow::{Context, ensure};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use portcullis_client::{Client, v1};
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
-use crate::asking::{make_viewer, may_view};
 use crate::callers::assert_on_no_disk;
-use crate::endpoint::{Endpoint, Taken};
+use crate::checks::{make_viewer, may_view};
+use crate::endpoint::{Endpoint, ReceivedRequest};
 use crate::shell;
 
 /// Allows webhooks to reach the test endpoints.
@@ -34,7 +34,7 @@ async fn webhook(client: &Client) -> anyhow::Result<v1::Webhook> {
 }
 
 /// Returns the distinct delivered events in order of first arrival. Each must be signed, and identical on redelivery.
-fn told(taken: &[Taken], secret: &str) -> anyhow::Result<Vec<String>> {
+fn told(taken: &[ReceivedRequest], secret: &str) -> anyhow::Result<Vec<String>> {
     let (mut bodies, mut told) = (BTreeMap::new(), Vec::new());
     let mut last = (0, 0);
     for one in taken {
@@ -65,10 +65,10 @@ fn place(id: &str) -> anyhow::Result<(u64, u64)> {
 }
 
 /// Waits for the last expected event, then asserts that exactly the expected events were delivered.
-async fn until_told(endpoint: &Endpoint, secret: &str, expected: &[String]) -> anyhow::Result<()> {
+async fn until_delivered(endpoint: &Endpoint, secret: &str, expected: &[String]) -> anyhow::Result<()> {
     let last = expected.last().context("nothing is expected")?;
     let what = format!("`{last}` to be delivered");
-    let told = wait::until(&what, PATIENCE, async || {
+    let told = wait::until(&what, WAIT_TIMEOUT, async || {
         let told = told(&endpoint.taken(), secret)?;
         Ok(told.contains(last).then_some(told))
     })
@@ -96,7 +96,7 @@ async fn every_event_is_delivered_in_order_despite_failures() -> anyhow::Result<
     all.create_role(requests::role("editor", ["document#edit"])).await?;
     all.delete_role(v1::DeleteRoleRequest { id: "editor".to_owned(), ..v1::DeleteRoleRequest::default() }).await?;
     expected.extend(["grant.revoked b", "role.changed editor", "role.deleted editor"].map(str::to_owned));
-    until_told(&endpoint, &secret, &expected).await?;
+    until_delivered(&endpoint, &secret, &expected).await?;
 
     // The endpoint is down, and the leader is killed with undelivered events.
     endpoint.close().await;
@@ -109,7 +109,7 @@ async fn every_event_is_delivered_in_order_despite_failures() -> anyhow::Result<
         grant(&format!("failover-{nth}"), &mut expected).await?;
     }
     endpoint.reopen().await?;
-    until_told(&endpoint, &secret, &expected).await?;
+    until_delivered(&endpoint, &secret, &expected).await?;
 
     // The leader is killed during delivery.
     cluster.restart(leader).await?;
@@ -120,9 +120,9 @@ async fn every_event_is_delivered_in_order_despite_failures() -> anyhow::Result<
             cluster.kill(leader)?;
         }
     }
-    until_told(&endpoint, &secret, &expected).await?;
+    until_delivered(&endpoint, &secret, &expected).await?;
     cluster.restart(leader).await?;
-    wait::until_true("delivery progress to be recorded", PATIENCE, async || {
+    wait::until_true("delivery progress to be recorded", WAIT_TIMEOUT, async || {
         let webhook = webhook(&all).await?;
         let last = endpoint.taken().last().map(|taken| place(taken.header("webhook-id"))).transpose()?;
         Ok(last.is_some_and(|(revision, _)| webhook.told_revision >= revision))
@@ -136,7 +136,7 @@ async fn every_event_is_delivered_in_order_despite_failures() -> anyhow::Result<
 }
 
 /// Runs a `webhook` subcommand against node 1.
-async fn run(cluster: &Cluster, args: &[&str]) -> anyhow::Result<shell::Ran> {
+async fn run(cluster: &Cluster, args: &[&str]) -> anyhow::Result<shell::CommandOutput> {
     let endpoint = ["--endpoint", &cluster.node(1).client_address, "webhook"];
     shell::run_in(&[], &[&endpoint, args].concat()).await
 }
@@ -157,7 +157,7 @@ async fn a_rejected_event_becomes_a_dead_letter_and_can_be_redelivered() -> anyh
 
     endpoint.answer(500);
     make_viewer(cluster.client(1)).await?;
-    wait::until_true("an event to become a dead letter", PATIENCE, async || {
+    wait::until_true("an event to become a dead letter", WAIT_TIMEOUT, async || {
         Ok(webhook(cluster.client(1)).await?.dead_letters == 1)
     })
     .await?;
@@ -171,7 +171,7 @@ async fn a_rejected_event_becomes_a_dead_letter_and_can_be_redelivered() -> anyh
     cluster.client(1).create_grant(may_view("alice", "plan")).await?;
     cluster.client(1).revoke_grants(requests::revoke("plan")).await?;
     cluster.client(1).create_grant(may_view("alice", "notes")).await?;
-    until_told(&endpoint, &secret, &["grant.created plan", "grant.created notes"].map(str::to_owned)).await?;
+    until_delivered(&endpoint, &secret, &["grant.created plan", "grant.created notes"].map(str::to_owned)).await?;
     let listed = run(&cluster, &["dead-letters", "hook"]).await?.done();
     assert!(listed.contains("role.changed") && listed.contains("the endpoint answered with status 500"), "{listed}");
     let (revision, _) = place(given_up[0].header("webhook-id"))?;
@@ -180,9 +180,9 @@ async fn a_rejected_event_becomes_a_dead_letter_and_can_be_redelivered() -> anyh
     endpoint.forget();
     let again = run(&cluster, &["redeliver", "hook", &revision.to_string()]).await?.done();
     assert_eq!(again, "1 event is told again\n");
-    until_told(&endpoint, &secret, &["role.changed viewer".to_owned()]).await?;
+    until_delivered(&endpoint, &secret, &["role.changed viewer".to_owned()]).await?;
     assert_eq!(endpoint.taken()[0].header("webhook-id"), given_up[0].header("webhook-id"), "it is the same event");
-    wait::until_true("the redelivery to be recorded", PATIENCE, async || {
+    wait::until_true("the redelivery to be recorded", WAIT_TIMEOUT, async || {
         Ok(webhook(cluster.client(1)).await?.dead_letters == 0)
     })
     .await?;
@@ -229,7 +229,7 @@ async fn access_request_events_are_delivered() -> anyhow::Result<()> {
         "grant.created second",
         "grant.ended second",
     ];
-    until_told(&endpoint, &secret, &expected.map(str::to_owned)).await?;
+    until_delivered(&endpoint, &secret, &expected.map(str::to_owned)).await?;
     let asked = endpoint.taken()[0].event()?;
     let request = &asked["data"]["request"];
     assert_eq!((&request["beneficiary"], &request["scope"]), (&"user:olga".into(), &"document:plan".into()), "{asked}");
@@ -265,14 +265,15 @@ async fn internal_addresses_are_forbidden_with_a_reason() -> anyhow::Result<()> 
 /// The example receiver in the documentation accepts only correctly signed events.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_example_receiver_verifies_signatures() -> anyhow::Result<()> {
-    let cluster = Cluster::start_proving_with(1, &LOOPBACK).await?;
+    let cluster = Cluster::start_with_tls_and_flags(1, &LOOPBACK).await?;
     let secret = format!("whsec_{}", BASE64_STANDARD.encode([7; 32]));
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/webhook_receiver.py");
     let mut receiver = Command::new("python3");
     receiver.arg(script).arg("0").env("WEBHOOK_SECRET", &secret).stdout(Stdio::piped()).kill_on_drop(true);
     let mut receiver = receiver.spawn().context("python3 cannot be started")?;
     let mut lines = BufReader::new(receiver.stdout.take().context("it prints nothing")?).lines();
-    let mut line = async || tokio::time::timeout(PATIENCE, lines.next_line()).await??.context("the receiver has ended");
+    let mut line =
+        async || tokio::time::timeout(WAIT_TIMEOUT, lines.next_line()).await??.context("the receiver has ended");
     let port = line().await?.rsplit(' ').next().unwrap_or_default().to_owned();
 
     let client = cluster.client(1);
@@ -304,7 +305,7 @@ async fn a_grant_reports_which_webhooks_have_not_confirmed_it() -> anyhow::Resul
     make_viewer(cluster.client(1)).await?;
     let until = async |id: &str, wanted: &str| {
         let address = &cluster.node(1).client_address;
-        wait::until(&format!("{id} to be {wanted}"), PATIENCE, async || {
+        wait::until(&format!("{id} to be {wanted}"), WAIT_TIMEOUT, async || {
             let shown = shell::run_in(&[], &["--endpoint", address, "grants", "get", id]).await?.done();
             Ok(shown.contains(wanted).then_some(()))
         })
@@ -345,7 +346,7 @@ async fn the_webhook_of_a_deleted_tenant_delivers_the_revocations_after_a_failov
     let leader = cluster.leader().await?;
     cluster.kill(leader)?;
     endpoint.reopen().await?;
-    wait::until_true("the drained webhook to be deleted", PATIENCE, async || Ok(draining().await? == 0)).await?;
+    wait::until_true("the drained webhook to be deleted", WAIT_TIMEOUT, async || Ok(draining().await? == 0)).await?;
     assert_eq!(told(&endpoint.taken(), &secret)?, ["grant.created plan", "grant.revoked plan"]);
     assert_eq!(endpoint.taken()[0].event()?["source"], "/tenants/acme");
     cluster.restart(leader).await?;

@@ -4,14 +4,14 @@ use anyhow::Context;
 use futures::TryStreamExt;
 use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_model::Timestamp;
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 use portcullis_wire::{timestamp, wire_timestamp};
 use v1::Decision::{Allow, Deny};
 use v1::consistency::Mode;
 use v1::relationship_update::Operation::{Delete, Touch};
 
-use crate::asking::{VIEWER, make_viewer, may_view, views};
+use crate::checks::{VIEWER, make_viewer, may_view, views};
 use crate::schemas::{updates, write_schema};
 use crate::shell::run_in;
 
@@ -79,7 +79,7 @@ async fn past_subjects_match_historical_checks() -> anyhow::Result<()> {
     client.create_grant(requests::grant("long", "user:carol", VIEWER, PLAN)).await?;
     client.create_lock(requests::lock("out", "user:carol")).await?;
     client.delete_lock(requests::unlock("out")).await?;
-    wait::until_true("the grant to end", PATIENCE, async || {
+    wait::until_true("the grant to end", WAIT_TIMEOUT, async || {
         let get = v1::GetGrantRequest { id: "short".to_owned(), ..v1::GetGrantRequest::default() };
         Ok(client.get_grant(get).await?.grant.unwrap_or_default().state() == v1::grant::State::Ended)
     })
@@ -175,7 +175,8 @@ async fn an_interval_before_the_retained_history_is_an_error() -> anyhow::Result
     let asked = v1::LookupPastSubjectsRequest { first: at(first.as_ref()), ..who_views(PLAN) };
     client.revoke_grants(requests::revoke("plan")).await?;
     let refused =
-        wait::until("history to be compacted", PATIENCE, async || Ok(found(client, asked.clone()).await.err())).await?;
+        wait::until("history to be compacted", WAIT_TIMEOUT, async || Ok(found(client, asked.clone()).await.err()))
+            .await?;
     assert_eq!(refused.reason(), "REVISION_NOT_RETAINED", "{refused}");
     cluster.finish()
 }

@@ -4,17 +4,17 @@ use std::fs;
 use std::path::Path;
 
 use portcullis_client::v1;
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 use serde_json::Value;
 
-use crate::asking::make_viewer;
+use crate::checks::make_viewer;
 use crate::endpoint::Endpoint;
 use crate::serving::copy_folder;
-use crate::shell::{Ran, run_in};
+use crate::shell::{CommandOutput, run_in};
 
 /// Runs the witness once against all nodes, with additional arguments.
-async fn look(cluster: &Cluster, folder: &Path, key: &str, more: &[&str]) -> anyhow::Result<Ran> {
+async fn run_witness(cluster: &Cluster, folder: &Path, key: &str, more: &[&str]) -> anyhow::Result<CommandOutput> {
     let endpoints: Vec<&str> = cluster.up().iter().map(|id| cluster.node(*id).client_address.as_str()).collect();
     let (endpoints, folder) = (endpoints.join(","), folder.display().to_string());
     let args = ["audit", "witness", "--once", "--dir", &folder, "--key", key];
@@ -33,7 +33,7 @@ async fn make_roles(cluster: &Cluster, prefix: &str, count: usize) -> anyhow::Re
 }
 
 /// Restarts the cluster's only node from an older copy of its data.
-async fn put_back(cluster: &mut Cluster, copy: &Path) -> anyhow::Result<()> {
+async fn restore(cluster: &mut Cluster, copy: &Path) -> anyhow::Result<()> {
     let data_dir = cluster.node(1).data_dir.clone();
     assert!(cluster.terminate(1).await?.success());
     fs::remove_dir_all(&data_dir)?;
@@ -48,7 +48,7 @@ async fn heads_are_kept_and_published_while_the_log_grows() -> anyhow::Result<()
     let (key, url) = (head(&cluster).await?.public_key, endpoint.url());
     for nth in 0..3 {
         make_roles(&cluster, &format!("r{nth}-"), 3).await?;
-        let ran = look(&cluster, folder.path(), &key, &["--publish", &url]).await?;
+        let ran = run_witness(&cluster, folder.path(), &key, &["--publish", &url]).await?;
         assert_eq!(ran.status, Some(0), "{ran:?}");
         assert!(ran.stdout.contains("leaves, shown by"), "{ran:?}");
     }
@@ -66,18 +66,18 @@ async fn heads_are_kept_and_published_while_the_log_grows() -> anyhow::Result<()
     assert!(ran.stdout.contains(&format!("{address} does not answer")), "{ran:?}");
     // Heads signed with another key raise an alarm until that key is supplied too.
     cluster.restart(down).await?;
-    let next = wait::until("another key to sign", PATIENCE, async || {
+    let next = wait::until("another key to sign", WAIT_TIMEOUT, async || {
         // Rotation is refused until all nodes are known to support it.
         Ok(cluster.client(leader).rotate_signing_key(v1::RotateSigningKeyRequest::default()).await.ok())
     })
     .await?
     .public_key;
     for _ in 0..2 {
-        let ran = look(&cluster, folder.path(), &key, &[]).await?;
+        let ran = run_witness(&cluster, folder.path(), &key, &[]).await?;
         assert_eq!(ran.status, Some(1), "{ran:?}");
         assert!(ran.stdout.contains("not signed by key"), "{ran:?}");
     }
-    let ran = look(&cluster, folder.path(), &key, &["--key", &next]).await?;
+    let ran = run_witness(&cluster, folder.path(), &key, &["--key", &next]).await?;
     assert_eq!(ran.status, Some(0), "{ran:?}");
     cluster.finish()
 }
@@ -94,12 +94,12 @@ async fn a_rolled_back_or_rewritten_log_raises_an_alarm() -> anyhow::Result<()> 
     let (key, size) = (head(&cluster).await?.public_key, head(&cluster).await?.tree_size);
     let witnesses = [tempfile::tempdir()?, tempfile::tempdir()?];
     for folder in &witnesses {
-        assert_eq!(look(&cluster, folder.path(), &key, &[]).await?.status, Some(0));
+        assert_eq!(run_witness(&cluster, folder.path(), &key, &[]).await?.status, Some(0));
     }
 
-    put_back(&mut cluster, copies.path()).await?;
+    restore(&mut cluster, copies.path()).await?;
     assert!(head(&cluster).await?.tree_size < size, "the copy is older");
-    let ran = look(&cluster, witnesses[0].path(), &key, &[]).await?;
+    let ran = run_witness(&cluster, witnesses[0].path(), &key, &[]).await?;
     assert_eq!(ran.status, Some(1), "{ran:?}");
     assert!(ran.stdout.starts_with("ALARM: ") && ran.stdout.contains("rolled back"), "{ran:?}");
     assert_eq!(ran.stdout.lines().count(), 1, "{ran:?}");
@@ -107,7 +107,7 @@ async fn a_rolled_back_or_rewritten_log_raises_an_alarm() -> anyhow::Result<()> 
     // A log that has regrown past its old size is detected too.
     make_roles(&cluster, "other", 40).await?;
     assert!(head(&cluster).await?.tree_size > size);
-    let ran = look(&cluster, witnesses[1].path(), &key, &["-o", "json"]).await?;
+    let ran = run_witness(&cluster, witnesses[1].path(), &key, &["-o", "json"]).await?;
     assert_eq!(ran.status, Some(1), "{ran:?}");
     let cried: Value = serde_json::from_str(ran.stdout.trim_end())?;
     assert!(cried["alarm"].as_str().is_some_and(|alarm| alarm.contains("written anew")), "{cried}");
@@ -115,7 +115,7 @@ async fn a_rolled_back_or_rewritten_log_raises_an_alarm() -> anyhow::Result<()> 
     assert!(evidence["kept"]["treeSize"].as_u64() >= Some(size), "{evidence}");
     assert!(evidence["shown"].as_str().is_some_and(|shown| shown.starts_with("portcullis/")), "{evidence}");
     // The alarm persists, whatever the nodes report later.
-    assert_eq!(look(&cluster, witnesses[0].path(), &key, &[]).await?.status, Some(1));
+    assert_eq!(run_witness(&cluster, witnesses[0].path(), &key, &[]).await?.status, Some(1));
     cluster.finish()
 }
 
@@ -131,9 +131,9 @@ async fn a_new_witness_detects_tampering_from_heads_kept_by_another_cluster() ->
 
     let (key, folder) = (head(&cluster).await?.public_key, tempfile::tempdir()?);
     let publish = ["--publish", &format!("portcullis://{}", keeper.node(1).client_address)];
-    wait::until("another cluster to keep a head", PATIENCE, async || {
+    wait::until("another cluster to keep a head", WAIT_TIMEOUT, async || {
         // Publishing is refused until the other cluster's nodes are known to support it.
-        Ok((look(&cluster, folder.path(), &key, &publish).await?.status == Some(0)).then_some(()))
+        Ok((run_witness(&cluster, folder.path(), &key, &publish).await?.status == Some(0)).then_some(()))
     })
     .await?;
     let kept = async || {
@@ -141,18 +141,18 @@ async fn a_new_witness_detects_tampering_from_heads_kept_by_another_cluster() ->
         anyhow::Ok(answer.heads.into_iter().map(|head| head.tree_size).collect::<Vec<_>>())
     };
     make_roles(&cluster, "kept", 20).await?;
-    let ran = look(&cluster, folder.path(), &key, &publish).await?;
+    let ran = run_witness(&cluster, folder.path(), &key, &publish).await?;
     assert_eq!(ran.status, Some(0), "{ran:?}");
     let size = head(&cluster).await?.tree_size;
     assert_eq!(kept().await?, [size]);
 
     // Each witness is new and has no stored heads.
-    put_back(&mut cluster, copies.path()).await?;
-    let ran = look(&cluster, tempfile::tempdir()?.path(), &key, &publish).await?;
+    restore(&mut cluster, copies.path()).await?;
+    let ran = run_witness(&cluster, tempfile::tempdir()?.path(), &key, &publish).await?;
     assert_eq!(ran.status, Some(1), "{ran:?}");
     assert!(ran.stdout.contains("ALARM: ") && ran.stdout.contains("rolled back"), "{ran:?}");
     make_roles(&cluster, "other", 40).await?;
-    let ran = look(&cluster, tempfile::tempdir()?.path(), &key, &publish).await?;
+    let ran = run_witness(&cluster, tempfile::tempdir()?.path(), &key, &publish).await?;
     assert_eq!(ran.status, Some(1), "{ran:?}");
     assert!(ran.stdout.contains("ALARM: ") && ran.stdout.contains("written anew"), "{ran:?}");
     assert_eq!(kept().await?, [size]);

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use portcullis_client::{Client, v1};
-use portcullis_tests::cluster::PATIENCE;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, wait};
 use tokio::task::JoinSet;
 
-use crate::asking::{assert_allowed, grant_ids, may_view, views};
+use crate::checks::{assert_allowed, grant_ids, may_view, views};
 
 /// The number of concurrent writer tasks.
 const WRITERS: usize = 4;
@@ -43,7 +43,7 @@ impl Writers {
     /// Waits for further acknowledgements.
     pub(crate) async fn go_on(&self) -> anyhow::Result<()> {
         let enough = self.acknowledged.load(Ordering::SeqCst) + PHASE_WRITES;
-        wait::until_true("writes to be acknowledged", PATIENCE, async || {
+        wait::until_true("writes to be acknowledged", WAIT_TIMEOUT, async || {
             Ok(self.acknowledged.load(Ordering::SeqCst) >= enough)
         })
         .await

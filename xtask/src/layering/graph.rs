@@ -44,7 +44,7 @@ impl Graph {
     }
 
     #[cfg(test)]
-    pub(super) fn made_up(edges: &[(&str, DependencyKind, &str)], member: impl Fn(&str) -> bool) -> Self {
+    pub(super) fn from_edges(edges: &[(&str, DependencyKind, &str)], member: impl Fn(&str) -> bool) -> Self {
         let mut packages = BTreeMap::new();
         for name in edges.iter().flat_map(|(from, _, to)| [from, to]) {
             let mine = edges.iter().filter(|(from, _, _)| from == name);

@@ -2,12 +2,12 @@
 
 use crate::tree::{Finding, Tree};
 
-const NAMELESS: &[&str] = &["common", "helper", "helpers", "misc", "util", "utils"];
+const GENERIC_NAMES: &[&str] = &["common", "helper", "helpers", "misc", "util", "utils"];
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     let nameless = tree.rust().filter_map(|(path, _)| {
         let stem = path.strip_suffix(".rs").unwrap_or(path);
-        let name = stem.split('/').find(|part| NAMELESS.contains(part))?;
+        let name = stem.split('/').find(|part| GENERIC_NAMES.contains(part))?;
         Some(Finding::file(path, format!("`{name}` is too generic; name the file after its contents")))
     });
     nameless.collect()

@@ -8,10 +8,10 @@ use crate::tree::{Finding, Tree};
 const POLLERS: &[&str] = &["tests/src/wait.rs", "tests/sim/src/time.rs", "crates/consensus/src/tests/wires.rs"];
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
-    check_but(tree, POLLERS)
+    check_except(tree, POLLERS)
 }
 
-fn check_but(tree: &Tree, pollers: &[&str]) -> Vec<Finding> {
+fn check_except(tree: &Tree, pollers: &[&str]) -> Vec<Finding> {
     let tests = modules::test_files(tree);
     let mut findings = Vec::new();
     for (path, text) in tree.rust().filter(|(path, _)| !pollers.contains(path)) {
@@ -34,7 +34,7 @@ mod tests {
     const MANIFEST: (&str, &str) = ("crates/a/Cargo.toml", "[package]\n");
 
     fn check(path: &str, text: &str) -> usize {
-        check_but(&Tree::of(&[MANIFEST, (path, text)]), &[]).len()
+        check_except(&Tree::of(&[MANIFEST, (path, text)]), &[]).len()
     }
 
     #[test]
@@ -49,6 +49,6 @@ mod tests {
         assert_eq!(check("crates/a/src/lib.rs", "tokio::time::sleep(d).await;\n#[cfg(test)]\nmod tests {}"), 0);
         assert_eq!(check("crates/a/tests/main.rs", "// sleep(d)\nasleep(d);"), 0);
         let tree = Tree::of(&[("tests/src/wait.rs", "sleep(d);")]);
-        assert!(check_but(&tree, &["tests/src/wait.rs"]).is_empty());
+        assert!(check_except(&tree, &["tests/src/wait.rs"]).is_empty());
     }
 }

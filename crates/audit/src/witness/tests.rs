@@ -105,7 +105,7 @@ fn heads_signed_by_any_of_the_keys_are_accepted() {
 
 #[test]
 fn an_unresponsive_node_is_reported_once_and_then_raises_an_alarm() {
-    let mut silence = Silence::new(Duration::from_mins(1));
+    let mut silence = LivenessTracker::new(Duration::from_mins(1));
     let mut at = |name: &str, has_answered, second| silence.note(name, has_answered, Duration::from_secs(second));
     assert_eq!(at("a:1", true, 0), None);
     assert_eq!(at("a:1", false, 10), Some(Notice::Lost));

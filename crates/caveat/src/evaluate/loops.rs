@@ -1,6 +1,6 @@
 //! Evaluates comprehension macros over the elements of a list, or over the keys of a map in key order.
 
-use super::{Evaluated, Evaluation, Outcome, Row, Truth};
+use super::{Evaluated, Evaluation, Outcome, ShortCircuit, Truth};
 use crate::error::Error;
 use crate::missing::Missing;
 use crate::tree::{Loop, LoopKind, Node};
@@ -40,7 +40,7 @@ impl Evaluation<'_> {
     }
 
     fn some(&mut self, elements: Vec<Value>, body: &Node, decisive: bool) -> Evaluated {
-        let mut row = Row::new(decisive);
+        let mut row = ShortCircuit::new(decisive);
         for element in elements {
             let truth = self.of_element(element, body, if decisive { "exists" } else { "all" });
             if row.add(truth)? {

@@ -28,9 +28,9 @@ pub(super) fn parameters() -> Vec<(String, Type)> {
 }
 
 /// A seeded random number generator.
-pub(super) struct Dice(u64);
+pub(super) struct Rng(u64);
 
-impl Dice {
+impl Rng {
     pub(super) fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -49,7 +49,7 @@ impl Dice {
 }
 
 /// A context with a value for each parameter.
-pub(super) fn context(dice: &mut Dice) -> Context {
+pub(super) fn context(dice: &mut Rng) -> Context {
     let fields = PARAMETERS.iter().map(|(name, _, values)| format!("{name:?}: {}", dice.one(values)));
     format!("{{{}}}", fields.collect::<Vec<_>>().join(", ")).parse().unwrap()
 }
@@ -62,17 +62,17 @@ pub(super) fn part(context: &Context, mut kept: impl FnMut(&str) -> bool) -> Con
 }
 
 /// Generates a well-typed condition with about `size` operators.
-pub(super) fn condition(dice: &mut Dice, size: usize) -> String {
-    Maker { dice, variables: 0 }.bool(size)
+pub(super) fn condition(dice: &mut Rng, size: usize) -> String {
+    Generator { dice, variables: 0 }.bool(size)
 }
 
-struct Maker<'d> {
-    dice: &'d mut Dice,
+struct Generator<'d> {
+    dice: &'d mut Rng,
     /// The number of variables in scope, named `x0` and so on. All are ints.
     variables: usize,
 }
 
-impl Maker<'_> {
+impl Generator<'_> {
     fn bool(&mut self, size: usize) -> String {
         if size == 0 {
             return self.dice.one(&["p", "q", "true", "false"]).to_owned();

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use portcullis_model::Context;
 use proptest::prelude::*;
 
-use super::expressions::{Dice, context, parameters};
+use super::expressions::{Rng, context, parameters};
 use crate::{Error, ProblemKind, Verdict, compile, limit};
 
 /// The default stack size of a thread.
@@ -56,7 +56,7 @@ fn two_hundred_levels_work_on_a_small_stack() {
             let program = compile(&parameters(), &nested(levels)).unwrap_or_else(|found| panic!("{name}: {found:?}"));
             on_a_stack(EVALUATION_STACK_BYTES, move || {
                 for seed in 0..8 {
-                    let _ = program.evaluate(&Context::default(), &context(&mut Dice::new(seed)));
+                    let _ = program.evaluate(&Context::default(), &context(&mut Rng::new(seed)));
                 }
                 let verdict = program.evaluate(&Context::default(), &Context::default());
                 assert!(matches!(verdict, Ok(Verdict::Missing(_))), "{name}: {verdict:?}");
@@ -162,7 +162,7 @@ fn problem_reporting_is_fast_and_capped() {
 }
 
 /// Compiles arbitrary text and evaluates it if it is valid.
-fn try_out(text: &str, dice: &mut Dice) {
+fn probe(text: &str, dice: &mut Rng) {
     match compile(&parameters(), text) {
         Ok(program) => {
             let _ = program.evaluate(&context(dice), &Context::default());
@@ -193,7 +193,7 @@ const PIECES: [&str; 32] = [
     "i", "v", "s", "l", "x", "0", "1e9", "0x", ".all(x, ", ".size()", "é",
 ];
 
-fn changed(text: &str, other: &str, dice: &mut Dice) -> String {
+fn changed(text: &str, other: &str, dice: &mut Rng) -> String {
     let mut letters: Vec<char> = text.chars().collect();
     for _ in 0..=dice.below(4) {
         let at = dice.below(letters.len() + 1);
@@ -213,21 +213,21 @@ fn mutated_expressions_do_not_panic() {
     let corpus = corpus();
     assert!(corpus.len() > 100, "{} expressions", corpus.len());
     for seed in 0..20_000 {
-        let mut dice = Dice::new(seed);
+        let mut dice = Rng::new(seed);
         let (one, other) = (&corpus[dice.below(corpus.len())], &corpus[dice.below(corpus.len())]);
-        try_out(&changed(one, other, &mut dice), &mut dice);
+        probe(&changed(one, other, &mut dice), &mut dice);
     }
 }
 
 proptest! {
     #[test]
     fn arbitrary_text_does_not_panic(text: String, seed: u64) {
-        try_out(&text, &mut Dice::new(seed));
+        probe(&text, &mut Rng::new(seed));
     }
 
     #[test]
     fn arbitrary_fragments_do_not_panic(pieces in proptest::collection::vec(0..PIECES.len(), 0..40), seed: u64) {
         let text: String = pieces.into_iter().map(|piece| PIECES[piece]).collect();
-        try_out(&text, &mut Dice::new(seed));
+        probe(&text, &mut Rng::new(seed));
     }
 }

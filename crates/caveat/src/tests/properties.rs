@@ -3,7 +3,7 @@
 use portcullis_model::Context;
 use proptest::prelude::*;
 
-use super::expressions::{Dice, condition, context, parameters, part};
+use super::expressions::{Rng, condition, context, parameters, part};
 use crate::{Error, Problem, ProblemKind, Program, Verdict, compile};
 
 fn compiled(expression: &str) -> Option<Program> {
@@ -30,7 +30,7 @@ proptest! {
     /// fact missing, and supplying them is enough to reach a verdict.
     #[test]
     fn more_context_never_reverses_a_verdict(seed: u64, size in 0_usize..24) {
-        let mut dice = Dice::new(seed);
+        let mut dice = Rng::new(seed);
         let expression = condition(&mut dice, size);
         if let Some(program) = compiled(&expression) {
             let whole = context(&mut dice);
@@ -58,7 +58,7 @@ proptest! {
     /// A parameter has the same effect whichever of the two contexts supplies it.
     #[test]
     fn relationship_and_request_contexts_are_merged(seed: u64, size in 0_usize..12) {
-        let mut dice = Dice::new(seed);
+        let mut dice = Rng::new(seed);
         let expression = condition(&mut dice, size);
         if let Some(program) = compiled(&expression) {
             let whole = context(&mut dice);
@@ -76,7 +76,7 @@ proptest! {
     /// The generated contexts are within the assumed sizes, so evaluations must stay within the bound.
     #[test]
     fn no_evaluation_takes_more_than_its_bound(seed: u64, size in 0_usize..24) {
-        let mut dice = Dice::new(seed);
+        let mut dice = Rng::new(seed);
         let expression = condition(&mut dice, size);
         if let Some(program) = compiled(&expression) {
             let whole = context(&mut dice);
@@ -95,7 +95,7 @@ proptest! {
 fn maps_are_iterated_in_key_order() {
     let parameters = [("m".to_owned(), crate::Type::Map(Box::new(crate::Type::Int)))];
     let program = compile(&parameters, r#"m.map(k, k) == ["a", "b", "c", "d", "e", "f", "g", "h"]"#).unwrap();
-    let mut dice = Dice::new(1);
+    let mut dice = Rng::new(1);
     for _ in 0..100 {
         let mut names: Vec<&str> = "a b c d e f g h".split(' ').collect();
         for place in (1..names.len()).rev() {

@@ -17,7 +17,7 @@ use portcullis_model::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use super::note::Note;
+use super::message::LeaseMessage;
 use super::{Core, Leases};
 use crate::propose::{Acked, Proposed};
 use crate::types::Reply;
@@ -53,7 +53,7 @@ pub(crate) struct Listing {
 
 /// The gateway's state for the writes that it has forwarded to the leader.
 #[derive(Debug, Default)]
-pub(super) struct Desk {
+pub(super) struct GatewayWrites {
     writes: BTreeMap<Ticket, Write>,
     /// The latest registration from each holder incarnation. Cleared when no write is waiting.
     heard: BTreeMap<(u64, u64), Position>,
@@ -68,16 +68,16 @@ pub(super) struct Desk {
 struct Write {
     answer: oneshot::Sender<Proposed>,
     /// Set once the leader's listing has arrived.
-    told: Option<Told>,
+    told: Option<ListedWrite>,
 }
 
 #[derive(Debug)]
-struct Told {
+struct ListedWrite {
     gateway: Gateway,
     reply: Reply,
 }
 
-impl Desk {
+impl GatewayWrites {
     pub(super) fn new(faults: Faults) -> Self {
         Self { faults, ..Self::default() }
     }
@@ -110,14 +110,14 @@ impl Desk {
     pub(super) fn listed(&mut self, direct: Direct) {
         let Direct { ticket, listed, reply } = direct;
         let Some(write) = self.writes.get_mut(&ticket) else { return };
-        let mut gateway = Gateway::new(listed).broken_by(self.faults);
+        let mut gateway = Gateway::new(listed).with_mutants(self.faults);
         for ((node, incarnation), entry) in &self.heard {
             gateway.registered(Registered { node: *node, incarnation: *incarnation, entry: *entry });
         }
         for (node, entry) in &self.stored {
             gateway.stored(Stored { node: *node, entry: *entry });
         }
-        write.told = Some(Told { gateway, reply });
+        write.told = Some(ListedWrite { gateway, reply });
         self.answer();
     }
 
@@ -137,7 +137,7 @@ impl Desk {
         let may_answer =
             |_: &Ticket, write: &mut Write| write.told.as_ref().is_some_and(|told| told.gateway.may_answer());
         for (_, write) in self.writes.extract_if(.., may_answer) {
-            let Some(Told { reply, .. }) = write.told else { continue };
+            let Some(ListedWrite { reply, .. }) = write.told else { continue };
             let acked = Acked::Everywhere { after_commit: None };
             // The receiver may have had the leader's reply in the meantime, or given up.
             let _ = write.answer.send(Proposed { reply, acked });
@@ -194,7 +194,7 @@ impl Leases {
         }
         if core.desk.asked.is_none_or(|asked| now.lazy_since(&asked) >= WATCH_AGAIN) {
             core.desk.asked = Some(now);
-            self.tell_others(&Note::Watch { node: self.me });
+            self.broadcast(&LeaseMessage::Watch { node: self.me });
         }
         Awaited { ticket, leases: Arc::downgrade(self), answer: answered }
     }
@@ -202,7 +202,7 @@ impl Leases {
     /// Sends the gateway the listing for an appended write: its position, the voters as read after the append, and its
     /// outcome. Returns whether it was sent. A fenced leader sends none, because it does not know the leases of older
     /// epochs.
-    pub(crate) fn tell_listed(&self, (to, ticket): (NodeId, Ticket), listing: Listing) -> bool {
+    pub(crate) fn send_listing(&self, (to, ticket): (NodeId, Ticket), listing: Listing) -> bool {
         let Listing { entry, voters, sessions, reply } = listing;
         let mut core = self.core();
         let now = self.clock.read();
@@ -213,7 +213,7 @@ impl Leases {
         let own = core.holder.registration();
         listed.sessions.remove(&(own.node, own.incarnation));
         self.points.pass(Point::LeaseListingBeforeSend);
-        self.tell(to.0, &Note::Direct(Box::new(Direct { ticket, listed, reply })));
+        self.tell(to.0, &LeaseMessage::Direct(Box::new(Direct { ticket, listed, reply })));
         true
     }
 
@@ -225,21 +225,21 @@ impl Leases {
     }
 
     /// Notifies the gateway that its write is committed.
-    pub(crate) fn tell_committed(&self, (to, ticket): (NodeId, Ticket)) {
-        self.tell(to.0, &Note::Committed(ticket));
+    pub(crate) fn send_committed(&self, (to, ticket): (NodeId, Ticket)) {
+        self.tell(to.0, &LeaseMessage::Committed(ticket));
     }
 
     /// Reports this node's registered and durable positions to another node, now and for `WATCHED_FOR`.
     pub(super) fn watch(&self, core: &mut Core, node: u64) {
         core.watchers.insert(node, self.clock.read());
-        self.tell(node, &Note::Registered(core.holder.registration()));
+        self.tell(node, &LeaseMessage::Registered(core.holder.registration()));
         if let Some(stored) = core.stored {
-            self.tell(node, &Note::Stored(stored));
+            self.tell(node, &LeaseMessage::Stored(stored));
         }
     }
 
     /// Sends a message to all watchers except the leader, which is notified separately.
-    pub(super) fn tell_watchers(&self, core: &mut Core, note: &Note, leader: Option<u64>) {
+    pub(super) fn send_to_watchers(&self, core: &mut Core, note: &LeaseMessage, leader: Option<u64>) {
         if core.watchers.is_empty() {
             return;
         }
@@ -271,9 +271,9 @@ mod tests {
         Direct { ticket, listed, reply: Reply { revision: Revision(5), result: Ok(Outcome::Done) } }
     }
 
-    fn desk() -> (Desk, oneshot::Receiver<Proposed>) {
+    fn desk() -> (GatewayWrites, oneshot::Receiver<Proposed>) {
         let (answer, answered) = oneshot::channel();
-        let mut desk = Desk::default();
+        let mut desk = GatewayWrites::default();
         desk.writes.insert(TICKET, Write { answer, told: None });
         (desk, answered)
     }

@@ -76,7 +76,7 @@ async fn renew(leases: Weak<Leases>) {
 /// Periodically checks that this node's clocks agree.
 async fn watch_clocks(leases: Weak<Leases>) {
     while let Some(leases) = leases.upgrade() {
-        leases.look_at_clocks();
+        leases.check_clocks();
         drop(leases);
         tokio::time::sleep(LOOK_AT_CLOCKS_EVERY).await;
     }
@@ -129,6 +129,6 @@ async fn declare_late(leases: Weak<Leases>) {
         }
         tokio::time::sleep(LOOK_EVERY).await;
         let Some(leases) = leases.upgrade() else { return };
-        said = leases.declare_or_say(said);
+        said = leases.declare_or_log(said);
     }
 }

@@ -5,7 +5,7 @@ use portcullis_lease::{Epoch, Registered, Request};
 use portcullis_model::NodeId;
 use portcullis_storage::codec;
 
-use super::note::Note;
+use super::message::LeaseMessage;
 use super::{Core, Leases};
 
 impl Leases {
@@ -28,7 +28,7 @@ impl Leases {
             self.take(&mut core, self.me, &answer);
         } else {
             drop(core);
-            self.tell_leader(self.members.load().leader, &Note::Request(request));
+            self.send_to_leader(self.members.load().leader, &LeaseMessage::Request(request));
         }
     }
 
@@ -36,30 +36,30 @@ impl Leases {
     pub(crate) fn release(&self) {
         let mut core = self.core();
         core.is_leaving = true;
-        self.give_back(&mut core);
+        self.release_lease(&mut core);
     }
 
-    fn give_back(&self, core: &mut Core) {
+    fn release_lease(&self, core: &mut Core) {
         let release = core.holder.release();
         self.show(core, false);
         self.points.pass(Point::LeaseReleaseBeforeSend);
         match &mut core.leader {
             Some(leader) => leader.released(release),
-            None => self.tell_leader(self.members.load().leader, &Note::Release(release)),
+            None => self.send_to_leader(self.members.load().leader, &LeaseMessage::Release(release)),
         }
         self.declare(core);
     }
 
     /// Checks whether this node's clocks disagree, and releases the lease when they start to, because its expiry would
     /// depend on a clock that may be wrong.
-    pub(super) fn look_at_clocks(&self) {
+    pub(super) fn check_clocks(&self) {
         let mut core = self.core();
         let drift = core.configuration.parameters().drift();
         let disagreement = core.agreement.look(&self.clock.read(), drift).err();
         match (core.disagreement, disagreement) {
             (None, Some(disagreement)) => {
                 tracing::error!(%disagreement, "this node is releasing its lease and will confirm reads with the leader");
-                self.give_back(&mut core);
+                self.release_lease(&mut core);
             }
             (Some(_), None) => tracing::info!("the clocks of this node agree again"),
             (None, None) | (Some(_), Some(_)) => {}
@@ -68,21 +68,21 @@ impl Leases {
     }
 
     /// Handles a one-way message from another node.
-    pub(crate) fn receive(&self, from: u64, note: Note) {
+    pub(crate) fn receive(&self, from: u64, note: LeaseMessage) {
         if note.holder().is_some_and(|holder| holder != from) {
             tracing::warn!(from, ?note, "a lease message names a node other than its sender");
             return;
         }
         let mut core = self.core();
         match note {
-            Note::Request(request) if core.leader.is_some() => {
+            LeaseMessage::Request(request) if core.leader.is_some() => {
                 self.points.pass(Point::LeaseRequestReceived);
                 let answer = self.grant(&mut core, request);
                 self.tell(from, &answer);
                 self.points.pass(Point::LeaseGrantSent);
                 self.declare(&mut core);
             }
-            Note::Registered(registered) => {
+            LeaseMessage::Registered(registered) => {
                 self.points.pass(Point::LeaseRegistrationReceived);
                 core.desk.registered(registered);
                 let Registered { node, incarnation, entry } = registered;
@@ -91,53 +91,55 @@ impl Leases {
                     self.declare(&mut core);
                 }
             }
-            Note::Release(release) => {
+            LeaseMessage::Release(release) => {
                 self.points.pass(Point::LeaseReleaseReceived);
                 if let Some(leader) = &mut core.leader {
                     leader.released(release);
                     self.declare(&mut core);
                 }
             }
-            Note::Dropped { epoch, node } => {
+            LeaseMessage::Dropped { epoch, node } => {
                 self.points.pass(Point::LeaseDropReceived);
                 if let Some(leader) = core.leader.as_mut().filter(|leader| leader.epoch() == epoch) {
                     leader.dropped_older(node);
                     self.declare(&mut core);
                 }
             }
-            Note::Granted(_) | Note::Refused { .. } | Note::Visible { .. } => self.take(&mut core, from, &note),
-            Note::Watch { node } => self.watch(&mut core, node),
-            Note::Direct(direct) => {
+            LeaseMessage::Granted(_) | LeaseMessage::Refused { .. } | LeaseMessage::Visible { .. } => {
+                self.take(&mut core, from, &note)
+            }
+            LeaseMessage::Watch { node } => self.watch(&mut core, node),
+            LeaseMessage::Direct(direct) => {
                 self.points.pass(Point::LeaseListingReceived);
                 core.desk.listed(*direct);
             }
-            Note::Committed(ticket) => core.desk.committed(ticket),
-            Note::Stored(stored) => core.desk.stored(stored),
+            LeaseMessage::Committed(ticket) => core.desk.committed(ticket),
+            LeaseMessage::Stored(stored) => core.desk.stored(stored),
             // This node is not the leader. The holder will ask the current leader at its next renewal.
-            Note::Request(_) => {}
+            LeaseMessage::Request(_) => {}
         }
     }
 
-    pub(super) fn grant(&self, core: &mut Core, request: Request) -> Note {
+    pub(super) fn grant(&self, core: &mut Core, request: Request) -> LeaseMessage {
         let now = self.clock.read();
         let leader = core.leader.as_mut().expect("INVARIANT: only a leader is asked to grant");
         match leader.request(&now, request) {
             Ok(grant) => {
                 self.counts.granted();
                 self.points.pass(Point::LeaseGrantBuilt);
-                Note::Granted(grant)
+                LeaseMessage::Granted(grant)
             }
             Err(refusal) => {
                 self.counts.refused(&refusal);
-                Note::Refused { epoch: leader.epoch(), refusal, visible: leader.visible() }
+                LeaseMessage::Refused { epoch: leader.epoch(), refusal, visible: leader.visible() }
             }
         }
     }
 
     /// Handles a message from a leader to a holder.
-    pub(super) fn take(&self, core: &mut Core, from: u64, note: &Note) {
+    pub(super) fn take(&self, core: &mut Core, from: u64, note: &LeaseMessage) {
         match *note {
-            Note::Granted(grant) => {
+            LeaseMessage::Granted(grant) => {
                 self.points.pass(Point::LeaseGrantReceived);
                 let now = self.clock.read();
                 let epoch = grant.epoch;
@@ -150,13 +152,13 @@ impl Leases {
                 }
                 self.drop_older(core, epoch, Some(from));
             }
-            Note::Refused { epoch, refusal, visible } => {
+            LeaseMessage::Refused { epoch, refusal, visible } => {
                 tracing::debug!(%refusal, "the leader refused a lease request");
                 core.refusal = Some(refusal);
                 core.holder.declared(visible);
                 self.drop_older(core, epoch, Some(from));
             }
-            Note::Visible { epoch, visible } => {
+            LeaseMessage::Visible { epoch, visible } => {
                 self.points.pass(Point::LeaseVisibleReceived);
                 core.holder.declared(visible);
                 if epoch > core.dropped {
@@ -166,14 +168,14 @@ impl Leases {
                     self.ask_now.notify_one();
                 }
             }
-            Note::Request(_)
-            | Note::Registered(_)
-            | Note::Release(_)
-            | Note::Dropped { .. }
-            | Note::Watch { .. }
-            | Note::Direct(_)
-            | Note::Committed(_)
-            | Note::Stored(_) => {}
+            LeaseMessage::Request(_)
+            | LeaseMessage::Registered(_)
+            | LeaseMessage::Release(_)
+            | LeaseMessage::Dropped { .. }
+            | LeaseMessage::Watch { .. }
+            | LeaseMessage::Direct(_)
+            | LeaseMessage::Committed(_)
+            | LeaseMessage::Stored(_) => {}
         }
         self.show(core, false);
         self.note_visible(core);
@@ -194,24 +196,24 @@ impl Leases {
                 self.declare(core);
             }
             Some(_) => {}
-            None => self.tell_leader(leader, &Note::Dropped { epoch, node: self.me }),
+            None => self.send_to_leader(leader, &LeaseMessage::Dropped { epoch, node: self.me }),
         }
     }
 
-    pub(super) fn tell_leader(&self, leader: Option<u64>, note: &Note) {
+    pub(super) fn send_to_leader(&self, leader: Option<u64>, note: &LeaseMessage) {
         if let Some(leader) = leader.filter(|leader| *leader != self.me) {
             self.tell(leader, note);
         }
     }
 
-    pub(super) fn tell_others(&self, note: &Note) {
+    pub(super) fn broadcast(&self, note: &LeaseMessage) {
         let others: Vec<u64> = self.members.load().peers.keys().copied().filter(|peer| *peer != self.me).collect();
         for peer in others {
             self.tell(peer, note);
         }
     }
 
-    pub(super) fn tell(&self, to: u64, note: &Note) {
+    pub(super) fn tell(&self, to: u64, note: &LeaseMessage) {
         if let Some(peer) = self.members.load().peers.get(&to) {
             self.points.pass(Point::TransportNoteBeforeSend);
             self.transport.send(NodeId(to), &peer.peer, codec::encode(note));

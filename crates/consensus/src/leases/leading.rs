@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use portcullis_fault::Point;
-use portcullis_lease::{Epoch, Fault, Fence, Leader, Outlook, Promise, Reading};
+use portcullis_lease::{AssumedBounds, Epoch, Fault, Fence, Leader, Promise, Reading};
 
-use super::note::Note;
+use super::message::LeaseMessage;
 use super::{Configured, Core, Leases, Promises};
 
 /// How often the leader logs that a holder is blocking writes.
@@ -55,7 +55,7 @@ impl Leases {
         core.voter.led();
         let log = core.holder.log().clone();
         let leader = Leader::new(Epoch(term), parameters, core.roster.clone(), fence, log, core.holder.visible());
-        let leader = leader.broken_by(self.faults);
+        let leader = leader.with_mutants(self.faults);
         // The epoch's first entry may have been committed before this call.
         let committed = core.committed;
         core.leader.insert(leader).committed(committed);
@@ -109,8 +109,8 @@ impl Leases {
         }
         if is_proved && is_first {
             // Holders that were refused earlier can retry without waiting for their next renewal.
-            let note = Note::Visible { epoch: leader.epoch(), visible: leader.visible() };
-            self.tell_others(&note);
+            let note = LeaseMessage::Visible { epoch: leader.epoch(), visible: leader.visible() };
+            self.broadcast(&note);
             self.ask_now.notify_one();
         }
     }
@@ -131,13 +131,13 @@ impl Leases {
         core.holder.declared(visible);
         self.show(core, false);
         self.note_visible(core);
-        self.tell_others(&Note::Visible { epoch, visible });
+        self.broadcast(&LeaseMessage::Visible { epoch, visible });
         self.points.pass(Point::LeaseVisibleSent);
     }
 
     /// Declares visible whatever the rules now allow, and logs what blocks the rest. `said` is the time of the last
     /// such log message.
-    pub(super) fn declare_or_say(&self, said: Option<Reading>) -> Option<Reading> {
+    pub(super) fn declare_or_log(&self, said: Option<Reading>) -> Option<Reading> {
         let mut core = self.core();
         let now = self.clock.read();
         self.declare(&mut core);
@@ -182,7 +182,7 @@ impl Core {
 
     /// Returns the lease bounds that this node must assume as leader. They cover the applied state and every later
     /// entry, because earlier leaders may have applied those entries (R8).
-    fn outlook(&self) -> Outlook {
+    fn outlook(&self) -> AssumedBounds {
         let applied = self.holder.mark().base;
         let behind = self.entries.iter().filter(|entry| entry.position().index > applied);
         behind.fold(self.configuration.outlook(), |outlook, entry| entry.widen(outlook))

@@ -3,13 +3,13 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use portcullis_lease::{Outlook, Position};
-use portcullis_machine::{Command, Envelope, Footprint, Head, VERSION_SUPPORTED};
+use portcullis_lease::{AssumedBounds, Position};
+use portcullis_machine::{Command, Envelope, Head, VERSION_SUPPORTED, WriteSet};
 use portcullis_model::TenantId;
 use portcullis_storage::codec;
 
 /// The empty write set, for tenants that an entry does not affect.
-static NOTHING: Footprint = Footprint { may_add: Vec::new(), may_remove: Vec::new() };
+static NOTHING: WriteSet = WriteSet { may_add: Vec::new(), may_remove: Vec::new() };
 
 /// A log entry.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub(super) struct Pending {
     /// The only tenant that the entry can change; `None` if it may change several.
     only: OnceLock<Option<TenantId>>,
     /// The declared write set. Decoded lazily, so that writes do not pay for it when there are no concurrent reads.
-    footprint: OnceLock<Option<Footprint>>,
+    footprint: OnceLock<Option<WriteSet>>,
 }
 
 #[derive(Debug)]
@@ -63,7 +63,7 @@ impl Pending {
     /// Returns a write set that covers the entry's changes in `tenant`; `None` means that it may change anything. An
     /// entry that affects only another tenant is not decoded, because it may be large and only that tenant's callers
     /// should pay for it.
-    pub(super) fn footprint_in(&self, tenant: &TenantId) -> Option<&Footprint> {
+    pub(super) fn footprint_in(&self, tenant: &TenantId) -> Option<&WriteSet> {
         let only = self.only.get_or_init(|| self.only_tenant());
         if only.as_ref().is_some_and(|only| only != tenant) {
             return Some(&NOTHING);
@@ -78,9 +78,9 @@ impl Pending {
         }
     }
 
-    fn read(&self) -> Option<Footprint> {
+    fn read(&self) -> Option<WriteSet> {
         match &self.content {
-            Content::Nothing => Some(Footprint::default()),
+            Content::Nothing => Some(WriteSet::default()),
             Content::Unknown => None,
             Content::Command(bytes) => {
                 let envelope = envelope(bytes)?;
@@ -90,7 +90,7 @@ impl Pending {
     }
 
     /// Widens the lease bounds that a leader must assume, because the entry may or may not have been applied (R8).
-    pub(super) fn widen(&self, outlook: Outlook) -> Outlook {
+    pub(super) fn widen(&self, outlook: AssumedBounds) -> AssumedBounds {
         match &self.content {
             Content::Nothing => outlook,
             Content::Unknown => outlook.with_anything(),

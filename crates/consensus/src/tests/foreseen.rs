@@ -12,9 +12,9 @@ use portcullis_storage::codec;
 use super::suite::{Nowhere, open};
 use super::wires::{envelope, initialise};
 use crate::clock::SystemClock;
-use crate::foresee::Foreseer;
 use crate::group::origin;
 use crate::leases::Leases;
+use crate::speculate::Speculator;
 
 fn entry(epoch: u64, index: u64, command: Command) -> (Position, Option<Bytes>) {
     (Position::new(epoch, index), Some(codec::encode(&envelope(command)).into()))
@@ -34,7 +34,7 @@ fn truncated_entries_do_not_affect_the_outcome_of_their_replacements() {
         Arc::new(Nowhere),
         portcullis_fault::Points::default(),
     );
-    let foreseer = Foreseer::new(Arc::clone(&leases), store.reader());
+    let foreseer = Speculator::new(Arc::clone(&leases), store.reader());
     let succeeds = |epoch, index| foreseer.foresee(Position::new(epoch, index)).map(|reply| reply.result.is_ok());
 
     leases.appended(&[entry(1, 1, initialise()), entry(1, 2, tenant("a")), entry(1, 3, tenant("a"))], None);

@@ -9,13 +9,13 @@ use portcullis_model::NodeId;
 use portcullis_storage::codec;
 
 use super::wires::{Cluster, PATIENCE, until};
-use crate::leases::Note;
+use crate::leases::LeaseMessage;
 
 /// The incarnation of a node's first process.
 const FIRST_INCARNATION: u64 = 1;
 
 fn release(node: u64) -> Vec<u8> {
-    codec::encode(&Note::Release(Release { node, incarnation: FIRST_INCARNATION, up_to: u64::MAX }))
+    codec::encode(&LeaseMessage::Release(Release { node, incarnation: FIRST_INCARNATION, up_to: u64::MAX }))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

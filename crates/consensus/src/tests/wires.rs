@@ -40,7 +40,7 @@ const ELECTING: Timing =
 
 /// The state of each link, keyed by sender and receiver.
 #[derive(Clone, Debug, Default)]
-struct Troubles {
+struct LinkStates {
     /// Links that deliver nothing.
     cut: BTreeSet<(u64, u64)>,
     /// Links on which the receiver processes requests, but its replies to entries after this index are held back.
@@ -54,7 +54,7 @@ struct Troubles {
 /// All links of a cluster.
 pub(super) struct Wires {
     groups: Mutex<BTreeMap<u64, Weak<Group>>>,
-    faults: watch::Sender<Troubles>,
+    faults: watch::Sender<LinkStates>,
 }
 
 impl Wires {
@@ -146,7 +146,7 @@ impl Transport for End {
             if let Ok(Request::Append(append)) = codec::decode(&message)
                 && let Some(last) = append.entries.last().map(|entry| entry.position.index)
             {
-                let passes = |faults: &Troubles| faults.stalled.get(&(me, to.0)).is_none_or(|behind| last <= *behind);
+                let passes = |faults: &LinkStates| faults.stalled.get(&(me, to.0)).is_none_or(|behind| last <= *behind);
                 let _ = wires.faults.subscribe().wait_for(passes).await;
             }
             Ok(answer)
@@ -203,7 +203,7 @@ impl Cluster {
     }
 
     async fn start_with(timing: Timing, broken: Faults) -> Self {
-        let (faults, _) = watch::channel(Troubles::default());
+        let (faults, _) = watch::channel(LinkStates::default());
         let wires = Arc::new(Wires { groups: Mutex::new(BTreeMap::new()), faults });
         let (mut nodes, mut folders) = (BTreeMap::new(), Vec::new());
         for me in 1..=3 {

@@ -10,7 +10,7 @@ use crate::entry::{Answer, Entry, Kind, Recorded};
 use crate::verify::{End, Intact, Verifier};
 use crate::{chain, folder};
 
-const KEEP: Keep = Keep { age: Duration::from_hours(24), bytes: 1 << 30 };
+const KEEP: Retention = Retention { age: Duration::from_hours(24), bytes: 1 << 30 };
 
 /// Starts a log in a directory. Grants with IDs that start with `e` are elevated.
 fn start(folder: &Path, policy: &str) -> Log {
@@ -183,7 +183,7 @@ fn the_oldest_segments_are_removed_and_the_rest_is_intact() {
     folder::prune(&path, KEEP, now).unwrap();
     assert_eq!(left(), [1, 2, 3, 4, 5]);
     let bytes = std::fs::metadata(path.join("0000000004.jsonl.gz")).unwrap().len() + crate::segment::SEGMENT_BYTES;
-    folder::prune(&path, Keep { bytes, ..KEEP }, now).unwrap();
+    folder::prune(&path, Retention { bytes, ..KEEP }, now).unwrap();
     assert_eq!(left(), [4, 5]);
     assert_eq!(verify(folder.path()).from, 6);
     folder::prune(&path, KEEP, now + 2 * KEEP.age).unwrap();

@@ -64,7 +64,7 @@ fn log() -> Vec<Vec<u8>> {
     log.segments
 }
 
-fn check<S: AsRef<[u8]>>(segments: &[S], end: End) -> Result<Intact, Flaw> {
+fn check<S: AsRef<[u8]>>(segments: &[S], end: End) -> Result<Intact, VerifyError> {
     let mut verifier = Verifier::default();
     segments.iter().try_for_each(|segment| verifier.read(segment.as_ref()))?;
     verifier.finish(end)
@@ -75,7 +75,7 @@ fn lines(segment: &[u8]) -> Vec<&[u8]> {
     segment.split_inclusive(|byte| *byte == b'\n').collect()
 }
 
-fn told(found: Result<Intact, Flaw>) -> String {
+fn told(found: Result<Intact, VerifyError>) -> String {
     found.unwrap_err().to_string()
 }
 
@@ -102,10 +102,10 @@ fn every_flipped_byte_is_detected_and_located() {
             let mut changed = log.clone();
             changed[nth][at] ^= 1 << (at % 8);
             let named = match check(&changed, End::Sealed).unwrap_err() {
-                Flaw::Malformed { entry, line }
-                | Flaw::Changed { entry, line }
-                | Flaw::Missing { entry, line, .. }
-                | Flaw::Outside { entry, line } => (entry, line),
+                VerifyError::Malformed { entry, line }
+                | VerifyError::Changed { entry, line }
+                | VerifyError::Missing { entry, line, .. }
+                | VerifyError::Outside { entry, line } => (entry, line),
                 flaw => panic!("byte {at} of segment {nth}: {flaw}"),
             };
             assert!(named.0 == entry || named.1 == line, "byte {at} of segment {nth}: {named:?}");
@@ -186,7 +186,7 @@ fn missing_repeated_reordered_or_spliced_entries_are_detected() {
     assert!(check(&[&other, &log[1]], End::Open).is_err(), "a segment of another log");
 }
 
-fn export(segments: &[Vec<u8>], format: Format) -> (String, Result<Intact, Flaw>) {
+fn export(segments: &[Vec<u8>], format: Format) -> (String, Result<Intact, VerifyError>) {
     let mut export = Export::new(Vec::new(), format);
     for segment in segments {
         export.segment(Cursor::new(segment)).unwrap();

@@ -6,10 +6,10 @@
 
 use portcullis_model::{Object, Subject};
 
-use super::{Joined, Order, Side};
+use super::{Evaluator, Order, Side};
 use crate::bounds::Bounds;
 use crate::budget::{Budget, Error};
-use crate::check::Circumstances;
+use crate::check::EvaluationContext;
 use crate::members::Members;
 use crate::snapshot::{Edge, LockRow, NodeKey, RelationKey, Snapshot};
 use crate::value::Value;
@@ -19,17 +19,17 @@ use crate::walk::{self, Scratch};
 pub fn locked<'a, S: Snapshot>(
     snapshot: &'a S,
     (subject, resource): (&'a Subject, &'a Object),
-    circumstances: impl Into<Circumstances<'a>>,
+    circumstances: impl Into<EvaluationContext<'a>>,
     budget: &Budget<'_>,
 ) -> Result<Bounds, Error> {
     if !snapshot.has_locks() {
         return Ok(Bounds::NO);
     }
-    let mut joined = Joined::new(snapshot, (subject, resource), circumstances.into(), budget);
+    let mut joined = Evaluator::new(snapshot, (subject, resource), circumstances.into(), budget);
     Ok(joined.locked(&mut Scratch::default())?.bounds())
 }
 
-impl<S: Snapshot> Joined<'_, '_, S> {
+impl<S: Snapshot> Evaluator<'_, '_, S> {
     /// Returns whether a lock covers the subject or the resource.
     pub(crate) fn locked(&mut self, scratch: &mut Scratch) -> Result<Value, Error> {
         if !self.snapshot.has_locks() {

@@ -8,7 +8,7 @@ use portcullis_model::{ObjectKey as ObjectId, Subject};
 use super::plan::Plan;
 use super::{ResourceQuery, id_of};
 use crate::budget::{Budget, Error, Meter};
-use crate::joined::known_outside;
+use crate::joined::require_listed_by_role;
 use crate::snapshot::{NodeKey, ObjectKey, RelationKey, Snapshot};
 use crate::walk;
 
@@ -29,7 +29,7 @@ pub fn resource_candidates<S: Snapshot>(
         None => climb.groups()?,
         Some(program) => {
             if target.is_none() {
-                known_outside(snapshot, query.object_type, query.permission)?;
+                require_listed_by_role(snapshot, query.object_type, query.permission)?;
             }
             let granted = snapshot.granted_usersets().into_iter();
             let granted = granted.filter_map(|(object_type, relation)| program.item_of(object_type, relation));

@@ -7,7 +7,7 @@ use portcullis_model::ObjectKey as ObjectId;
 
 use super::{SubjectCandidates, SubjectQuery, id_of};
 use crate::budget::{Budget, Error, Meter};
-use crate::joined::known_outside;
+use crate::joined::require_listed_by_role;
 use crate::program::{Expr, Kind, Program};
 use crate::snapshot::{NodeKey, ObjectKey, RelationKey, Snapshot};
 use crate::walk;
@@ -23,7 +23,7 @@ pub fn subject_candidates<S: Snapshot>(
     let resource = snapshot.object(query.resource);
     if let Some(program) = snapshot.program() {
         match program.item_named(&query.resource.object_type, query.permission.as_str()) {
-            None => known_outside(snapshot, &query.resource.object_type, query.permission)?,
+            None => require_listed_by_role(snapshot, &query.resource.object_type, query.permission)?,
             Some(item) => {
                 let relation = program.item(item).name;
                 if let Some(object) = resource {

@@ -5,15 +5,15 @@ use std::cell::Cell;
 use portcullis_model::{GrantState, Object, Timestamp, TypeName};
 use proptest::prelude::*;
 
+use super::fixtures::{in_time, load, runner, world};
 use super::lookups::{self, Counts, PERMISSIONS, SUBJECTS, checked, ids};
 use super::schemas::tuple;
-use super::worlds::{in_time, load, runner, world};
 use crate::memory::{Fact, Memory};
 use crate::script::grant;
-use crate::{Basis, Budget};
+use crate::{Budget, DependencySet};
 
-fn basis(memory: &Memory, resource: &str) -> Basis {
-    Basis::of(memory, &resource.parse().unwrap(), &Budget::new(&in_time)).unwrap()
+fn basis(memory: &Memory, resource: &str) -> DependencySet {
+    DependencySet::of(memory, &resource.parse().unwrap(), &Budget::new(&in_time)).unwrap()
 }
 
 fn granted(subject: &str, scope: &str, end: Option<Timestamp>) -> Fact {

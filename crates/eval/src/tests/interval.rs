@@ -5,8 +5,8 @@ use std::cell::Cell;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
+use super::fixtures::{CLOCK, in_time, load, questions, runner, world};
 use super::oracle::{locks, oracle};
-use super::worlds::{CLOCK, in_time, load, questions, runner, world};
 use crate::memory::Fact;
 use crate::{Bounds, Budget, Query, check, explain, permissions};
 

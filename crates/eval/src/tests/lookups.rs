@@ -11,16 +11,16 @@ use portcullis_schema::compile;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
+use super::fixtures::{CLOCK, in_time, load, runner};
 use super::schemas::{schema, tuple};
-use super::worlds::{CLOCK, in_time, load, runner};
 use crate::memory::{Fact, Memory};
 use crate::script::{grant, lock, role};
 use crate::{
-    Budget, Circumstances, Query, ResourceQuery, SubjectQuery, Verdict, check, check_anyone, check_resources,
+    Budget, EvaluationContext, Query, ResourceQuery, SubjectQuery, Verdict, check, check_anyone, check_resources,
     check_subjects, resource_candidates, subject_candidates,
 };
 
-const NOW: Circumstances<'_> = Circumstances { clock: Some(CLOCK), context: None };
+const NOW: EvaluationContext<'_> = EvaluationContext { clock: Some(CLOCK), context: None };
 
 /// The objects in the fixtures, plus some that no data mentions.
 const OBJECTS: [(&str, &[&str]); 5] = [
@@ -295,7 +295,7 @@ fn a_risk_score_in_the_request_does_not_apply_to_a_wildcard() {
         subject_type: &subject_type,
         subject_relation: None,
     };
-    let now = Circumstances { clock: None, context: Some(&context) };
+    let now = EvaluationContext { clock: None, context: Some(&context) };
     let verdict = check_anyone(&world, query, now, &Budget::new(&in_time)).unwrap();
     assert_eq!(verdict, Verdict::Conditional([SUBJECT_RISK.into()].into()));
 }

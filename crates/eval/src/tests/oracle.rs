@@ -5,7 +5,7 @@ use std::cell::Cell;
 use portcullis_model::{Grant, GrantState, Lock, Object, PermissionName, Relationship, Role, RoleId, Subject};
 use proptest::prelude::*;
 
-use super::worlds::{CLOCK, in_time, load, questions, runner, world};
+use super::fixtures::{CLOCK, in_time, load, questions, runner, world};
 use crate::memory::Fact;
 use crate::{Bounds, Budget, Path, Query, check, explain, permissions};
 

@@ -8,8 +8,8 @@ use portcullis_schema::{Expression, Member, Mode, Schema, Step, compile};
 use proptest::prelude::*;
 use proptest::sample::Index;
 
+use super::fixtures::{CLOCK, in_time, load, runner};
 use super::oracle::lies_in;
-use super::worlds::{CLOCK, in_time, load, runner};
 use crate::memory::Fact;
 use crate::script::lock;
 use crate::{Bounds, Budget, Error, Query, check, explain};

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::worlds::load;
+use super::fixtures::load;
 use crate::script::play;
 
 #[test]

@@ -8,8 +8,8 @@ use portcullis_schema::compile;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
+use super::fixtures::{CLOCK, in_time, load, runner};
 use super::schemas::{questions, schema, tuple};
-use super::worlds::{CLOCK, in_time, load, runner};
 use crate::memory::Fact;
 use crate::{Budget, Error, Query, Step, StepAnswer, check, trace};
 

@@ -6,8 +6,8 @@ use serde::Deserialize;
 use super::Names;
 use super::pattern::Pattern;
 use crate::spiffe::{SpiffeError, SpiffeId};
-use crate::template::{Template, Unfit};
-use crate::{Identity, Method, Shown};
+use crate::template::{FillError, Template};
+use crate::{Identity, Method, Sanitized};
 
 /// The maximum number of rules.
 const RULES_MAX: usize = 1_000;
@@ -114,15 +114,15 @@ pub enum Unmapped {
     #[error("no certificate rule matches {names}: add one, or present another certificate")]
     NoRule {
         /// The names that were tried.
-        names: Shown,
+        names: Sanitized,
     },
     /// The matching rule produces an invalid subject.
     #[error("the certificate's name `{name}` does not map to a valid subject: map another name")]
     Unfit {
         /// The name that matched the rule.
-        name: Shown,
+        name: Sanitized,
         /// The reason the subject is invalid.
-        source: Unfit,
+        source: FillError,
     },
 }
 
@@ -133,7 +133,7 @@ impl Rules {
             for name in rule.kind.names(names) {
                 let Some(stars) = rule.pattern.matched(name) else { continue };
                 let star = |place: &str| stars.get(place.parse::<usize>().ok()?.checked_sub(1)?).copied();
-                let unfit = |source| Unmapped::Unfit { name: Shown::new(name), source };
+                let unfit = |source| Unmapped::Unfit { name: Sanitized::new(name), source };
                 return Ok(Identity {
                     subject: rule.subject.fill(star).map_err(unfit)?,
                     groups: Vec::new(),
@@ -144,7 +144,7 @@ impl Rules {
                 });
             }
         }
-        Err(Unmapped::NoRule { names: Shown::new(&listed(names)) })
+        Err(Unmapped::NoRule { names: Sanitized::new(&listed(names)) })
     }
 }
 

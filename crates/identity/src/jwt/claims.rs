@@ -8,7 +8,7 @@ use portcullis_model::{Clock, Context, Object, Timestamp, Value};
 use super::error::Error;
 use super::issuers::{Groups, Issuer};
 use super::json::Members;
-use crate::{Identity, Method, Shown};
+use crate::{Identity, Method, Sanitized};
 
 /// The claims of a token with a valid signature.
 pub(super) struct Claims<'c> {
@@ -96,7 +96,7 @@ impl<'c> Claims<'c> {
         }
         let quoted: Vec<String> = audiences.iter().map(|audience| format!("`{audience}`")).collect();
         let given = if quoted.is_empty() { "nobody".to_owned() } else { quoted.join(", ") };
-        Err(Error::Audience { given: Shown::new(&given) })
+        Err(Error::Audience { given: Sanitized::new(&given) })
     }
 
     pub(super) fn identity(&self, lifetime: &Lifetime) -> Result<Identity, Error> {

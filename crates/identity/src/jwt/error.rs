@@ -8,8 +8,8 @@ use portcullis_model::{ContextError, Timestamp};
 use super::algorithm::Algorithm;
 use super::json::JsonError;
 use super::token::{Part, TOKEN_BYTES_MAX};
-use crate::Shown;
-use crate::template::Unfit;
+use crate::Sanitized;
+use crate::template::FillError;
 
 /// The reason a token is rejected. An error quotes only short names from the token, and reports claims only if the
 /// signature is valid.
@@ -51,7 +51,7 @@ pub enum Error {
     #[error("the token is of type `{given}`: send one of type `JWT` or `at+jwt`")]
     Type {
         /// The token's type.
-        given: Shown,
+        given: Sanitized,
     },
     /// The token requires critical extensions.
     #[error("the token has extensions in `crit`, which are not supported: configure the issuer to omit them")]
@@ -62,7 +62,7 @@ pub enum Error {
     )]
     Algorithm {
         /// The algorithm in the header.
-        given: Shown,
+        given: Sanitized,
     },
     /// The algorithm is not allowed for this issuer.
     #[error("the token is signed with {algorithm}, which is not among the `algorithms` of `{issuer}`")]
@@ -79,7 +79,7 @@ pub enum Error {
     )]
     Issuer {
         /// The issuer in the token.
-        given: Shown,
+        given: Sanitized,
     },
     /// The issuer's keys have not been fetched yet.
     #[error("the keys of `{issuer}` have not been fetched yet: try again, and check the node's log if this persists")]
@@ -95,7 +95,7 @@ pub enum Error {
         /// The issuer.
         issuer: Arc<str>,
         /// The key ID.
-        given: Shown,
+        given: Sanitized,
     },
     /// The token has no key ID, and the issuer does not have exactly one key for the algorithm.
     #[error(
@@ -114,7 +114,7 @@ pub enum Error {
         /// The issuer.
         issuer: Arc<str>,
         /// The key ID.
-        given: Shown,
+        given: Sanitized,
         /// The algorithm.
         algorithm: Algorithm,
     },
@@ -145,7 +145,7 @@ pub enum Error {
     )]
     Audience {
         /// The token's audiences.
-        given: Shown,
+        given: Sanitized,
     },
     /// The token has expired, or may have.
     #[error("the token expired at {expires}, and it may be {latest} by now: get a new one")]
@@ -191,11 +191,11 @@ pub enum Error {
     EmailNotVerified,
     /// The claims do not map to a valid subject.
     #[error("the token has no valid subject")]
-    Subject(#[source] Unfit),
+    Subject(#[source] FillError),
     /// A group name does not map to a valid object. Skipping it could allow access that is denied to the group's
     /// members.
     #[error("the token has an invalid group name: rename the group at the issuer, or configure the issuer to omit it")]
-    Group(#[source] Unfit),
+    Group(#[source] FillError),
     /// The issuer omitted the groups from the token and expects them to be fetched separately.
     #[error(
         "the groups are not in the token, which has `_claim_names` or `hasgroups` instead: configure the \

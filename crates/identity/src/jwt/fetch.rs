@@ -28,7 +28,7 @@ const AUTHORITIES_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 
 /// Refreshes the keys of one issuer.
 #[derive(Debug)]
-pub struct Keeper {
+pub struct JwksRefresher {
     trusted: Trusted,
     source: Source,
     schedule: Schedule,
@@ -100,7 +100,7 @@ pub enum FetchError {
     },
 }
 
-impl Keeper {
+impl JwksRefresher {
     /// Creates a refresher and loads its CA certificates. It does not fetch keys yet.
     pub fn new(trusted: Trusted) -> Result<Self, FetchError> {
         let source = match &trusted.issuer.keys {
@@ -263,7 +263,7 @@ mod tests {
         }]);
         let issuers: crate::jwt::Issuers = serde_json::from_value(issuer).unwrap();
         let trusted = Trusted { issuer: std::sync::Arc::clone(&issuers.0[0]), keys: std::sync::Arc::default() };
-        let mut keeper = Keeper::new(trusted).unwrap();
+        let mut keeper = JwksRefresher::new(trusted).unwrap();
         let key =
             |id: &str, x: &str| format!(r#"{{"kid":"{id}","kty":"OKP","crv":"Ed25519","x":"{}A"}}"#, x.repeat(42));
         let (old, new, short) = (key("old", "A"), key("new", "B"), r#"{"kty":"RSA","n":"AQAB","e":"AQAB"}"#);

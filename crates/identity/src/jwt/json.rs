@@ -12,7 +12,7 @@ use portcullis_model::Value;
 use serde::Deserializer;
 use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 
-use crate::Shown;
+use crate::Sanitized;
 
 /// The reason the input is not an acceptable JSON object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -27,7 +27,7 @@ pub enum JsonError {
     #[error("`{name}` is given twice")]
     Twice {
         /// The name.
-        name: Shown,
+        name: Sanitized,
     },
 }
 
@@ -48,7 +48,7 @@ pub(super) fn object(bytes: &[u8]) -> Result<Members, JsonError> {
 
 /// Deserializes any value, and records the name if it finds a duplicate.
 #[derive(Clone, Copy)]
-struct Once<'a>(&'a RefCell<Option<Shown>>);
+struct Once<'a>(&'a RefCell<Option<Sanitized>>);
 
 impl<'de> DeserializeSeed<'de> for Once<'_> {
     type Value = Value;
@@ -102,7 +102,7 @@ impl<'de> Visitor<'de> for Once<'_> {
         while let Some(name) = members.next_key::<String>()? {
             let value = members.next_value_seed(self)?;
             if map.contains_key(name.as_str()) {
-                *self.0.borrow_mut() = Some(Shown::new(&name));
+                *self.0.borrow_mut() = Some(Sanitized::new(&name));
                 return Err(de::Error::custom("a name is given twice"));
             }
             map.insert(name.into(), value);

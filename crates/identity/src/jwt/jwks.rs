@@ -15,7 +15,7 @@ use ring::signature::{RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlg
 
 use super::algorithm::Algorithm;
 use super::json::{self, JsonError, Members};
-use crate::Shown;
+use crate::Sanitized;
 
 /// The maximum size of a key set in bytes.
 pub const SET_BYTES_MAX: usize = 256 * 1_024;
@@ -110,7 +110,7 @@ pub enum SetError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyName {
     /// The key's `kid`.
-    Id(Shown),
+    Id(Sanitized),
     /// The key's position in the list, starting at 1.
     Place(usize),
 }
@@ -148,7 +148,7 @@ impl KeySet {
         ids.sort_unstable();
         for same in ids.chunk_by(PartialEq::eq).filter(|same| same.len() > 1) {
             keys.retain(|key| key.id.as_ref() != same.first());
-            defects.push(SetError::Twice { key: KeyName::Id(Shown::new(&same[0])) });
+            defects.push(SetError::Twice { key: KeyName::Id(Sanitized::new(&same[0])) });
         }
         defects.extend(keys.is_empty().then_some(SetError::Useless));
         Ok((Self(keys), defects))
@@ -209,7 +209,7 @@ struct Reader<'j> {
 impl<'j> Reader<'j> {
     fn new(members: &'j Members, place: usize) -> Self {
         let name = match members.get("kid") {
-            Some(Value::Text(id)) => KeyName::Id(Shown::new(id)),
+            Some(Value::Text(id)) => KeyName::Id(Sanitized::new(id)),
             _ => KeyName::Place(place),
         };
         Self { members, name }

@@ -9,7 +9,7 @@ use portcullis_model::Value;
 use super::algorithm::Algorithm;
 use super::error::Error;
 use super::json::{self, Members};
-use crate::Shown;
+use crate::Sanitized;
 
 /// The maximum token length in bytes.
 pub const TOKEN_BYTES_MAX: usize = 16 * 1_024;
@@ -82,11 +82,11 @@ fn read_header(header: &Members) -> Result<(Algorithm, Option<String>), Error> {
         let name = given.to_ascii_lowercase();
         let name = name.strip_prefix("application/").unwrap_or(&name);
         if !matches!(name, "jwt" | "at+jwt") {
-            return Err(Error::Type { given: Shown::new(given) });
+            return Err(Error::Type { given: Sanitized::new(given) });
         }
     }
     let given = text("alg")?.ok_or(Error::Header { member: "alg" })?;
-    let algorithm = Algorithm::named(given).ok_or_else(|| Error::Algorithm { given: Shown::new(given) })?;
+    let algorithm = Algorithm::named(given).ok_or_else(|| Error::Algorithm { given: Sanitized::new(given) })?;
     Ok((algorithm, text("kid")?.map(str::to_owned)))
 }
 

@@ -12,7 +12,7 @@ use super::issuers::{Issuer, Issuers};
 use super::jwks::Key;
 use super::keys::{Keys, Snapshot};
 use super::token::{TOKEN_BYTES_MAX, Unverified};
-use crate::{Identity, Shown};
+use crate::{Identity, Sanitized};
 
 /// The default cache capacity. Each token takes about the size of its claims, usually under 1 KB.
 pub const CACHED_TOKENS: usize = 16_384;
@@ -66,7 +66,7 @@ impl Verifier {
         let is_new = known.is_none();
         let verified = match known {
             Some(verified) => verified,
-            None => self.verify_anew(token, clock)?,
+            None => self.verify_uncached(token, clock)?,
         };
         verified.lifetime.check(clock)?;
         verified.lifetime.check_void(not_before(&verified.identity.subject))?;
@@ -82,12 +82,12 @@ impl Verifier {
         self.trusted[known.issuer].keys.generation() == Some(known.generation)
     }
 
-    fn verify_anew(&self, token: &str, clock: &Clock) -> Result<Verified, Error> {
+    fn verify_uncached(&self, token: &str, clock: &Clock) -> Result<Verified, Error> {
         let unverified = Unverified::parse(token)?;
         // The claim is not trusted yet; it only selects the keys to try.
         let claimed = claims::issuer(&unverified.claims)?;
         let found = self.trusted.iter().enumerate().find(|(_, trusted)| *trusted.issuer.issuer == *claimed);
-        let (place, trusted) = found.ok_or_else(|| Error::Issuer { given: Shown::new(claimed) })?;
+        let (place, trusted) = found.ok_or_else(|| Error::Issuer { given: Sanitized::new(claimed) })?;
         let generation = trusted.verify_signature(&unverified, clock)?;
         let claims = Claims::new(&trusted.issuer, &unverified.claims);
         claims.check_audience()?;
@@ -121,12 +121,12 @@ impl Trusted {
         };
         let Some(key) = keys.set.with_id(id) else {
             self.keys.missed(clock.reading);
-            return Err(Error::UnknownKey { issuer: issuer(), given: Shown::new(id) });
+            return Err(Error::UnknownKey { issuer: issuer(), given: Sanitized::new(id) });
         };
         if key.fits(algorithm) {
             Ok(key)
         } else {
-            Err(Error::KeyKind { issuer: issuer(), given: Shown::new(id), algorithm })
+            Err(Error::KeyKind { issuer: issuer(), given: Sanitized::new(id), algorithm })
         }
     }
 }

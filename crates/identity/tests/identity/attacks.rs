@@ -3,8 +3,8 @@
 use portcullis_identity::jwt::{Kind, TOKEN_BYTES_MAX};
 use ring::hmac;
 
+use crate::fixture::{Draft, NOW, TWO, verified, verifier};
 use crate::keys::{ED25519, P256, P384, RSA, base64};
-use crate::world::{Draft, NOW, TWO, verified, verifier};
 
 /// A test case: its name, the token, and the expected start of the error.
 type Forgery = (&'static str, String, &'static str);
@@ -306,7 +306,7 @@ fn changing_any_character_of_a_token_invalidates_it() {
 
 #[test]
 fn errors_are_classified_by_whether_the_caller_is_at_fault() {
-    let verifier = crate::world::verifier_of(
+    let verifier = crate::fixture::verifier_of(
         &format!(
             "[[issuers]]\nissuer = \"{TWO}\"\naudiences = [\"a\"]\nalgorithms = [\"EdDSA\"]\njwks-file = \"/a\"\nsubject = \"user:{{sub}}\""
         ),
@@ -315,7 +315,7 @@ fn errors_are_classified_by_whether_the_caller_is_at_fault() {
     let kind = |token: &str| verifier.verify(token, &NOW, |_| None).unwrap_err().kind();
     assert_eq!(kind(&Draft::good().claim("iss", &format!("\"{TWO}\"")).token()), Kind::Undecided);
     assert_eq!(kind("x"), Kind::Invalid);
-    let kind = |token: &str| crate::world::verifier().verify(token, &NOW, |_| None).unwrap_err().kind();
+    let kind = |token: &str| crate::fixture::verifier().verify(token, &NOW, |_| None).unwrap_err().kind();
     assert_eq!(kind(&Draft::good().header("kid", r#""new""#).token()), Kind::Undecided);
     assert_eq!(kind(&Draft::good().claim("exp", "1400").token()), Kind::Untimely);
     assert_eq!(kind(&Draft::good().signed(&ED25519[1], "EdDSA")), Kind::Invalid);

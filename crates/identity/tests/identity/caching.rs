@@ -2,8 +2,8 @@
 
 use portcullis_model::{Clock, Timestamp};
 
+use crate::fixture::{Draft, NOW, give, verified, verifier};
 use crate::keys::{self, ED25519, RSA};
-use crate::world::{Draft, NOW, give, verified, verifier};
 
 #[test]
 fn a_cached_token_is_invalidated_when_the_keys_change() {

@@ -7,7 +7,7 @@ use rcgen::{
     KeyUsagePurpose, SanType,
 };
 
-use crate::world::reasons;
+use crate::fixture::reasons;
 
 const WEB: &str = "spiffe://example.org/ns/shop/sa/web";
 

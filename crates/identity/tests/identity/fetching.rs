@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use portcullis_identity::jwt::{Keeper, SET_BYTES_MAX, Verifier};
+use portcullis_identity::jwt::{JwksRefresher, SET_BYTES_MAX, Verifier};
 use portcullis_model::Timestamp;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
+use crate::fixture::{Draft, NOW, reasons, verified, verifier_of};
 use crate::keys::{self, ED25519};
-use crate::world::{Draft, NOW, reasons, verified, verifier_of};
 
 fn verifier(source: &str) -> Verifier {
     verifier_of(
@@ -25,12 +25,12 @@ fn verifier(source: &str) -> Verifier {
     )
 }
 
-fn keeper(verifier: &Verifier) -> Keeper {
-    Keeper::new(verifier.trusted()[0].clone()).unwrap()
+fn keeper(verifier: &Verifier) -> JwksRefresher {
+    JwksRefresher::new(verifier.trusted()[0].clone()).unwrap()
 }
 
 /// Runs one step and returns `nothing`, `same`, `other` or the error.
-fn step(keeper: &mut Keeper, seconds: u64) -> String {
+fn step(keeper: &mut JwksRefresher, seconds: u64) -> String {
     match keeper.step(Duration::from_secs(seconds), Timestamp(i64::try_from(seconds).unwrap())) {
         None => "nothing".to_owned(),
         Some(Ok(false)) => "same".to_owned(),
@@ -192,7 +192,7 @@ fn a_server_needs_a_certificate_from_a_configured_authority() {
     ] {
         let (listener, port) = listener();
         let verifier = verifier(&format!("jwks-url = \"https://127.0.0.1:{port}/keys\"\n{authority}"));
-        let Ok(mut keeper) = Keeper::new(verifier.trusted()[0].clone()) else {
+        let Ok(mut keeper) = JwksRefresher::new(verifier.trusted()[0].clone()) else {
             assert!(authority.is_empty());
             continue;
         };
@@ -206,7 +206,7 @@ fn a_server_needs_a_certificate_from_a_configured_authority() {
         let path = folder.path().join(file);
         let verifier =
             verifier(&format!("jwks-url = \"https://127.0.0.1/\"\njwks-ca-file = {:?}", path.to_str().unwrap()));
-        let refused = Keeper::new(verifier.trusted()[0].clone()).map(drop).unwrap_err().to_string();
+        let refused = JwksRefresher::new(verifier.trusted()[0].clone()).map(drop).unwrap_err().to_string();
         assert!(refused.contains(expected), "{refused}");
     }
 }

@@ -100,7 +100,7 @@ fn ed25519(seed: u8) -> Signer {
 
 /// Generates a 2048-bit RSA key deterministically. For tests only: the seed reveals the key.
 fn rsa(seed: u64) -> Signer {
-    let mut dice = Dice(seed);
+    let mut dice = SeededRng(seed);
     let exponent = BigUint::from(65_537_u32);
     let (one, two) = (dice.prime(), dice.prime());
     let (large, small) = if one > two { (one, two) } else { (two, one) };
@@ -120,9 +120,9 @@ fn rsa(seed: u64) -> Signer {
 }
 
 /// A seeded pseudorandom number generator.
-struct Dice(u64);
+struct SeededRng(u64);
 
-impl Dice {
+impl SeededRng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);

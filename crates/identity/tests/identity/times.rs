@@ -2,7 +2,7 @@
 
 use portcullis_model::{Clock, Timestamp};
 
-use crate::world::{Draft, NOW, verified, verifier};
+use crate::fixture::{Draft, NOW, verified, verifier};
 
 #[test]
 fn a_token_must_be_valid_throughout_the_clock_error_interval() {
@@ -30,7 +30,7 @@ fn a_token_must_be_valid_throughout_the_clock_error_interval() {
         let fresh = verified(&verifier, &token, &clock).map(drop).err().unwrap_or_default();
         assert!(fresh.starts_with(expected) && fresh.is_empty() == expected.is_empty(), "{claim} {value}: {fresh}");
         // A cached token behaves the same.
-        let again = crate::world::verifier();
+        let again = crate::fixture::verifier();
         if verified(&again, &token, &Clock { reading: Timestamp(1_700_000), error_ms: 0 }).is_ok() {
             assert_eq!(again.cached_tokens(), 1);
             assert_eq!(verified(&again, &token, &clock).map(drop).err().unwrap_or_default(), fresh);

@@ -26,13 +26,13 @@ pub(crate) struct Ready {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Stage {
-    Looking(Looks),
+    Looking(Loads),
     Waiting(Began),
 }
 
 /// The values loaded so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Looks {
+pub(crate) struct Loads {
     pub(crate) taken: usize,
     pub(crate) expiry: Option<Limit>,
     pub(crate) view: Option<View>,
@@ -59,7 +59,7 @@ impl Marked for View {
 
 /// One of a read's loads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Look {
+pub(crate) enum Load {
     Expiry,
     View,
     Clock,
@@ -74,14 +74,14 @@ impl Read {
     }
 }
 
-impl Looks {
+impl Loads {
     /// Runs the production decision on the loaded values.
     pub(crate) fn begin(&self, faults: Faults) -> Result<(Began, View), NotLeased> {
-        read::begin_broken_by(self, faults)
+        read::begin_with_mutants(self, faults)
     }
 }
 
-impl Published for Looks {
+impl Published for Loads {
     type View = View;
 
     fn expiry(&self) -> Option<Limit> {
@@ -98,31 +98,31 @@ impl Published for Looks {
 }
 
 /// Returns the order in which the code under test performs a read's loads.
-pub(crate) fn order(faults: Faults) -> Vec<Look> {
+pub(crate) fn order(faults: Faults) -> Vec<Load> {
     let recorder = Recorder::default();
     // Only the order of the loads matters here, not the result.
-    let _ = read::begin_broken_by(&recorder, faults);
+    let _ = read::begin_with_mutants(&recorder, faults);
     recorder.0.into_inner()
 }
 
 #[derive(Default)]
-struct Recorder(RefCell<Vec<Look>>);
+struct Recorder(RefCell<Vec<Load>>);
 
 impl Published for Recorder {
     type View = Mark;
 
     fn expiry(&self) -> Option<Limit> {
-        self.0.borrow_mut().push(Look::Expiry);
+        self.0.borrow_mut().push(Load::Expiry);
         None
     }
 
     fn view(&self) -> Mark {
-        self.0.borrow_mut().push(Look::View);
+        self.0.borrow_mut().push(Load::View);
         Mark { base: 0, visible: 0, registered: Position::default() }
     }
 
     fn now(&self) -> Reading {
-        self.0.borrow_mut().push(Look::Clock);
+        self.0.borrow_mut().push(Load::Clock);
         Reading::default()
     }
 }

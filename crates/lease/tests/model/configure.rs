@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_lease::{Configuration, Fault, Outlook, Parameters, Roster, Terms, Wait};
+use portcullis_lease::{AssumedBounds, Configuration, Fault, LeaseBounds, Parameters, Roster, Wait};
 
-use crate::node::{Entry, Node, What};
+use crate::node::{Entry, EntryKind, Node};
 use crate::slice::parameters;
 use crate::step::Rules;
 use crate::world::NOW;
@@ -19,18 +19,18 @@ impl Rules<'_> {
     fn configured(&self, before: &Configuration, index: u64, entry: &Entry) -> Configuration {
         let roster = before.roster().clone();
         match entry.what {
-            What::Length(length) => before.changed(parameters(length), roster, index),
-            What::Remove(node) => {
+            EntryKind::Length(length) => before.changed(parameters(length), roster, index),
+            EntryKind::Remove(node) => {
                 let rest = roster.of(self.slice.node_ids()).into_iter().filter(|id| *id != node).collect();
                 before.changed(before.parameters(), Roster::Only(rest), index)
             }
             // An unsettled change may lie between this entry and the change that it settles.
-            What::Settled(changed_at)
+            EntryKind::Settled(changed_at)
                 if changed_at == before.changed_at() || self.fault == Some(Fault::SettledForLater) =>
             {
                 before.settled()
             }
-            What::Nothing | What::Key(_) | What::Settled(_) | What::Voters(_) => before.clone(),
+            EntryKind::Nothing | EntryKind::Key(_) | EntryKind::Settled(_) | EntryKind::Voters(_) => before.clone(),
         }
     }
 
@@ -67,12 +67,12 @@ impl Rules<'_> {
     }
 
     /// Returns the entry that settles a leader's applied configuration.
-    pub(crate) fn settled(&self, node: &Node) -> What {
-        What::Settled(self.configuration(node, node.configured).changed_at())
+    pub(crate) fn settled(&self, node: &Node) -> EntryKind {
+        EntryKind::Settled(self.configuration(node, node.configured).changed_at())
     }
 
     /// Returns bounds on the leases that may remain when a node becomes leader.
-    pub(crate) fn fenced_terms(&self, node: &Node) -> Terms {
+    pub(crate) fn fenced_terms(&self, node: &Node) -> LeaseBounds {
         self.outlook(node, self.fault != Some(Fault::FenceIgnoresLog)).terms()
     }
 
@@ -83,14 +83,18 @@ impl Rules<'_> {
     }
 
     /// Returns the bounds that a leader must assume, from its applied state and, except in a mutant, every later entry.
-    fn outlook(&self, node: &Node, with_log: bool) -> Outlook {
+    fn outlook(&self, node: &Node, with_log: bool) -> AssumedBounds {
         let applied = self.configuration(node, node.configured);
         let is_lowered_at_once = self.fault == Some(Fault::LoweredAtOnce);
         let applied = if is_lowered_at_once { applied.settled().outlook() } else { applied.outlook() };
         let behind = node.log.iter().skip(node.configured as usize).filter(|_| with_log);
         behind.fold(applied, |outlook, entry| match entry.what {
-            What::Length(length) => outlook.with_change(Some(length), None),
-            What::Nothing | What::Key(_) | What::Remove(_) | What::Settled(_) | What::Voters(_) => outlook,
+            EntryKind::Length(length) => outlook.with_change(Some(length), None),
+            EntryKind::Nothing
+            | EntryKind::Key(_)
+            | EntryKind::Remove(_)
+            | EntryKind::Settled(_)
+            | EntryKind::Voters(_) => outlook,
         })
     }
 
@@ -98,7 +102,7 @@ impl Rules<'_> {
     /// roster.
     pub(crate) fn holding(&self, node: &Node) -> BTreeSet<u64> {
         let mut holding: BTreeSet<u64> = self.slice.holders.iter().map(|id| *id as u64).collect();
-        let is_removed = |id: u64| node.log.iter().any(|entry| entry.what == What::Remove(id));
+        let is_removed = |id: u64| node.log.iter().any(|entry| entry.what == EntryKind::Remove(id));
         if self.fault == Some(Fault::FenceForgetsHolders) {
             holding.clear();
         }

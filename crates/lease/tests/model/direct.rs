@@ -9,19 +9,19 @@ use std::collections::BTreeSet;
 use portcullis_lease::round::is_majority;
 use portcullis_lease::{Epoch, Fault, Gateway, Position, Reading, Registered, Stored, Wait};
 
-use crate::node::{Node, What};
+use crate::node::{EntryKind, Node};
 use crate::step::Rules;
 use crate::world::{NOW, Violation, World};
 
 /// The gateway's state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Took {
+pub(crate) struct GatewayState {
     gateway: Gateway,
     /// For a mutant: the registrations that the gateway assumes, each once its wait is over.
     expires: Vec<(Registered, Wait)>,
 }
 
-impl Took {
+impl GatewayState {
     pub(crate) fn age(&mut self, by: &Reading) {
         for (_, wait) in &mut self.expires {
             *wait = wait.aged(by);
@@ -48,7 +48,7 @@ impl Rules<'_> {
                 expires.push((Registered { node, incarnation, entry }, Wait::new(&NOW, left)));
             }
         }
-        world.took = Some(Took { gateway: Gateway::new(listed).broken_by(self.faults()), expires });
+        world.took = Some(GatewayState { gateway: Gateway::new(listed).with_mutants(self.faults()), expires });
         world.has_listed = true;
     }
 
@@ -115,8 +115,12 @@ impl Rules<'_> {
 
     fn voters_up_to(&self, node: &Node, index: u64) -> Vec<BTreeSet<u64>> {
         let known = node.log[..index as usize].iter().rev().find_map(|entry| match entry.what {
-            What::Voters(sets) => Some(sets.iter().map(|set| set.iter().copied().collect()).collect()),
-            What::Nothing | What::Key(_) | What::Length(_) | What::Remove(_) | What::Settled(_) => None,
+            EntryKind::Voters(sets) => Some(sets.iter().map(|set| set.iter().copied().collect()).collect()),
+            EntryKind::Nothing
+            | EntryKind::Key(_)
+            | EntryKind::Length(_)
+            | EntryKind::Remove(_)
+            | EntryKind::Settled(_) => None,
         });
         known.unwrap_or_else(|| vec![self.slice.voter_ids()])
     }

@@ -8,7 +8,7 @@
 mod answer;
 mod configure;
 mod direct;
-mod looks;
+mod load_order;
 mod message;
 mod node;
 mod reading;

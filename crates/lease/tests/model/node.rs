@@ -12,12 +12,12 @@ use crate::slice::Slice;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Entry {
     pub(crate) epoch: u64,
-    pub(crate) what: What,
+    pub(crate) what: EntryKind,
 }
 
 /// The change that an entry makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum What {
+pub(crate) enum EntryKind {
     /// No change: the first entry of an epoch.
     Nothing,
     /// Writes this key.
@@ -113,7 +113,7 @@ impl Node {
     /// Returns the last entry of `key` within (`above`, `up_to`], or zero if there is none.
     pub(crate) fn last_of(&self, key: u8, above: u64, up_to: u64) -> u64 {
         let up_to = up_to.min(self.log.len() as u64);
-        let of_key = |index: &u64| self.log[*index as usize - 1].what == What::Key(key);
+        let of_key = |index: &u64| self.log[*index as usize - 1].what == EntryKind::Key(key);
         (above + 1..=up_to).rev().find(of_key).unwrap_or(0)
     }
 

@@ -2,7 +2,7 @@
 
 use portcullis_lease::Fault;
 
-use crate::answer::{Look, Looks, Read, Ready, Stage, View};
+use crate::answer::{Load, Loads, Read, Ready, Stage, View};
 use crate::step::Rules;
 use crate::world::{NOW, Violation, World};
 
@@ -18,9 +18,9 @@ impl Rules<'_> {
         let Stage::Looking(looks) = &mut read.stage else { return };
         let node = &world.nodes[id];
         match self.order[looks.taken] {
-            Look::Expiry => looks.expiry = node.holder.expiry(),
-            Look::Clock => looks.now = Some(NOW),
-            Look::View => {
+            Load::Expiry => looks.expiry = node.holder.expiry(),
+            Load::Clock => looks.now = Some(NOW),
+            Load::View => {
                 let mark = node.holder.mark();
                 let value = node.last_of(read.key, 0, mark.base);
                 let applied = if self.fault == Some(Fault::PendingAboveApplied) { node.applied } else { 0 };
@@ -85,5 +85,5 @@ impl Rules<'_> {
 
 /// Creates a read that is invoked now, and so must reflect everything acknowledged so far.
 fn new_read(world: &World, key: u8, ready: Option<Ready>) -> Read {
-    Read { key, floor: world.told(), floor_of_key: world.told_of(key), stage: Stage::Looking(Looks::default()), ready }
+    Read { key, floor: world.told(), floor_of_key: world.told_of(key), stage: Stage::Looking(Loads::default()), ready }
 }

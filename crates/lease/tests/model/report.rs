@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use portcullis_lease::Fault;
 use stateright::{Checker, HasDiscoveries, Model};
 
-use crate::looks;
+use crate::load_order;
 use crate::slice::Slice;
 use crate::slices;
 use crate::system::System;
@@ -32,7 +32,7 @@ pub(crate) fn run(deep: bool, only: Option<&str>, rule: Option<&str>) -> ExitCod
         return ExitCode::FAILURE;
     }
     // The load-order check is small, and is skipped when a slice is selected by name.
-    let ordered = only.is_some() || looks::hold();
+    let ordered = only.is_some() || load_order::hold();
     println!(
         "{:<26} {:>9} {:>5} {:>8} {:>7} {:>9} {:>7} {:>7} {:>6}",
         "slice", "states", "depth", "declares", "direct", "answers", "waited", "settled", "time"

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use portcullis_lease::{Configuration, Drift, Parameters, Reading, Roster};
 
-use crate::node::What;
+use crate::node::EntryKind;
 
 /// A cluster with bounds.
 #[derive(Clone, Debug)]
@@ -47,7 +47,7 @@ pub(crate) struct Slice {
     /// An earlier lease length, under which leases may remain.
     pub(crate) former: Option<Duration>,
     /// The changes that a leader may propose, in order.
-    pub(crate) changes: &'static [What],
+    pub(crate) changes: &'static [EntryKind],
     /// Whether a leader adopts a committed configuration only in a separate step.
     pub(crate) late: bool,
     /// Whether a voter adopts no committed configuration until it becomes leader.
@@ -139,8 +139,10 @@ impl Slice {
 
     /// Returns the maximum length of any lease.
     pub(crate) fn length_max(&self) -> Duration {
-        let changed =
-            self.changes.iter().filter_map(|what| if let What::Length(length) = what { Some(*length) } else { None });
+        let changed = self
+            .changes
+            .iter()
+            .filter_map(|what| if let EntryKind::Length(length) = what { Some(*length) } else { None });
         changed.fold(self.lease, Duration::max)
     }
 

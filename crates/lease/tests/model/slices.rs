@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::node::What;
+use crate::node::EntryKind;
 use crate::slice::{Pace, Slice};
 
 /// A lease that expires within one time step of its request.
@@ -115,7 +115,13 @@ fn changes(deep: bool) -> Vec<Slice> {
     let unread = Slice { readers: &[], reads: 0, ..Slice::base("") };
     let restarts = Slice { restarts: 1, restarting: &[0], ..Slice::pair("") };
     vec![
-        Slice { name: "removal", reads: deep.into(), drops: true, changes: &[What::Remove(1)], ..restarts.clone() },
+        Slice {
+            name: "removal",
+            reads: deep.into(),
+            drops: true,
+            changes: &[EntryKind::Remove(1)],
+            ..restarts.clone()
+        },
         Slice {
             name: "a longer lease",
             voters: 2,
@@ -124,7 +130,7 @@ fn changes(deep: bool) -> Vec<Slice> {
             candidates: &[1],
             writes: 0,
             lease: SHORT,
-            changes: &[What::Length(LONGER)],
+            changes: &[EntryKind::Length(LONGER)],
             ..unread.clone()
         },
         Slice {
@@ -132,7 +138,7 @@ fn changes(deep: bool) -> Vec<Slice> {
             readers: &[],
             reads: 0,
             lease: LONGER,
-            changes: &[What::Length(SHORT)],
+            changes: &[EntryKind::Length(SHORT)],
             ..restarts.clone()
         },
         Slice {
@@ -143,7 +149,7 @@ fn changes(deep: bool) -> Vec<Slice> {
             late: true,
             lease: LONGER,
             former: Some(LONGEST),
-            changes: &[What::Length(SHORT)],
+            changes: &[EntryKind::Length(SHORT)],
             ..restarts.clone()
         },
         Slice {
@@ -156,7 +162,7 @@ fn changes(deep: bool) -> Vec<Slice> {
             late: true,
             forgets: true,
             lease: LONGER,
-            changes: &[What::Length(SHORT)],
+            changes: &[EntryKind::Length(SHORT)],
             ..restarts
         },
         Slice {
@@ -169,7 +175,7 @@ fn changes(deep: bool) -> Vec<Slice> {
             writes: 0,
             behind: true,
             lease: LONGER,
-            changes: &[What::Length(SHORT)],
+            changes: &[EntryKind::Length(SHORT)],
             ..unread
         },
     ]
@@ -211,7 +217,7 @@ fn direct(deep: bool) -> Vec<Slice> {
             candidates: &[1],
             holders: &[],
             rounds: 0,
-            changes: &[What::Voters(&[&[0], &[0, 1, 2]]), What::Voters(&[&[0, 1, 2]])],
+            changes: &[EntryKind::Voters(&[&[0], &[0, 1, 2]]), EntryKind::Voters(&[&[0, 1, 2]])],
             ..heard
         },
     ]

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use portcullis_lease::round::is_majority;
 use portcullis_lease::{Epoch, Fault, Faults, Fence, Holder, Leader, Promise, Voter, Wait};
 
-use crate::answer::Look;
+use crate::answer::Load;
 use crate::direct;
 use crate::message::Message;
-use crate::node::{Entry, Leads, Node, What};
+use crate::node::{Entry, EntryKind, Leads, Node};
 use crate::slice::{Pace, Slice};
 use crate::world::{NOW, Violation, World};
 
@@ -101,7 +101,7 @@ pub(crate) enum Step {
 pub(crate) struct Rules<'a> {
     pub(crate) slice: &'a Slice,
     pub(crate) fault: Option<Fault>,
-    pub(crate) order: &'a [Look],
+    pub(crate) order: &'a [Load],
 }
 
 /// Returns the mutant to enable. The progress gate and the quarantine are disabled, since they never make a read
@@ -121,7 +121,7 @@ impl Rules<'_> {
             Step::Elect { node, by } => self.elect(world, node, &by),
             Step::Write { leader, key } => {
                 world.writes += 1;
-                self.append(world, leader, What::Key(key));
+                self.append(world, leader, EntryKind::Key(key));
             }
             Step::Change { leader } => {
                 world.changes += 1;
@@ -227,12 +227,12 @@ impl Rules<'_> {
         let mut matched = vec![0; self.slice.nodes()];
         matched[node] = leads.log.len() as u64;
         leads.voter.led();
-        let rules = rules.broken_by(self.faults());
+        let rules = rules.with_mutants(self.faults());
         leads.leads = Some(Leads { epoch, rules, rounds: 0, matched, grants_less, settles, short: BTreeSet::new() });
-        self.append(world, node, What::Nothing);
+        self.append(world, node, EntryKind::Nothing);
     }
 
-    fn append(&self, world: &mut World, leader: usize, what: What) {
+    fn append(&self, world: &mut World, leader: usize, what: EntryKind) {
         let node = world.node(leader);
         let epoch = node.leads.as_ref().expect("leads").epoch;
         node.append(NOW, Entry { epoch, what });
@@ -321,9 +321,9 @@ impl Rules<'_> {
         stopped.applied = stopped.applied.min(stopped.log.len() as u64);
         let (shape, vote) = (stopped.shape(), Epoch(stopped.vote));
         let holder = Holder::new(node as u64, stopped.incarnation, shape, vote, stopped.purged, stopped.applied);
-        stopped.holder = holder.broken_by(self.faults());
+        stopped.holder = holder.with_mutants(self.faults());
         stopped.holder.observe(&NOW);
-        stopped.voter = Voter::default().broken_by(self.faults());
+        stopped.voter = Voter::default().with_mutants(self.faults());
         let led = stopped.leads.take();
         stopped.read = None;
         if let Some(led) = led.filter(|_| self.fault == Some(Fault::LeadsAgain)) {
@@ -338,7 +338,7 @@ impl Rules<'_> {
         let fence = Fence::new(&NOW, configuration.terms(), BTreeSet::new());
         let roster = configuration.roster().of(self.slice.node_ids());
         let rules = Leader::new(Epoch(led.epoch), configuration.parameters(), roster, fence, node.shape(), 0);
-        node.leads = Some(Leads { rules: rules.broken_by(self.faults()), ..led });
+        node.leads = Some(Leads { rules: rules.with_mutants(self.faults()), ..led });
     }
 
     fn begin_round(&self, world: &mut World, leader: usize, voter: usize) {

@@ -8,9 +8,9 @@ use portcullis_lease::round::is_majority;
 use portcullis_lease::{Fault, Reading};
 use stateright::{Model, Property};
 
-use crate::answer::{Look, Stage, order};
+use crate::answer::{Load, Stage, order};
 use crate::message::Message;
-use crate::node::{Node, What};
+use crate::node::{EntryKind, Node};
 use crate::slice::{Pace, Slice};
 use crate::step::{Rules, Step, faults};
 use crate::world::{NOW, World};
@@ -18,7 +18,7 @@ use crate::world::{NOW, World};
 pub(crate) struct System {
     pub(crate) slice: Slice,
     pub(crate) fault: Option<Fault>,
-    order: Vec<Look>,
+    order: Vec<Load>,
     pub(crate) reached: Reached,
 }
 
@@ -120,7 +120,7 @@ impl System {
 
     /// Whether the next change may be proposed. A voter change requires the previous one to be committed.
     fn may_change_voters(&self, world: &World, node: &Node) -> bool {
-        let is_of_voters = |what: &What| matches!(what, What::Voters(_));
+        let is_of_voters = |what: &EntryKind| matches!(what, EntryKind::Voters(_));
         if !is_of_voters(&self.slice.changes[world.changes]) {
             return true;
         }
@@ -203,8 +203,8 @@ impl Model for System {
         let faults = faults(self.fault);
         for id in 0..world.nodes.len() {
             let node = world.node(id);
-            node.holder = node.holder.clone().broken_by(faults);
-            node.voter = node.voter.broken_by(faults);
+            node.holder = node.holder.clone().with_mutants(faults);
+            node.voter = node.voter.with_mutants(faults);
             // As if the node had followed a leader long ago.
             node.voter.answered(Reading::default());
         }

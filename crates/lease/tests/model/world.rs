@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use portcullis_lease::Reading;
 
-use crate::direct::Took;
+use crate::direct::GatewayState;
 use crate::message::Message;
-use crate::node::{Entry, Node, What};
+use crate::node::{Entry, EntryKind, Node};
 use crate::slice::Slice;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -23,7 +23,7 @@ pub(crate) struct World {
     /// The index of the directly acknowledged write, whether or not it is declared visible.
     pub(crate) answered: u64,
     /// The write that awaits direct acknowledgement, and whether any has been listed.
-    pub(crate) took: Option<Took>,
+    pub(crate) took: Option<GatewayState>,
     pub(crate) has_listed: bool,
     pub(crate) writes: usize,
     /// The number of configuration changes proposed.
@@ -94,8 +94,9 @@ impl World {
 
     /// Returns the last acknowledged entry of `key`, or zero if there is none.
     pub(crate) fn told_of(&self, key: u8) -> u64 {
-        let of_key =
-            |index: &u64| self.committed.get(*index as usize - 1).is_some_and(|entry| entry.what == What::Key(key));
+        let of_key = |index: &u64| {
+            self.committed.get(*index as usize - 1).is_some_and(|entry| entry.what == EntryKind::Key(key))
+        };
         (1..=self.told()).rev().find(of_key).unwrap_or(0)
     }
 

@@ -2,7 +2,7 @@ use portcullis_model::{Context as Metadata, TenantId};
 use serde::{Deserialize, Serialize};
 
 use super::{Command, Context, Decided, Stop};
-use crate::{Footprint, State};
+use crate::{State, WriteSet};
 
 /// Wraps a command with metadata for watchers, without changing its behaviour.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,7 +14,7 @@ pub struct Annotated {
 }
 
 impl Annotated {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> Footprint {
+    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
         self.command.footprint(tenant)
     }
 

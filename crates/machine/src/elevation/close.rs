@@ -5,7 +5,7 @@ use super::Refusal;
 use super::request::decided;
 use super::review::open;
 use crate::command::{Context, Decided, Stop};
-use crate::{Footprint, State};
+use crate::{State, WriteSet};
 
 /// Withdraws or cancels a pending request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,8 +18,8 @@ pub struct CloseRequest {
 
 impl CloseRequest {
     #[expect(clippy::unused_self, reason = "every step has this method")]
-    pub(super) fn footprint(&self, _tenant: &TenantId) -> Footprint {
-        Footprint::default()
+    pub(super) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+        WriteSet::default()
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {

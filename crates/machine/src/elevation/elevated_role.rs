@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Put, Refusal};
 use crate::command::{Context, CreateRole, Decided, Stop, UpdateRole};
-use crate::{Effect, Footprint, Outcome, State, Touch};
+use crate::{Effect, Outcome, State, Touch, WriteSet};
 
 /// Creates or updates a role, and sets whether it is elevated-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ pub enum RoleContents {
 }
 
 impl WriteRole {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> Footprint {
+    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
         let update = match &self.role {
             RoleContents::New(role) => return role.footprint(tenant),
             RoleContents::Changed(role) => role,
@@ -49,7 +49,7 @@ impl WriteRole {
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         match &self.role {
             RoleContents::New(role) => {
-                check_family(context, &role.id, &role.inherits, self.elevated_only)?;
+                check_inheritance(context, &role.id, &role.inherits, self.elevated_only)?;
                 let made = role.make(context)?;
                 Ok(if self.elevated_only { marked(context, made, 0) } else { made })
             }
@@ -62,7 +62,7 @@ impl WriteRole {
             return kept(context, role);
         }
         let (outcome, mut effects) = role.change(context)?;
-        check_family(context, &role.id, &role.inherits, self.elevated_only)?;
+        check_inheritance(context, &role.id, &role.inherits, self.elevated_only)?;
         let turned = self.turned(context, &role.id)?;
         let count = turned.len() as u64;
         effects.extend(turned);
@@ -88,7 +88,7 @@ impl WriteRole {
             if state.terms(tenant, &grant.id)?.is_some_and(|terms| terms.entitlement.is_some()) {
                 continue;
             }
-            let state = if self.elevated_only { GrantState::Dormant } else { awake(&grant, context.clock) };
+            let state = if self.elevated_only { GrantState::Dormant } else { state_from_window(&grant, context.clock) };
             let grant = Box::new(Grant { state, modified: context.revision, ..grant });
             turned.push(Effect::PutGrant { tenant: (*tenant).clone(), grant });
         }
@@ -97,7 +97,7 @@ impl WriteRole {
 }
 
 /// Returns the state that a grant's window implies.
-fn awake(grant: &Grant, clock: Clock) -> GrantState {
+fn state_from_window(grant: &Grant, clock: Clock) -> GrantState {
     let waits = grant.window.start.is_some_and(|start| clock.earliest() < start);
     if waits { GrantState::Scheduled } else { GrantState::Active }
 }
@@ -106,7 +106,7 @@ fn awake(grant: &Grant, clock: Clock) -> GrantState {
 pub(crate) fn kept<S: State>(context: &Context<'_, S>, role: &UpdateRole) -> Result<Decided, Stop> {
     let changed = role.change(context)?;
     let is_marked = context.state.is_elevated_only(context.tenant, &role.id)?;
-    check_family(context, &role.id, &role.inherits, is_marked)?;
+    check_inheritance(context, &role.id, &role.inherits, is_marked)?;
     Ok(if is_marked { marked(context, changed, 0) } else { changed })
 }
 
@@ -127,7 +127,7 @@ pub fn is_elevated_only(effects: &[Effect], role: &RoleId) -> bool {
 }
 
 /// Refuses a direct grant of an elevated-only role.
-pub(crate) fn check_plain<S: State>(context: &Context<'_, S>, role: &RoleId) -> Result<(), Stop> {
+pub(crate) fn check_direct_grant<S: State>(context: &Context<'_, S>, role: &RoleId) -> Result<(), Stop> {
     if context.state.is_elevated_only(context.tenant, role)? {
         return Err(Refusal::ElevatedOnly(role.clone()).into());
     }
@@ -135,7 +135,7 @@ pub(crate) fn check_plain<S: State>(context: &Context<'_, S>, role: &RoleId) -> 
 }
 
 /// Refuses a write after which an ordinary role would inherit an elevated-only one.
-pub(crate) fn check_family<S: State>(
+pub(crate) fn check_inheritance<S: State>(
     context: &Context<'_, S>,
     role: &RoleId,
     inherits: &BTreeSet<RoleId>,

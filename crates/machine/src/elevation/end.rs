@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use super::extend::is_holder;
 use super::{Put, Refusal, locked};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Footprint, Outcome, State, Touch};
+use crate::{Effect, Outcome, State, Touch, WriteSet};
 
 /// Relinquishes a grant, or consumes one use of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,8 +27,8 @@ pub enum Ending {
 }
 
 impl EndGrant {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> Footprint {
-        Footprint { may_add: Vec::new(), may_remove: vec![Touch::Grant(tenant.clone(), self.grant.clone())] }
+    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+        WriteSet { may_add: Vec::new(), may_remove: vec![Touch::Grant(tenant.clone(), self.grant.clone())] }
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::membership::{Memberships, lies_within};
 use super::{Group, Put, Refusal, condition};
 use crate::command::{Context, Decided, Stop, check_subject, revoke};
-use crate::{Effect, Footprint, Outcome, State, Touch};
+use crate::{Effect, Outcome, State, Touch, WriteSet};
 
 /// Creates or updates an entitlement, which defines who may request a role and how.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,11 +35,11 @@ fn any_grant(tenant: &TenantId) -> Vec<Touch> {
 }
 
 impl PutEntitlement {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> Footprint {
+    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
         match (self.replaces, self.policy.narrowed) {
-            (false, _) | (true, Narrowed::Keep) => Footprint::default(),
-            (true, Narrowed::Revoke) => Footprint { may_add: Vec::new(), may_remove: any_grant(tenant) },
-            (true, Narrowed::Clamp) => Footprint { may_add: any_grant(tenant), may_remove: any_grant(tenant) },
+            (false, _) | (true, Narrowed::Keep) => WriteSet::default(),
+            (true, Narrowed::Revoke) => WriteSet { may_add: Vec::new(), may_remove: any_grant(tenant) },
+            (true, Narrowed::Clamp) => WriteSet { may_add: any_grant(tenant), may_remove: any_grant(tenant) },
         }
     }
 
@@ -64,8 +64,8 @@ impl PutEntitlement {
 
 impl DeleteEntitlement {
     #[expect(clippy::unused_self, reason = "every step has this method")]
-    pub(super) fn footprint(&self, tenant: &TenantId) -> Footprint {
-        Footprint { may_add: Vec::new(), may_remove: any_grant(tenant) }
+    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+        WriteSet { may_add: Vec::new(), may_remove: any_grant(tenant) }
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {

@@ -3,7 +3,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Put;
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Footprint, Outcome, State};
+use crate::{Effect, Outcome, State, WriteSet};
 
 /// Expires pending requests. Proposed by the leader in the `system` tenant. A late review is refused based on its own
 /// timestamp, even before this command is applied.
@@ -26,8 +26,8 @@ pub struct DueRequest {
 
 impl ExpireRequests {
     #[expect(clippy::unused_self, reason = "every step has this method")]
-    pub(super) fn footprint(&self, _tenant: &TenantId) -> Footprint {
-        Footprint::default()
+    pub(super) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+        WriteSet::default()
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {

@@ -6,7 +6,7 @@ use super::end::{live, may};
 use super::rules::Case;
 use super::{Put, Refusal, Sight, locked};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Footprint, Outcome, State};
+use crate::{Effect, Outcome, State, WriteSet};
 
 /// Extends a grant that came from an access request. Never shortens it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,8 +33,8 @@ pub enum Extension {
 }
 
 impl ExtendGrant {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> Footprint {
-        Footprint { may_add: vec![self.sight.touch(tenant, &self.grant)], may_remove: Vec::new() }
+    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+        WriteSet { may_add: vec![self.sight.touch(tenant, &self.grant)], may_remove: Vec::new() }
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {

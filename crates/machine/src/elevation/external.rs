@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Put, Refusal};
 use crate::command::{Context, Decided, Stop, revoke};
-use crate::{Effect, Footprint, Outcome, State, Touch};
+use crate::{Effect, Outcome, State, Touch, WriteSet};
 
 /// Registers a subject as external.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,13 +44,13 @@ fn of(subject: &Object) -> GrantFilter {
     GrantFilter { subject: Some(Subject::Object(subject.clone())), ..GrantFilter::default() }
 }
 
-fn footprint(tenant: &TenantId, subject: &Object) -> Footprint {
+fn footprint(tenant: &TenantId, subject: &Object) -> WriteSet {
     let touch = vec![Touch::Grants(tenant.clone(), of(subject))];
-    Footprint { may_add: touch.clone(), may_remove: touch }
+    WriteSet { may_add: touch.clone(), may_remove: touch }
 }
 
 impl RegisterExternal {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> Footprint {
+    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
         footprint(tenant, &self.subject)
     }
 
@@ -80,7 +80,7 @@ impl RegisterExternal {
 }
 
 impl ChangeContract {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> Footprint {
+    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
         footprint(tenant, &self.subject)
     }
 
@@ -99,8 +99,8 @@ impl ChangeContract {
 impl RemoveExternal {
     /// Empty, because no access changes.
     #[expect(clippy::unused_self, reason = "every step has a footprint")]
-    pub(super) fn footprint(&self, _: &TenantId) -> Footprint {
-        Footprint::default()
+    pub(super) fn footprint(&self, _: &TenantId) -> WriteSet {
+        WriteSet::default()
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {

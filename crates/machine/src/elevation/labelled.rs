@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Group, Put, Refusal};
 use crate::command::{Context, CreateGrant, Decided, Stop, revoke};
-use crate::{Effect, Footprint, Outcome, State, Touch};
+use crate::{Effect, Outcome, State, Touch, WriteSet};
 
 /// Grants a role as [`CreateGrant`] does, with a session or tags.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ pub struct RevokeLabelled {
 }
 
 impl GrantLabelled {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> Footprint {
+    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
         self.grant.footprint(tenant)
     }
 
@@ -58,8 +58,8 @@ impl GrantLabelled {
 }
 
 impl RevokeLabelled {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> Footprint {
-        Footprint { may_add: Vec::new(), may_remove: vec![Touch::Grants(tenant.clone(), self.filter.clone())] }
+    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+        WriteSet { may_add: Vec::new(), may_remove: vec![Touch::Grants(tenant.clone(), self.filter.clone())] }
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {

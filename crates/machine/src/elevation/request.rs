@@ -9,7 +9,7 @@ use super::external::remaining_ms;
 use super::rules::Case;
 use super::{Put, Refusal, Sight, holding};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Footprint, Outcome, State};
+use crate::{Effect, Outcome, State, WriteSet};
 
 /// Requests a role. If no approval is needed, the grant is created in the same commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,10 +37,10 @@ pub struct RequestAccess {
 }
 
 impl RequestAccess {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> Footprint {
+    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
         let subject = Subject::Object(self.beneficiary.clone());
         let sight = Sight { subject, role: self.role.clone(), scope: self.scope.clone() };
-        Footprint { may_add: vec![sight.touch(tenant, &self.id)], may_remove: Vec::new() }
+        WriteSet { may_add: vec![sight.touch(tenant, &self.id)], may_remove: Vec::new() }
     }
 
     /// Returns the entitlement and the new, pending request.
@@ -83,7 +83,7 @@ impl RequestAccess {
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let (entitlement, mut request) = self.request(context)?;
-        Case { context, entitlement: &entitlement, request: &request }.check(&Case::WHEN_ASKED)?;
+        Case { context, entitlement: &entitlement, request: &request }.check(&Case::WHEN_REQUESTED)?;
         let (policy, at) = (&entitlement.policy, context.clock.reading);
         let holds = |condition: &Option<String>| {
             condition.as_ref().map(|condition| ask(context, condition, &request)).transpose()

@@ -4,11 +4,11 @@ use portcullis_model::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::approval::{ApprovalStatus, standing};
 use super::request::decided;
-use super::standing::{Standing, standing};
 use super::{Memberships, Refusal, Sight, holding, locked};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Footprint, State, Touch, restriction};
+use crate::{Effect, State, Touch, WriteSet, restriction};
 
 /// The permission, granted in `system` on `entitlement:TENANT/ID`, that makes a caller a trusted relay for an entitlement.
 const RELAY: &str = "entitlement#relay";
@@ -32,14 +32,14 @@ pub struct ReviewRequest {
 }
 
 impl ReviewRequest {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> Footprint {
+    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
         let subject = Subject::Object(self.beneficiary.clone());
         let sight = Sight { subject, role: self.role.clone(), scope: self.scope.clone() };
         match self.verdict {
-            Verdict::Approve => Footprint { may_add: vec![sight.touch(tenant, &self.request)], may_remove: Vec::new() },
+            Verdict::Approve => WriteSet { may_add: vec![sight.touch(tenant, &self.request)], may_remove: Vec::new() },
             Verdict::Deny => {
                 let touch = Touch::Grant(tenant.clone(), self.request.clone());
-                Footprint { may_add: Vec::new(), may_remove: vec![touch] }
+                WriteSet { may_add: Vec::new(), may_remove: vec![touch] }
             }
         }
     }
@@ -64,21 +64,21 @@ impl ReviewRequest {
         request.modified = context.revision;
         let (standing, at) = (self.standing(steps, &request), clock.reading);
         let effects = match (standing, entitlement) {
-            (Standing::Waits(_), _) => Vec::new(),
-            (Standing::Agreed, Some(entitlement)) if !is_judgement => {
+            (ApprovalStatus::Waits(_), _) => Vec::new(),
+            (ApprovalStatus::Agreed, Some(entitlement)) if !is_judgement => {
                 let effects = holding::grant(context, &entitlement, &request)?;
                 request.state = RequestState::Approved { at, use_found: None };
                 effects
             }
-            (Standing::Refused, _) if !is_judgement => {
+            (ApprovalStatus::Refused, _) if !is_judgement => {
                 request.state = RequestState::Denied { at };
                 Vec::new()
             }
-            (Standing::Agreed, _) => {
+            (ApprovalStatus::Agreed, _) => {
                 request.state = judged(&request, Verdict::Approve);
                 Vec::new()
             }
-            (Standing::Refused, _) => {
+            (ApprovalStatus::Refused, _) => {
                 request.state = judged(&request, Verdict::Deny);
                 self.revoke(context)?
             }
@@ -101,10 +101,10 @@ impl ReviewRequest {
 
     /// Returns the request's approval status after this review. With no steps left for an emergency access, any
     /// permitted review decides it.
-    fn standing(&self, steps: &[Step], request: &AccessRequest) -> Standing {
+    fn standing(&self, steps: &[Step], request: &AccessRequest) -> ApprovalStatus {
         match self.verdict {
-            Verdict::Approve if steps.is_empty() => Standing::Agreed,
-            Verdict::Deny if steps.is_empty() => Standing::Refused,
+            Verdict::Approve if steps.is_empty() => ApprovalStatus::Agreed,
+            Verdict::Deny if steps.is_empty() => ApprovalStatus::Refused,
             Verdict::Approve | Verdict::Deny => standing(steps, &request.reviews),
         }
     }
@@ -137,8 +137,8 @@ impl ReviewRequest {
         locked::check_person(context, &who)?;
         super::contract_end(context, &who)?;
         let nth = match standing(steps, &request.reviews) {
-            Standing::Waits(nth) => nth,
-            Standing::Agreed | Standing::Refused => 0,
+            ApprovalStatus::Waits(nth) => nth,
+            ApprovalStatus::Agreed | ApprovalStatus::Refused => 0,
         };
         let memberships = match &who {
             Subject::Object(object) => Some(Memberships::of(*state, tenant, object, *clock)?),

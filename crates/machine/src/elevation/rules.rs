@@ -40,7 +40,7 @@ pub fn preview<S: State>(
     let mut preview = Preview { objections: Vec::new(), request: None, reviewers: Vec::new() };
     if let Ok((entitlement, request)) = refusal_of(asked.request(&context), &mut preview.objections)? {
         let case = Case { context: &context, entitlement: &entitlement, request: &request };
-        for rule in Case::WHEN_ASKED {
+        for rule in Case::WHEN_REQUESTED {
             let _ = refusal_of(rule(&case), &mut preview.objections)?;
         }
         preview.reviewers = case.first_reviewers();
@@ -69,16 +69,16 @@ type Rule<'a, 'b, S> = fn(&Case<'a, 'b, S>) -> Result<(), Stop>;
 
 impl<'a, 'b, S: State> Case<'a, 'b, S> {
     /// The rules checked when a request is created.
-    pub(super) const WHEN_ASKED: [Rule<'a, 'b, S>; 10] = [
+    pub(super) const WHEN_REQUESTED: [Rule<'a, 'b, S>; 10] = [
         Self::are_entitled,
         Self::is_not_locked,
         Self::is_narrow,
-        Self::is_of_length,
+        Self::has_valid_duration,
         Self::starts_soon,
         Self::is_justified,
         Self::meets_requirement,
         Self::has_cooled_down,
-        Self::is_judged,
+        Self::has_no_unreviewed_emergency,
         Self::is_in_time,
     ];
 
@@ -145,7 +145,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         Err(Refusal::ScopeTooWide { asked: asked.clone(), entitled: entitled.clone() }.into())
     }
 
-    fn is_of_length(&self) -> Result<(), Stop> {
+    fn has_valid_duration(&self) -> Result<(), Stop> {
         let (asked_ms, span) = (self.request.duration_ms, self.entitlement.policy.duration);
         if (span.least_ms..=span.most_ms).contains(&asked_ms) {
             return Ok(());
@@ -220,12 +220,12 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
     }
 
     /// Refuses emergency access until the beneficiary's previous one has been reviewed.
-    fn is_judged(&self) -> Result<(), Stop> {
+    fn has_no_unreviewed_emergency(&self) -> Result<(), Stop> {
         let who = &self.request.beneficiary;
         if !self.entitlement.policy.emergency {
             return Ok(());
         }
-        match self.context.state.use_to_judge(self.context.tenant, who)? {
+        match self.context.state.unreviewed_emergency(self.context.tenant, who)? {
             Some(request) => Err(Refusal::UseToJudge { who: who.clone(), request }.into()),
             None => Ok(()),
         }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Put, Refusal};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Footprint, Outcome, State};
+use crate::{Effect, Outcome, State, WriteSet};
 
 /// Creates a separation-of-duty constraint. Refused if a subject already violates it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,8 +39,8 @@ pub struct DeleteSeparation {
 impl CreateSeparation {
     /// Empty, because no access changes.
     #[expect(clippy::unused_self, reason = "every step has a footprint")]
-    pub(super) fn footprint(&self, _: &TenantId) -> Footprint {
-        Footprint::default()
+    pub(super) fn footprint(&self, _: &TenantId) -> WriteSet {
+        WriteSet::default()
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
@@ -65,7 +65,7 @@ impl CreateSeparation {
         let set = Separation { id, roles, most, kind, created: *revision };
         for role in with_heirs(context, set.roles.iter().cloned())? {
             for grant in granted(context, &GrantFilter { role: Some(role), ..GrantFilter::default() })? {
-                keep(context, std::slice::from_ref(&set), &grant)?;
+                enforce(context, std::slice::from_ref(&set), &grant)?;
             }
         }
         Ok((Outcome::Done, vec![effect(context, Put::Separation(Box::new(set)))]))
@@ -75,8 +75,8 @@ impl CreateSeparation {
 impl DeleteSeparation {
     /// Empty, because no access changes.
     #[expect(clippy::unused_self, reason = "every step has a footprint")]
-    pub(super) fn footprint(&self, _: &TenantId) -> Footprint {
-        Footprint::default()
+    pub(super) fn footprint(&self, _: &TenantId) -> WriteSet {
+        WriteSet::default()
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
@@ -93,7 +93,7 @@ fn effect<S>(context: &Context<'_, S>, put: Put) -> Effect {
 
 /// Refuses a grant that would violate a separation.
 pub(crate) fn check_grant<S: State>(context: &Context<'_, S>, grant: &Grant) -> Result<(), Stop> {
-    keep(context, &context.state.separations(context.tenant)?, grant)
+    enforce(context, &context.state.separations(context.tenant)?, grant)
 }
 
 /// Refuses a role that would inherit a separated role while it has live grants.
@@ -120,7 +120,7 @@ pub(crate) fn separates<S: State>(context: &Context<'_, S>, id: &SeparationId, w
     Ok(context.state.separations(context.tenant)?.iter().any(|set| set.id == *id && !set.roles.is_disjoint(&held)))
 }
 
-fn keep<S: State>(context: &Context<'_, S>, sets: &[Separation], grant: &Grant) -> Result<(), Stop> {
+fn enforce<S: State>(context: &Context<'_, S>, sets: &[Separation], grant: &Grant) -> Result<(), Stop> {
     if sets.is_empty() {
         return Ok(());
     }

@@ -8,13 +8,13 @@ use portcullis_model::{AccessReview, Fate, ReviewedGrant, Revision, TenantId};
 
 use super::answer::listed;
 use super::request::{grant_filter, milliseconds};
-use super::{Spoilt, number};
+use super::{LineError, number};
 use crate::State;
 use crate::elevation::Elevation;
 use crate::elevation::access_review::{CompleteReview, CreateReview, DecideReview, Due, EndReview, ReviewEnd};
 
 /// Parses an access review command, if the words are one.
-pub(super) fn step(words: &[&str]) -> Result<Option<Elevation>, Spoilt> {
+pub(super) fn step(words: &[&str]) -> Result<Option<Elevation>, LineError> {
     Ok(Some(match words {
         ["create-review", id, reviewers, unanswered @ ("keep" | "revoke"), how @ ("at" | "in"), due, filter @ ..] => {
             let due = match *how {
@@ -64,7 +64,7 @@ pub(super) fn reviewed(item: &ReviewedGrant) -> String {
 }
 
 /// Formats a review and its grants, if it exists.
-pub(super) fn shown<S: State>(state: &S, tenant: &TenantId, id: &str) -> Result<Option<String>, Spoilt> {
+pub(super) fn shown<S: State>(state: &S, tenant: &TenantId, id: &str) -> Result<Option<String>, LineError> {
     let id = id.parse()?;
     let items = state.reviewed_grants(tenant, &id)?;
     for item in &items {

@@ -2,18 +2,18 @@
 
 use portcullis_model::{Alert, AlertRule};
 
-use super::{Spoilt, number};
+use super::{LineError, number};
 use crate::Command;
 use crate::command::RaiseAlert;
 
 /// `denial-burst user:eve 50`, `self-expansion user:eve 1 role:editor`.
-pub(super) fn raise(words: &[&str]) -> Result<Command, Spoilt> {
-    let [rule, subject, times, with @ ..] = words else { return Err(Spoilt::Unclear) };
-    let rule = AlertRule::ALL.into_iter().find(|known| known.name() == *rule).ok_or(Spoilt::Unclear)?;
+pub(super) fn raise(words: &[&str]) -> Result<Command, LineError> {
+    let [rule, subject, times, with @ ..] = words else { return Err(LineError::Unclear) };
+    let rule = AlertRule::ALL.into_iter().find(|known| known.name() == *rule).ok_or(LineError::Unclear)?;
     let with = match with {
         [] => None,
         [with] => Some(with.parse()?),
-        _ => return Err(Spoilt::Unclear),
+        _ => return Err(LineError::Unclear),
     };
     Ok(Command::RaiseAlert(RaiseAlert {
         alert: Alert { rule, subject: subject.parse()?, with, times: number(times)? },

@@ -24,7 +24,7 @@ use portcullis_model::{
 };
 
 use super::request::{create_grant, grant_filter, milliseconds, role};
-use super::{Spoilt, number};
+use super::{LineError, number};
 use crate::Command;
 use crate::elevation::{
     ChangeContract, CloseRequest, CreateSeparation, DeleteEntitlement, DeleteSeparation, DueRequest, Elevation,
@@ -37,7 +37,7 @@ const NOTHING: &str = "-";
 const HOUR_MS: u64 = 3_600_000;
 
 /// Parses an elevation command, if the words are one.
-pub(super) fn step(words: &[&str]) -> Result<Option<Elevation>, Spoilt> {
+pub(super) fn step(words: &[&str]) -> Result<Option<Elevation>, LineError> {
     Ok(Some(match words {
         [verb @ ("create-entitlement" | "update-entitlement"), id, role, scope, who, rest @ ..] => {
             let policy = policy([role, scope, who], rest)?;
@@ -70,7 +70,7 @@ pub(super) fn step(words: &[&str]) -> Result<Option<Elevation>, Spoilt> {
             let by_right = match rest {
                 [] => false,
                 ["by-right"] => true,
-                _ => return Err(Spoilt::Unclear),
+                _ => return Err(LineError::Unclear),
             };
             Elevation::End(EndGrant { grant: grant.parse()?, how, by_right })
         }
@@ -104,13 +104,13 @@ pub(super) fn step(words: &[&str]) -> Result<Option<Elevation>, Spoilt> {
 }
 
 /// Parses a command about standing access or external subjects, if the words are one.
-fn standing(words: &[&str]) -> Result<Option<Elevation>, Spoilt> {
+fn standing(words: &[&str]) -> Result<Option<Elevation>, LineError> {
     Ok(Some(match words {
         ["elevated-only", how @ ("yes" | "no"), words @ ..] => {
             let role = match role(words)? {
                 Some(Command::CreateRole(role)) => RoleContents::New(role),
                 Some(Command::UpdateRole(role)) => RoleContents::Changed(role),
-                _ => return Err(Spoilt::Unclear),
+                _ => return Err(LineError::Unclear),
             };
             Elevation::WriteRole(WriteRole { role, elevated_only: *how == "yes" })
         }
@@ -133,7 +133,7 @@ fn standing(words: &[&str]) -> Result<Option<Elevation>, Spoilt> {
     }))
 }
 
-fn policy([role, scope, who]: [&str; 3], words: &[&str]) -> Result<Policy, Spoilt> {
+fn policy([role, scope, who]: [&str; 3], words: &[&str]) -> Result<Policy, LineError> {
     let mut policy = Policy {
         role: role.parse()?,
         scope: scope.parse()?,
@@ -160,7 +160,7 @@ fn policy([role, scope, who]: [&str; 3], words: &[&str]) -> Result<Policy, Spoil
             policy.emergency = true;
             continue;
         }
-        let value = *words.next().ok_or(Spoilt::Unclear)?;
+        let value = *words.next().ok_or(LineError::Unclear)?;
         let text = value.replace('_', " ");
         let ms = || milliseconds(value).map(std::num::NonZeroU64::get);
         match *name {
@@ -173,27 +173,27 @@ fn policy([role, scope, who]: [&str; 3], words: &[&str]) -> Result<Policy, Spoil
             "keep-alive" => policy.keep_alive_ms = Some(ms()?),
             "holders" => policy.holders_max = Some(number(value)?),
             "uses" => policy.uses_max = Some(number(value)?),
-            "step" => policy.steps.push(text.parse().map_err(|_| Spoilt::Unclear)?),
-            "schedule" => policy.schedule = Some(text.parse().map_err(|_| Spoilt::Unclear)?),
+            "step" => policy.steps.push(text.parse().map_err(|_| LineError::Unclear)?),
+            "schedule" => policy.schedule = Some(text.parse().map_err(|_| LineError::Unclear)?),
             "approve-if" => policy.approve_if = Some(value.to_owned()),
             "deny-if" => policy.deny_if = Some(value.to_owned()),
             "require" => policy.require = Some(value.to_owned()),
-            "justify" => policy.justification = Justification::parse(value).ok_or(Spoilt::Unclear)?,
+            "justify" => policy.justification = Justification::parse(value).ok_or(LineError::Unclear)?,
             "narrowed" => {
                 policy.narrowed = match value {
                     "keep" => Narrowed::Keep,
                     "clamp" => Narrowed::Clamp,
                     "revoke" => Narrowed::Revoke,
-                    _ => return Err(Spoilt::Unclear),
+                    _ => return Err(LineError::Unclear),
                 }
             }
-            _ => return Err(Spoilt::Unclear),
+            _ => return Err(LineError::Unclear),
         }
     }
     Ok(policy)
 }
 
-fn request([id, entitlement, beneficiary, role, scope]: [&str; 5], words: &[&str]) -> Result<RequestAccess, Spoilt> {
+fn request([id, entitlement, beneficiary, role, scope]: [&str; 5], words: &[&str]) -> Result<RequestAccess, LineError> {
     let mut request = RequestAccess {
         id: id.parse()?,
         entitlement: entitlement.parse()?,
@@ -206,43 +206,43 @@ fn request([id, entitlement, beneficiary, role, scope]: [&str; 5], words: &[&str
         identity: portcullis_model::Context::default(),
         session: None,
     };
-    let (pairs, []) = words.as_chunks::<2>() else { return Err(Spoilt::Unclear) };
+    let (pairs, []) = words.as_chunks::<2>() else { return Err(LineError::Unclear) };
     for [name, value] in pairs {
         match *name {
             "for" => request.duration_ms = Some(milliseconds(value)?.get()),
             "from" => request.start = Some(value.parse()?),
             "ticket" => request.ticket = Some(value.parse()?),
-            "identity" => request.identity = value.parse().map_err(|_| Spoilt::Unclear)?,
+            "identity" => request.identity = value.parse().map_err(|_| LineError::Unclear)?,
             "session" => request.session = Some(value.parse()?),
-            _ => return Err(Spoilt::Unclear),
+            _ => return Err(LineError::Unclear),
         }
     }
     Ok(request)
 }
 
-fn duration(words: &[&str]) -> Result<Option<u64>, Spoilt> {
+fn duration(words: &[&str]) -> Result<Option<u64>, LineError> {
     match words {
         [] => Ok(None),
         ["for", duration] => Ok(Some(milliseconds(duration)?.get())),
-        _ => Err(Spoilt::Unclear),
+        _ => Err(LineError::Unclear),
     }
 }
 
-fn extend([grant, subject, role, scope]: [&str; 4], how: Extension) -> Result<Elevation, Spoilt> {
+fn extend([grant, subject, role, scope]: [&str; 4], how: Extension) -> Result<Elevation, LineError> {
     let sight = Sight { subject: subject.parse()?, role: role.parse()?, scope: scope.parse()? };
     let identity = portcullis_model::Context::default();
     Ok(Elevation::Extend(Box::new(ExtendGrant { grant: grant.parse()?, sight, how, identity, by_right: false })))
 }
 
-fn due_requests(words: &[&str]) -> Result<Vec<DueRequest>, Spoilt> {
-    let (all, []) = words.as_chunks::<3>() else { return Err(Spoilt::Unclear) };
+fn due_requests(words: &[&str]) -> Result<Vec<DueRequest>, LineError> {
+    let (all, []) = words.as_chunks::<3>() else { return Err(LineError::Unclear) };
     let due = |[tenant, id, version]: &[&str; 3]| {
         Ok(DueRequest { tenant: tenant.parse()?, id: id.parse()?, version: Revision(number(version)?) })
     };
     all.iter().map(due).collect()
 }
 
-fn label(word: &str) -> Result<Option<Label>, Spoilt> {
+fn label(word: &str) -> Result<Option<Label>, LineError> {
     if word == NOTHING { Ok(None) } else { Ok(Some(word.parse()?)) }
 }
 

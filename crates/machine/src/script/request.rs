@@ -9,7 +9,7 @@ use portcullis_model::{
     Authority, Fingerprint, GrantFilter, IdempotencyKey, NameError, NodeId, Quota, Revision, RiskScore,
 };
 
-use super::{Moment, Spoilt, access_review, alert, elevation, number, numbers, webhook};
+use super::{LineError, Settings, access_review, alert, elevation, number, numbers, webhook};
 use crate::command::{
     AdmitByToken, AdmitNode, Annotated, CompactHistory, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
     CreateLock, CreateRole, CreateTenant, DeleteLock, DeleteRelationships, DeleteRole, DeleteTenant, DeleteTuples,
@@ -29,13 +29,13 @@ pub(super) struct Own {
 
 impl Own {
     /// Reads the lines before a command.
-    pub(super) fn read(lines: &[String]) -> Result<Self, Spoilt> {
+    pub(super) fn read(lines: &[String]) -> Result<Self, LineError> {
         let mut own = Self::default();
         for line in lines {
             match line.split_whitespace().collect::<Vec<_>>().as_slice() {
                 ["key", key] => own.key = Some(key.parse()?),
                 ["require", words @ ..] => own.preconditions.push(precondition(words)?),
-                _ => return Err(Spoilt::Unclear),
+                _ => return Err(LineError::Unclear),
             }
         }
         Ok(own)
@@ -50,12 +50,12 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub(super) fn read(text: &str, own: &[String]) -> Result<Self, Spoilt> {
+    pub(super) fn read(text: &str, own: &[String]) -> Result<Self, LineError> {
         Ok(Self { text: text.trim().to_owned(), own: Own::read(own)?, command: command(text)? })
     }
 
     /// Builds the command's envelope from the current settings.
-    pub(super) fn envelope(self, moment: &Moment) -> Envelope {
+    pub(super) fn envelope(self, moment: &Settings) -> Envelope {
         let digest = digest(&format!("{:?} {:?} {}", moment.reason, self.own.preconditions, self.text));
         Envelope {
             version: moment.version,
@@ -82,7 +82,7 @@ fn digest(text: &str) -> [u8; 32] {
 }
 
 /// Parses a trust command, if the words are one.
-fn about_trust(words: &[&str]) -> Result<Option<Command>, Spoilt> {
+fn about_trust(words: &[&str]) -> Result<Option<Command>, LineError> {
     Ok(Some(match words {
         ["admit-by-token", node, token, secret] => Command::AdmitByToken(AdmitByToken {
             node: NodeId(number(node)?),
@@ -126,7 +126,7 @@ fn about_trust(words: &[&str]) -> Result<Option<Command>, Spoilt> {
 }
 
 /// Parses a lock command, if the words are one.
-fn about_locks(words: &[&str]) -> Result<Option<Command>, Spoilt> {
+fn about_locks(words: &[&str]) -> Result<Option<Command>, LineError> {
     Ok(Some(match words {
         ["create-lock", id, target, words @ ..] => {
             let (id, target, end) = (id.parse()?, target.parse()?, end(words)?);
@@ -135,7 +135,7 @@ fn about_locks(words: &[&str]) -> Result<Option<Command>, Spoilt> {
         ["set-risk", subject, score] => {
             let score = match *score {
                 "unknown" => None,
-                score => Some(RiskScore::try_from(number::<u32>(score)?).map_err(|_| Spoilt::Unclear)?),
+                score => Some(RiskScore::try_from(number::<u32>(score)?).map_err(|_| LineError::Unclear)?),
             };
             Command::SetRisk(SetRisk { subject: subject.parse()?, score })
         }
@@ -155,7 +155,7 @@ fn authority(name: &str) -> Authority {
     }
 }
 
-fn precondition(words: &[&str]) -> Result<Precondition, Spoilt> {
+fn precondition(words: &[&str]) -> Result<Precondition, LineError> {
     match words {
         ["only-adds"] => return Ok(Precondition::OnlyAdds),
         ["rights-since", revision] => return Ok(Precondition::RightsSince(Revision(number(revision)?))),
@@ -164,22 +164,22 @@ fn precondition(words: &[&str]) -> Result<Precondition, Spoilt> {
         }
         _ => {}
     }
-    let [kind, name, expected @ ..] = words else { return Err(Spoilt::Unclear) };
+    let [kind, name, expected @ ..] = words else { return Err(LineError::Unclear) };
     let target = match *kind {
         "role" => Target::Role(name.parse()?),
         "grant" => Target::Grant(name.parse()?),
         "relationship" => Target::tuples(name.parse()?),
-        _ => return Err(Spoilt::Unclear),
+        _ => return Err(LineError::Unclear),
     };
     match expected {
         ["exists"] => Ok(Precondition::Exists(target)),
         ["missing"] => Ok(Precondition::Missing(target)),
         ["at", revision] => Ok(Precondition::At(target, Revision(number(revision)?))),
-        _ => Err(Spoilt::Unclear),
+        _ => Err(LineError::Unclear),
     }
 }
 
-fn command(text: &str) -> Result<Command, Spoilt> {
+fn command(text: &str) -> Result<Command, LineError> {
     let words: Vec<String> = text.split_whitespace().flat_map(expand).collect();
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     if let Some(command) = about_trust(&words)?.or(about_locks(&words)?).or(role(&words)?) {
@@ -232,12 +232,12 @@ fn command(text: &str) -> Result<Command, Spoilt> {
             let partly = match words {
                 [] => false,
                 ["partly"] => true,
-                _ => return Err(Spoilt::Unclear),
+                _ => return Err(LineError::Unclear),
             };
             Command::DeleteTuples(DeleteTuples { filter: filter.parse()?, most: number(most)?, partly })
         }
         ["annotated", metadata, command @ ..] => {
-            let metadata = metadata.parse().map_err(|_| Spoilt::Unclear)?;
+            let metadata = metadata.parse().map_err(|_| LineError::Unclear)?;
             Command::Annotated(Annotated { metadata, command: Box::new(self::command(&command.join(" "))?) })
         }
         ["raise-alert", words @ ..] => return alert::raise(words),
@@ -255,7 +255,7 @@ fn expand(word: &str) -> Vec<String> {
     }
 }
 
-fn parsed<T, C>(words: &[&str]) -> Result<C, Spoilt>
+fn parsed<T, C>(words: &[&str]) -> Result<C, LineError>
 where
     T: std::str::FromStr<Err = NameError>,
     C: FromIterator<T>,
@@ -264,7 +264,7 @@ where
 }
 
 /// Parses `create-role` or `update-role`, if the words are one.
-pub(super) fn role(words: &[&str]) -> Result<Option<Command>, Spoilt> {
+pub(super) fn role(words: &[&str]) -> Result<Option<Command>, LineError> {
     let [verb @ ("create-role" | "update-role"), id, words @ ..] = words else { return Ok(None) };
     let (permissions, inherits) = contents(words);
     let (id, permissions, inherits) = (id.parse()?, parsed(permissions)?, parsed(inherits)?);
@@ -281,7 +281,7 @@ fn contents<'a, 'b>(words: &'a [&'b str]) -> (&'a [&'b str], &'a [&'b str]) {
     split.map_or((words, &[]), |at| (&words[..at], &words[at + 1..]))
 }
 
-pub(super) fn create_grant([id, subject, role, scope]: [&str; 4], window: &[&str]) -> Result<CreateGrant, Spoilt> {
+pub(super) fn create_grant([id, subject, role, scope]: [&str; 4], window: &[&str]) -> Result<CreateGrant, LineError> {
     let (start, window) = match window {
         ["from", time, window @ ..] => (Some(time.parse()?), window),
         window => (None, window),
@@ -290,16 +290,16 @@ pub(super) fn create_grant([id, subject, role, scope]: [&str; 4], window: &[&str
     Ok(CreateGrant { id, subject, role, scope, start, end: end(window)? })
 }
 
-fn end(words: &[&str]) -> Result<End, Spoilt> {
+fn end(words: &[&str]) -> Result<End, LineError> {
     Ok(match words {
         [] => End::Never,
         ["until", time] => End::At(time.parse()?),
         ["for", duration] => End::After(milliseconds(duration)?),
-        _ => return Err(Spoilt::Unclear),
+        _ => return Err(LineError::Unclear),
     })
 }
 
-fn configure_leases(words: &[&str]) -> Result<ConfigureLeases, Spoilt> {
+fn configure_leases(words: &[&str]) -> Result<ConfigureLeases, LineError> {
     let (words, roster) = match words {
         [words @ .., "roster", "all"] => (words, Some(Roster::Everyone)),
         _ => match words.iter().position(|word| *word == "roster") {
@@ -311,7 +311,7 @@ fn configure_leases(words: &[&str]) -> Result<ConfigureLeases, Spoilt> {
         },
     };
     let mut command = ConfigureLeases { roster, ..ConfigureLeases::default() };
-    let (pairs, []) = words.as_chunks::<2>() else { return Err(Spoilt::Unclear) };
+    let (pairs, []) = words.as_chunks::<2>() else { return Err(LineError::Unclear) };
     for [part, wanted] in pairs {
         let time = || milliseconds(wanted).map(|ms| Some(Duration::from_millis(ms.get())));
         match *part {
@@ -319,37 +319,37 @@ fn configure_leases(words: &[&str]) -> Result<ConfigureLeases, Spoilt> {
             "renewal" => command.renewal = time()?,
             "lag" => command.lag = time()?,
             "drift" => command.drift_ppm = Some(number(wanted)?),
-            _ => return Err(Spoilt::Unclear),
+            _ => return Err(LineError::Unclear),
         }
     }
     Ok(command)
 }
 
 /// `grants 100 watchers none`.
-fn quotas(words: &[&str]) -> Result<BTreeMap<Quota, Option<u64>>, Spoilt> {
-    let (pairs, []) = words.as_chunks::<2>() else { return Err(Spoilt::Unclear) };
+fn quotas(words: &[&str]) -> Result<BTreeMap<Quota, Option<u64>>, LineError> {
+    let (pairs, []) = words.as_chunks::<2>() else { return Err(LineError::Unclear) };
     let change = |[quota, most]: &[&str; 2]| {
         let most = if *most == "none" { None } else { Some(number(most)?) };
-        Ok((quota.parse().map_err(|_| Spoilt::Unclear)?, most))
+        Ok((quota.parse().map_err(|_| LineError::Unclear)?, most))
     };
     pairs.iter().map(change).collect()
 }
 
 /// `250ms`, `90s`, `2h`.
-pub(super) fn milliseconds(duration: &str) -> Result<NonZeroU64, Spoilt> {
-    let unit_at = duration.find(|letter: char| !letter.is_ascii_digit()).ok_or(Spoilt::Unclear)?;
+pub(super) fn milliseconds(duration: &str) -> Result<NonZeroU64, LineError> {
+    let unit_at = duration.find(|letter: char| !letter.is_ascii_digit()).ok_or(LineError::Unclear)?;
     let (count, unit) = duration.split_at(unit_at);
     let unit = match unit {
         "ms" => 1,
         "s" => 1_000,
         "h" => 3_600_000,
-        _ => return Err(Spoilt::Unclear),
+        _ => return Err(LineError::Unclear),
     };
     let ms = number::<u64>(count)?.checked_mul(unit).and_then(NonZeroU64::new);
-    ms.ok_or(Spoilt::Unclear)
+    ms.ok_or(LineError::Unclear)
 }
 
-pub(super) fn grant_filter(words: &[&str]) -> Result<GrantFilter, Spoilt> {
+pub(super) fn grant_filter(words: &[&str]) -> Result<GrantFilter, LineError> {
     let (pairs, rest) = words.as_chunks::<2>();
     let mut filter = GrantFilter::default();
     for [part, wanted] in pairs {
@@ -357,14 +357,14 @@ pub(super) fn grant_filter(words: &[&str]) -> Result<GrantFilter, Spoilt> {
             "subject" => filter.subject = Some(wanted.parse()?),
             "role" => filter.role = Some(wanted.parse()?),
             "scope" => filter.scope = Some(wanted.parse()?),
-            _ => return Err(Spoilt::Unclear),
+            _ => return Err(LineError::Unclear),
         }
     }
-    if rest.is_empty() { Ok(filter) } else { Err(Spoilt::Unclear) }
+    if rest.is_empty() { Ok(filter) } else { Err(LineError::Unclear) }
 }
 
-fn starts(words: &[&str]) -> Result<Vec<DueStart>, Spoilt> {
-    let (all, []) = words.as_chunks::<6>() else { return Err(Spoilt::Unclear) };
+fn starts(words: &[&str]) -> Result<Vec<DueStart>, LineError> {
+    let (all, []) = words.as_chunks::<6>() else { return Err(LineError::Unclear) };
     let start = |[tenant, id, version, subject, role, scope]: &[&str; 6]| {
         Ok(DueStart {
             tenant: tenant.parse()?,
@@ -378,24 +378,24 @@ fn starts(words: &[&str]) -> Result<Vec<DueStart>, Spoilt> {
     all.iter().map(start).collect()
 }
 
-fn ends(words: &[&str]) -> Result<Vec<DueEnd>, Spoilt> {
-    let (all, []) = words.as_chunks::<3>() else { return Err(Spoilt::Unclear) };
+fn ends(words: &[&str]) -> Result<Vec<DueEnd>, LineError> {
+    let (all, []) = words.as_chunks::<3>() else { return Err(LineError::Unclear) };
     let end = |[tenant, id, version]: &[&str; 3]| {
         Ok(DueEnd { tenant: tenant.parse()?, id: id.parse()?, version: Revision(number(version)?) })
     };
     all.iter().map(end).collect()
 }
 
-fn ended_locks(words: &[&str]) -> Result<Vec<DueLock>, Spoilt> {
-    let (all, []) = words.as_chunks::<3>() else { return Err(Spoilt::Unclear) };
+fn ended_locks(words: &[&str]) -> Result<Vec<DueLock>, LineError> {
+    let (all, []) = words.as_chunks::<3>() else { return Err(LineError::Unclear) };
     let end = |[tenant, id, version]: &[&str; 3]| {
         Ok(DueLock { tenant: tenant.parse()?, id: id.parse()?, version: Revision(number(version)?) })
     };
     all.iter().map(end).collect()
 }
 
-fn expired(words: &[&str]) -> Result<Vec<DueRelationship>, Spoilt> {
-    let (all, []) = words.as_chunks::<3>() else { return Err(Spoilt::Unclear) };
+fn expired(words: &[&str]) -> Result<Vec<DueRelationship>, LineError> {
+    let (all, []) = words.as_chunks::<3>() else { return Err(LineError::Unclear) };
     let due = |[tenant, relationship, expires]: &[&str; 3]| {
         let (tenant, relationship) = (tenant.parse()?, relationship.parse()?);
         Ok(DueRelationship { tenant, relationship, expires: expires.parse()? })
@@ -403,7 +403,7 @@ fn expired(words: &[&str]) -> Result<Vec<DueRelationship>, Spoilt> {
     all.iter().map(due).collect()
 }
 
-fn updates(words: &[&str]) -> Result<Vec<Update>, Spoilt> {
+fn updates(words: &[&str]) -> Result<Vec<Update>, LineError> {
     let mut updates = Vec::new();
     let mut verb = None;
     for word in words {
@@ -412,7 +412,7 @@ fn updates(words: &[&str]) -> Result<Vec<Update>, Spoilt> {
             (tuple, Some("create")) => updates.push(Update::create(tuple.parse()?)),
             (tuple, Some("touch")) => updates.push(Update::touch(tuple.parse()?)),
             (relationship, Some(_)) => updates.push(Update::Delete(relationship.parse()?)),
-            (_, None) => return Err(Spoilt::Unclear),
+            (_, None) => return Err(LineError::Unclear),
         }
     }
     Ok(updates)

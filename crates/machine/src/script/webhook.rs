@@ -3,17 +3,17 @@
 use portcullis_model::{DeadLetter, EventPlace, Revision, TenantId, Timestamp, WebhookId};
 
 use super::answer::listed;
-use super::question::MISSING;
-use super::{Spoilt, number};
+use super::query::MISSING;
+use super::{LineError, number};
 use crate::command::{CreateWebhook, DeleteWebhook, Deliveries, NoteDeliveries, RedeliverEvents};
 use crate::{Command, State, WebhookEffect};
 
 /// Parses a webhook command.
-pub(super) fn command(words: &[&str]) -> Result<Command, Spoilt> {
+pub(super) fn command(words: &[&str]) -> Result<Command, LineError> {
     Ok(match words {
         ["create-webhook", id, url, events @ ..] => {
             let events =
-                events.iter().map(|kind| kind.parse().map_err(|_| Spoilt::Unclear)).collect::<Result<_, _>>()?;
+                events.iter().map(|kind| kind.parse().map_err(|_| LineError::Unclear)).collect::<Result<_, _>>()?;
             let (id, url) = (id.parse()?, url.parse()?);
             Command::CreateWebhook(Box::new(CreateWebhook { id, url, events, confirms: false, sealed_secret: vec![0] }))
         }
@@ -29,27 +29,27 @@ pub(super) fn command(words: &[&str]) -> Result<Command, Spoilt> {
             note(&mut deliveries, letters)?;
             Command::NoteDeliveries(NoteDeliveries { webhooks: [((tenant.parse()?, id.parse()?), deliveries)].into() })
         }
-        _ => return Err(Spoilt::Unclear),
+        _ => return Err(LineError::Unclear),
     })
 }
 
 /// Runs a webhook query.
-pub(super) fn ask<S: State>(state: &S, tenant: &TenantId, question: &[&str]) -> Result<String, Spoilt> {
+pub(super) fn ask<S: State>(state: &S, tenant: &TenantId, question: &[&str]) -> Result<String, LineError> {
     match question {
         ["webhook", id] => Ok(shown(state, tenant, &id.parse()?)?.unwrap_or_else(|| MISSING.to_owned())),
         ["webhooks"] => Ok(state.webhooks(tenant)?.len().to_string()),
-        _ => Err(Spoilt::Unclear),
+        _ => Err(LineError::Unclear),
     }
 }
 
-fn note(deliveries: &mut Deliveries, words: &[&str]) -> Result<(), Spoilt> {
+fn note(deliveries: &mut Deliveries, words: &[&str]) -> Result<(), LineError> {
     let (at, letter, words) = match words {
         [] => return Ok(()),
         ["told", at, words @ ..] => (place(at)?, None, words),
         ["gave-up", at, kind, attempts, words @ ..] => {
             let letter = DeadLetter {
                 place: place(at)?,
-                kind: kind.parse().map_err(|_| Spoilt::Unclear)?,
+                kind: kind.parse().map_err(|_| LineError::Unclear)?,
                 attempts: number(attempts)?,
                 error: "it answered 500".to_owned(),
                 at: Timestamp(0),
@@ -57,15 +57,15 @@ fn note(deliveries: &mut Deliveries, words: &[&str]) -> Result<(), Spoilt> {
             };
             (letter.place, Some(letter), words)
         }
-        _ => return Err(Spoilt::Unclear),
+        _ => return Err(LineError::Unclear),
     };
     deliveries.letters.insert(at, letter);
     note(deliveries, words)
 }
 
 /// `7.0`: the first effect of revision 7.
-fn place(word: &str) -> Result<EventPlace, Spoilt> {
-    let (revision, effect) = word.split_once('.').ok_or(Spoilt::Unclear)?;
+fn place(word: &str) -> Result<EventPlace, LineError> {
+    let (revision, effect) = word.split_once('.').ok_or(LineError::Unclear)?;
     Ok(EventPlace { revision: Revision(number(revision)?), effect: number(effect)? })
 }
 
@@ -95,7 +95,7 @@ fn letter(letter: &DeadLetter) -> String {
 }
 
 /// Formats a webhook's state.
-fn shown<S: State>(state: &S, tenant: &TenantId, id: &WebhookId) -> Result<Option<String>, Spoilt> {
+fn shown<S: State>(state: &S, tenant: &TenantId, id: &WebhookId) -> Result<Option<String>, LineError> {
     let (webhook, progress) = (state.webhook(tenant, id)?, state.webhook_progress(tenant, id)?);
     let letters = state.dead_letters(tenant, id)?;
     assert_eq!(webhook.is_some(), progress.is_some(), "INVARIANT: every webhook has come somewhere");

@@ -25,7 +25,7 @@ use crate::{Command, Effect, Envelope, Stamp, State, VERSION_SUPPORTED};
 
 const CASES: u32 = 10_000;
 const MINUTE_MS: u64 = 60_000;
-const DAWN: i64 = 1_800_000_000_000;
+const START_TIME: i64 = 1_800_000_000_000;
 const PEOPLE: [&str; 6] = ["user:a", "user:b", "user:c", "user:l", "user:m", "user:n"];
 const ENTITLEMENTS: [&str; 3] = ["e0", "e1", "e2"];
 const REVIEWS: [&str; 2] = ["v0", "v1"];
@@ -273,7 +273,7 @@ fn envelope(command: Command, who: &str, now: i64) -> Envelope {
 
 /// An independent model of memberships and approvals.
 #[derive(Default)]
-struct Account {
+struct Model {
     members: BTreeSet<String>,
     /// The reviewers of each request, with the step and the approval rules that each matches.
     agreed: BTreeMap<GrantId, Vec<(Subject, u32, BTreeSet<usize>)>>,
@@ -282,7 +282,7 @@ struct Account {
     asked: BTreeMap<GrantId, EntitlementId>,
 }
 
-impl Account {
+impl Model {
     fn is_in(&self, who: &Subject, group: &Subject) -> bool {
         who == group || self.members.contains(&format!("{group}@{who}"))
     }
@@ -344,7 +344,7 @@ fn no_subject_gets_more_than_was_approved() {
 }
 
 fn play(history: &[Moment], coverage: &Coverage) -> Result<(), TestCaseError> {
-    let (mut state, mut account, mut now) = (Memory::default(), Account::default(), DAWN);
+    let (mut state, mut account, mut now) = (Memory::default(), Model::default(), START_TIME);
     let role = CreateRole { id: "operator".parse().unwrap(), permissions: [].into(), inherits: [].into() };
     let below =
         ["s0", "s1"].map(|server| Update::Touch(format!("server:{server}#parent@cluster:prod").parse().unwrap()));
@@ -393,7 +393,7 @@ fn play(history: &[Moment], coverage: &Coverage) -> Result<(), TestCaseError> {
 fn check(
     effect: &Effect,
     before: &Memory,
-    account: &mut Account,
+    account: &mut Model,
     now: i64,
     coverage: &Coverage,
 ) -> Result<(), TestCaseError> {

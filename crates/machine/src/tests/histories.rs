@@ -62,7 +62,7 @@ const FILTERS: &[&str] = &["*", "group", "group:a", "*#member", "*@user:u0", "do
 /// Filters that use the richer syntax.
 const WIDE: &[&str] = &["*", "group", "group:a…", "*@user:…", "*#member@group:…#…", "document:d…"];
 /// The start time of every history.
-const DAWN: Timestamp = Timestamp(1_800_000_000_000);
+const START_TIME: Timestamp = Timestamp(1_800_000_000_000);
 
 /// A command template, which is completed from the state that it runs against.
 #[derive(Clone, Debug)]
@@ -72,7 +72,7 @@ pub(super) struct Step {
     caller: Subject,
     reason: Option<Reason>,
     idempotency: Option<(IdempotencyKey, u8)>,
-    wishes: Vec<Wish>,
+    wishes: Vec<PreconditionTemplate>,
     /// The time since the previous step, by the leader's clock. Negative if a new leader's clock is behind.
     later_ms: i64,
     error_ms: u64,
@@ -80,7 +80,7 @@ pub(super) struct Step {
 }
 
 #[derive(Clone, Debug)]
-struct Wish {
+struct PreconditionTemplate {
     target: Target,
     expected: Expected,
 }
@@ -125,7 +125,7 @@ pub(super) fn walk(
     history: &[Step],
     mut look: impl FnMut(&Moment<'_>) -> Result<(), TestCaseError>,
 ) -> Result<Memory, TestCaseError> {
-    let (mut state, mut now) = (Memory::default(), DAWN);
+    let (mut state, mut now) = (Memory::default(), START_TIME);
     for (revision, step) in (1..).map(Revision).zip(history) {
         now = Timestamp(now.0 + step.later_ms);
         let (before, envelope) = (state.clone(), step.envelope(&state, now));
@@ -178,7 +178,7 @@ impl Step {
     }
 }
 
-impl Wish {
+impl PreconditionTemplate {
     fn precondition(&self, state: &Memory, tenant: &TenantId) -> Precondition {
         let target = self.target.clone();
         let at = match &target {
@@ -195,9 +195,9 @@ impl Wish {
 }
 
 impl Act {
-    fn is_of_system(&self) -> bool {
+    fn is_system_command(&self) -> bool {
         match self {
-            Self::Plain(command) => command.is_of_system(),
+            Self::Plain(command) => command.is_system_command(),
             Self::Start(_) | Self::Expire(_) | Self::Unlock(_) => true,
             Self::Grant { .. } => false,
         }
@@ -304,7 +304,7 @@ fn step() -> impl Strategy<Value = Step> {
     let strays = prop_oneof![1 => Just(true), 5 => Just(false)];
     (version, strays, call, later, 0..500_u64, act()).prop_map(|(version, strays, call, later_ms, error_ms, act)| {
         let (tenant, caller, reason, idempotency, wishes) = call;
-        let tenant = if act.is_of_system() && !strays { TenantId::system() } else { tenant };
+        let tenant = if act.is_system_command() && !strays { TenantId::system() } else { tenant };
         Step { version, tenant, caller, reason, idempotency, wishes, later_ms, error_ms, act }
     })
 }
@@ -313,7 +313,7 @@ fn tenant() -> impl Strategy<Value = TenantId> {
     prop_oneof![12 => named(&TENANTS[..1]), 5 => named(&TENANTS[1..2]), 1 => named(&TENANTS[2..])]
 }
 
-fn wish() -> impl Strategy<Value = Wish> {
+fn wish() -> impl Strategy<Value = PreconditionTemplate> {
     let target = prop_oneof![
         named(ROLES).prop_map(Target::Role),
         named(GRANTS).prop_map(Target::Grant),
@@ -325,7 +325,7 @@ fn wish() -> impl Strategy<Value = Wish> {
         1 => Just(Expected::Before(0)),
         1 => Just(Expected::Before(1)),
     ];
-    (target, expected).prop_map(|(target, expected)| Wish { target, expected })
+    (target, expected).prop_map(|(target, expected)| PreconditionTemplate { target, expected })
 }
 
 fn act() -> impl Strategy<Value = Act> {
@@ -396,7 +396,7 @@ fn webhook() -> impl Strategy<Value = Command> {
     let letter = (place(), any::<bool>()).prop_map(|(place, is_given_up)| {
         let kind = EventKind::GrantCreated;
         let error = "it answered 500".to_owned();
-        (place, is_given_up.then_some(DeadLetter { place, kind, attempts: 3, error, at: DAWN, is_due: false }))
+        (place, is_given_up.then_some(DeadLetter { place, kind, attempts: 3, error, at: START_TIME, is_due: false }))
     });
     let letters = vec(letter, 0..3).prop_map(|letters| letters.into_iter().collect());
     prop_oneof![

@@ -49,7 +49,7 @@ fn change_records_contain_all_effects() {
             let [stored, replied] =
                 [&change.result, &applied.result].map(|result| result.as_ref().map_err(Refusal::reason));
             prop_assert_eq!(stored, replied);
-            copy.carry_out(change);
+            copy.apply_change(change);
             let effects = || change.effects.iter().filter(|effect| !is_about_calls(effect));
             let footprint = envelope.command.footprint(&envelope.tenant);
             prop_assert!(effects().all(|effect| footprint.covers(effect)));

@@ -7,15 +7,15 @@ use portcullis_machine::command::ResetTime;
 use portcullis_machine::elevation::Elevation;
 use portcullis_machine::{Change, Command, Effect, since};
 use portcullis_model::{Grant, GrantState, Revision, TenantId, Timestamp};
-use portcullis_storage::state::{Most, Reader, StoreError};
+use portcullis_storage::state::{ReadLimits, Reader, StoreError};
 use tokio::time::Instant;
 
-use crate::administer::AdministerError;
+use crate::admin::administer::AdministerError;
 use crate::node::Node;
-use crate::past::blocking;
-use crate::timekeeper::propose;
+use crate::read::past::blocking;
+use crate::tasks::scheduler::propose;
 
-const PIECE: Most = Most { records: 1_000, bytes: 1_024 * 1_024 };
+const PIECE: ReadLimits = ReadLimits { records: 1_000, bytes: 1_024 * 1_024 };
 /// How many findings a report lists, so that it fits a message.
 const FINDINGS_MAX: usize = 1_000;
 /// How long after the start of a node a step back is taken for the machine's first time synchronisation.

@@ -12,21 +12,21 @@ use portcullis_model::{Revision, TenantId};
 use tokio::time::Instant;
 
 use super::LOOK_EVERY;
-use super::bells::{self, Ear};
+use super::notifier::{self, Subscription};
 use crate::node::Node;
-use crate::view::ViewError;
+use crate::read::view::ViewError;
 
 /// A reader of a tenant's change records.
 pub struct Records {
     node: Arc<Node>,
-    ear: Ear,
+    ear: Subscription,
     reached: Revision,
 }
 
 impl Node {
     /// Starts reading a tenant's changes after a revision.
     pub fn records(self: &Arc<Self>, tenant: &TenantId, after: Revision) -> Records {
-        Records { ear: bells::hear(self, tenant), node: Arc::clone(self), reached: after }
+        Records { ear: notifier::hear(self, tenant), node: Arc::clone(self), reached: after }
     }
 
     /// Returns the next changes of all tenants after a revision, in order, and the revision up to which they are

@@ -6,16 +6,16 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use portcullis_machine::Change;
 use portcullis_model::Revision;
-use portcullis_storage::state::{Most, Reader, Record, Records};
+use portcullis_storage::state::{ReadLimits, Reader, Record, Records};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::past::blocking;
-use crate::view::ViewError;
+use crate::read::past::blocking;
+use crate::read::view::ViewError;
 
 /// The cache size, in stored bytes. The newest record is always kept, however large.
 const KEPT_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 /// Limits on one read from storage, and on one batch for a watcher.
-const PIECE: Most = Most { records: 256, bytes: 1_024 * 1_024 };
+const PIECE: ReadLimits = ReadLimits { records: 256, bytes: 1_024 * 1_024 };
 /// The maximum number of concurrent uncached reads, so that threads remain for other work.
 const READERS_MAX: usize = 4;
 

@@ -54,7 +54,7 @@ impl From<PeerRefused> for Error {
 }
 
 pub(super) fn accept(credentials: &Credentials, members: Members) -> Result<ServerConfig, CredentialsError> {
-    let verifier = Arc::new(Callers { credentials: credentials.clone(), members });
+    let verifier = Arc::new(PeerClientVerifier { credentials: credentials.clone(), members });
     let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&rustls::version::TLS13])?;
     let mut config = builder.with_client_cert_verifier(verifier).with_cert_resolver(Arc::new(credentials.clone()));
     config.alpn_protocols = vec![H2.to_vec()];
@@ -65,7 +65,7 @@ pub(super) fn accept(credentials: &Credentials, members: Members) -> Result<Serv
 }
 
 pub(super) fn connect(credentials: &Credentials, expected: NodeId) -> Result<ClientConfig, CredentialsError> {
-    let verifier = Arc::new(Called { credentials: credentials.clone(), expected });
+    let verifier = Arc::new(PeerServerVerifier { credentials: credentials.clone(), expected });
     let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&rustls::version::TLS13])?;
     let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
     let mut config = builder.with_client_cert_resolver(Arc::new(credentials.clone()));
@@ -96,12 +96,12 @@ impl ResolvesClientCert for Credentials {
 }
 
 /// Verifies the certificates of incoming peer connections.
-struct Callers {
+struct PeerClientVerifier {
     credentials: Credentials,
     members: Members,
 }
 
-impl ClientCertVerifier for Callers {
+impl ClientCertVerifier for PeerClientVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -143,7 +143,7 @@ impl ClientCertVerifier for Callers {
     }
 }
 
-impl fmt::Debug for Callers {
+impl fmt::Debug for PeerClientVerifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Callers").finish_non_exhaustive()
     }
@@ -151,12 +151,12 @@ impl fmt::Debug for Callers {
 
 /// Verifies the server's certificate on outgoing peer connections.
 #[derive(Debug)]
-struct Called {
+struct PeerServerVerifier {
     credentials: Credentials,
     expected: NodeId,
 }
 
-impl ServerCertVerifier for Called {
+impl ServerCertVerifier for PeerServerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

@@ -9,7 +9,7 @@ use rustls::{ClientConnection, ServerConnection};
 
 use super::*;
 use crate::authority::{NODE_VALID, found, issue};
-use crate::{Applicant, ClusterKey, NodeName, Papers};
+use crate::{ClusterKey, NodeCredentials, NodeName, PendingKey};
 
 const CLUSTER: ClusterId = ClusterId([1; 16]);
 
@@ -19,18 +19,18 @@ fn now() -> SystemTime {
 
 /// A cluster whose first node holds the CA and can admit others.
 struct Cluster {
-    first: Papers,
+    first: NodeCredentials,
 }
 
 impl Cluster {
     fn new(cluster: ClusterId) -> Self {
-        Self { first: Papers::found(cluster, NodeId(1), &["127.0.0.1".to_owned()], None, now()).unwrap() }
+        Self { first: NodeCredentials::found(cluster, NodeId(1), &["127.0.0.1".to_owned()], None, now()).unwrap() }
     }
 
-    fn admit(&self, node: u64, at: SystemTime) -> Papers {
+    fn admit(&self, node: u64, at: SystemTime) -> NodeCredentials {
         let (authority, key) = (self.first.founding.as_ref().unwrap(), &self.first.cluster_key);
         let (applicant, name) =
-            (Applicant::new().unwrap(), NodeName { cluster: self.first.name.cluster, node: NodeId(node) });
+            (PendingKey::new().unwrap(), NodeName { cluster: self.first.name.cluster, node: NodeId(node) });
         let certificate = issue(authority, key, name, &[], &applicant.request, at).unwrap();
         applicant.admitted(name, certificate, std::slice::from_ref(authority), key.clone())
     }
@@ -64,7 +64,7 @@ fn handshake(client: &Arc<ClientConfig>, server: &Arc<ServerConfig>) -> Result<(
 }
 
 /// Connects one node to another, which it expects to be node `expected`.
-fn call(from: &Papers, to: &Papers, expected: u64, members: Members) -> Result<(), String> {
+fn call(from: &NodeCredentials, to: &NodeCredentials, expected: u64, members: Members) -> Result<(), String> {
     let server = Credentials::new(to.clone()).unwrap().accept_peers(members).unwrap();
     let client = Credentials::new(from.clone()).unwrap().connect_peer(NodeId(expected)).unwrap();
     handshake(&client, &server)
@@ -188,13 +188,13 @@ fn nodes_keep_connecting_while_the_authority_is_rotated() {
 fn credentials_round_trip_and_only_the_owner_can_read_them() {
     use std::os::unix::fs::PermissionsExt;
     let folder = tempfile::tempdir().unwrap();
-    assert_eq!(Papers::read(folder.path()).unwrap(), None);
+    assert_eq!(NodeCredentials::read(folder.path()).unwrap(), None);
     let papers = Cluster::new(CLUSTER).first;
     papers.write(folder.path()).unwrap();
-    assert_eq!(Papers::read(folder.path()).unwrap(), Some(papers.clone()));
+    assert_eq!(NodeCredentials::read(folder.path()).unwrap(), Some(papers.clone()));
     let mode = |name: &str| folder.path().join(name).metadata().unwrap().permissions().mode() & 0o777;
     assert_eq!((mode("tls"), mode("tls/papers.json")), (0o700, 0o600));
     assert!(!format!("{papers:?}").contains(&format!("{:?}", papers.reveal_private())));
     std::fs::write(folder.path().join("tls/papers.json"), "{}").unwrap();
-    assert!(Papers::read(folder.path()).unwrap_err().to_string().contains("is damaged"));
+    assert!(NodeCredentials::read(folder.path()).unwrap_err().to_string().contains("is damaged"));
 }

@@ -7,7 +7,7 @@ use futures::TryStreamExt;
 use portcullis_client::{Client, v1};
 
 use super::drive::Call;
-use super::world::{self, World};
+use super::world::{self, Dataset};
 
 /// Relationships per bulk-load call.
 pub(super) const LOADED: u32 = 1_000;
@@ -15,7 +15,7 @@ pub(super) const LOADED: u32 = 1_000;
 const MIXED: u64 = 20;
 
 /// One check per call.
-pub(super) fn checks(world: &World) -> Call {
+pub(super) fn checks(world: &Dataset) -> Call {
     let questions = Arc::new(world.questions());
     Arc::new(move |client: Client, nth: u64| {
         let question = questions[place(nth, questions.len())].clone();
@@ -25,13 +25,13 @@ pub(super) fn checks(world: &World) -> Call {
 }
 
 /// One check per call, each on a new connection.
-pub(super) fn first_checks(world: &World) -> Call {
+pub(super) fn first_checks(world: &Dataset) -> Call {
     let check = checks(world);
     Arc::new(move |client: Client, nth: u64| check(client.anew(), nth))
 }
 
 /// One batch of checks per call.
-pub(super) fn batches(world: &World, batch: u32) -> Call {
+pub(super) fn batches(world: &Dataset, batch: u32) -> Call {
     let questions = Arc::new(world.questions());
     Arc::new(move |client: Client, nth: u64| {
         let first = place(nth.wrapping_mul(u64::from(batch)), questions.len());
@@ -42,7 +42,7 @@ pub(super) fn batches(world: &World, batch: u32) -> Call {
 }
 
 /// Lookups of the documents that a user may view.
-pub(super) fn lookups(world: &World) -> Call {
+pub(super) fn lookups(world: &Dataset) -> Call {
     let questions = Arc::new(world.questions());
     Arc::new(move |client: Client, nth: u64| {
         let asked = &questions[place(nth, questions.len())];
@@ -64,7 +64,7 @@ fn place(nth: u64, all: usize) -> usize {
 }
 
 /// One relationship write per call, or one grant if the dataset has no schema.
-pub(super) fn writes(world: &World) -> Call {
+pub(super) fn writes(world: &Dataset) -> Call {
     let (has_schema, run) = (world.has_schema(), run());
     Arc::new(move |client: Client, nth: u64| {
         let (user, document) = (format!("user:w{}", nth % 1_000), format!("document:w{run}-{nth}"));
@@ -86,7 +86,7 @@ pub(super) fn writes(world: &World) -> Call {
 }
 
 /// Checks mixed with occasional writes.
-pub(super) fn mixed(world: &World) -> Call {
+pub(super) fn mixed(world: &Dataset) -> Call {
     let (check, write) = (checks(world), writes(world));
     Arc::new(move |client, nth| if nth % MIXED == MIXED - 1 { write(client, nth) } else { check(client, nth) })
 }

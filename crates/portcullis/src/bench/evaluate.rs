@@ -14,8 +14,8 @@ use portcullis_storage::resident::Resident;
 use portcullis_storage::state::Stored;
 use serde::Serialize;
 
-use super::copy::{self, Copied};
-use super::world::{self, Parts, World};
+use super::replica::{self, BuiltReplica};
+use super::world::{self, Dataset, Parts};
 
 /// Bytes overwritten between checks, so that each finds the CPU caches as cold as on a server.
 const OTHER_WORK_BYTES: usize = 2 * 1_024 * 1_024;
@@ -64,18 +64,18 @@ pub(super) struct FromDisk {
 }
 
 /// A parsed check request and its expected result.
-struct Asked {
+struct ParsedCheck {
     subject: Subject,
     resource: Object,
     expected: Bounds,
 }
 
 /// Evaluates one check, and returns the number of tuples visited.
-type Check<'a> = &'a mut dyn FnMut(&Asked) -> anyhow::Result<u64>;
+type Check<'a> = &'a mut dyn FnMut(&ParsedCheck) -> anyhow::Result<u64>;
 
 /// Measures for about `period`.
 #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^53")]
-pub(super) fn run(world: &World, period: Duration) -> anyhow::Result<Evaluated> {
+pub(super) fn run(world: &Dataset, period: Duration) -> anyhow::Result<Evaluated> {
     if !world.has_schema() {
         bail!("--world: `evaluate` needs a dataset with a schema");
     }
@@ -87,12 +87,12 @@ pub(super) fn run(world: &World, period: Duration) -> anyhow::Result<Evaluated> 
     let (relationships, estimate) = (index.relationships(), resident.bytes_estimate());
     let asked = asked(world)?;
     let mut scratch = Scratch::default();
-    let mut check = |one: &Asked| decide(&mut scratch, &**index, one);
+    let mut check = |one: &ParsedCheck| decide(&mut scratch, &**index, one);
     let (rate, visited) = in_turn(&mut check, &asked, period / 2)?;
     let latencies = one_by_one(&mut check, &asked, period / 2, OTHER_WORK_BYTES)?;
     let in_turn = one_by_one(&mut check, &asked, period / 4, 0)?;
     drop(resident);
-    let copied = copy::make(world, &tenant)?;
+    let copied = replica::make(world, &tenant)?;
     let disk = from_disk(&copied, &tenant, &asked, period)?;
     let count = relationships as f64;
     let at = |quantile| latencies.value_at_quantile(quantile);
@@ -116,12 +116,17 @@ pub(super) fn run(world: &World, period: Duration) -> anyhow::Result<Evaluated> 
     })
 }
 
-fn from_disk(copied: &Copied, tenant: &TenantId, asked: &[Asked], period: Duration) -> anyhow::Result<FromDisk> {
+fn from_disk(
+    copied: &BuiltReplica,
+    tenant: &TenantId,
+    asked: &[ParsedCheck],
+    period: Duration,
+) -> anyhow::Result<FromDisk> {
     let store = copied.open_spilled()?;
     let view = Arc::clone(&store.reader().view());
     let Some(Stored::Spilled(spilled)) = view.tenant(tenant) else { bail!("the tenant is not on disk") };
     let mut scratch = Scratch::default();
-    let mut check = |one: &Asked| {
+    let mut check = |one: &ParsedCheck| {
         let reading = spilled.read(None);
         let visited = decide(&mut scratch, &reading, one)?;
         reading.failure().map_or(Ok(visited), |error| Err(error.into()))
@@ -132,7 +137,7 @@ fn from_disk(copied: &Copied, tenant: &TenantId, asked: &[Asked], period: Durati
 }
 
 /// Loads a dataset into memory. Also returns the time taken, excluding generation and parsing.
-fn load(world: &World, tenant: &TenantId) -> anyhow::Result<(Resident, Duration)> {
+fn load(world: &Dataset, tenant: &TenantId) -> anyhow::Result<(Resident, Duration)> {
     let schema = portcullis_schema::compile(world::SCHEMA).expect("INVARIANT: the benchmark schema is valid");
     let mut resident = Resident::default();
     resident.put_tenant(tenant);
@@ -153,17 +158,17 @@ fn load(world: &World, tenant: &TenantId) -> anyhow::Result<(Resident, Duration)
     Ok((resident, took))
 }
 
-fn asked(world: &World) -> anyhow::Result<Vec<Asked>> {
+fn asked(world: &Dataset) -> anyhow::Result<Vec<ParsedCheck>> {
     let asked = world.asks().map(|ask| {
         let expected = if ask.allowed { Bounds::YES } else { Bounds::NO };
-        Ok(Asked { subject: ask.subject.parse()?, resource: ask.resource.parse()?, expected })
+        Ok(ParsedCheck { subject: ask.subject.parse()?, resource: ask.resource.parse()?, expected })
     });
     asked.collect()
 }
 
 /// Runs checks back to back. Returns checks per second and the mean number of tuples visited.
 #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^53")]
-fn in_turn(check: Check<'_>, asked: &[Asked], period: Duration) -> anyhow::Result<(f64, f64)> {
+fn in_turn(check: Check<'_>, asked: &[ParsedCheck], period: Duration) -> anyhow::Result<(f64, f64)> {
     let (mut count, mut visited) = (0_u64, 0);
     let begun = Instant::now();
     while begun.elapsed() < period {
@@ -178,7 +183,7 @@ fn in_turn(check: Check<'_>, asked: &[Asked], period: Duration) -> anyhow::Resul
 /// Times each check separately, after overwriting `other_bytes` of memory.
 fn one_by_one(
     check: Check<'_>,
-    asked: &[Asked],
+    asked: &[ParsedCheck],
     period: Duration,
     other_bytes: usize,
 ) -> anyhow::Result<Histogram<u64>> {
@@ -199,12 +204,12 @@ fn one_by_one(
     Ok(latencies)
 }
 
-fn decide(scratch: &mut Scratch, index: &impl Snapshot, asked: &Asked) -> anyhow::Result<u64> {
+fn decide(scratch: &mut Scratch, index: &impl Snapshot, asked: &ParsedCheck) -> anyhow::Result<u64> {
     thread_local! {
         static VIEW: PermissionName = "view".parse().expect("INVARIANT: it is a name");
     }
     VIEW.with(|permission| {
-        let Asked { subject, resource, expected } = asked;
+        let ParsedCheck { subject, resource, expected } = asked;
         let query = Query { subject, permission, resource };
         let outcome = check_with(scratch, index, query, None, &Budget::new(&|| false))?;
         if outcome.bounds != *expected {

@@ -17,7 +17,7 @@ use serde::Serialize;
 use tokio::process::{Child, Command};
 
 use super::drive::{Load, Measured};
-use super::world::{Shape, World};
+use super::world::{Dataset, Shape};
 use super::{Flags, calls, clients, plain};
 use crate::args::Global;
 use crate::command;
@@ -41,19 +41,19 @@ const RISING: Duration = Duration::from_secs(2);
 /// The results of one flood.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Beside {
+pub(super) struct FloodResult {
     /// The name of the flood.
     pub(super) flood: &'static str,
     /// The flood's checks and writes per second.
     pub(super) flood_rate: f64,
-    pub(super) checks: Noticed,
-    pub(super) writes: Noticed,
+    pub(super) checks: Impact,
+    pub(super) writes: Impact,
 }
 
 /// The effect on the measured tenant.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Noticed {
+pub(super) struct Impact {
     pub(super) quiet: Measured,
     /// The results while the reference cluster was flooded, if there is one.
     pub(super) elsewhere: Option<Measured>,
@@ -76,9 +76,9 @@ struct Target {
 }
 
 /// Measures the tenant during each kind of flood.
-pub(super) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<Vec<Beside>> {
+pub(super) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<Vec<FloodResult>> {
     let callers = clients(&global.endpoint, global)?;
-    let world = World::new(flags.world, flags.size);
+    let world = Dataset::new(flags.world, flags.size);
     let tenant = world.load(&callers[0]).await.context("cannot load the dataset")?;
     let callers: Vec<Client> = callers.iter().map(|client| client.for_tenant(&tenant)).collect();
     let here = Target::new(&global.endpoint, proof(global), |node| command::client(node, global)).await?;
@@ -96,14 +96,14 @@ pub(super) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<Vec<Be
         let flooded = here.flooded(name, flood, flags, steady(&world, &callers, global, flags)).await?;
         let (flood_rate, (checks, writes)) = flooded;
         let (checks_apart, writes_apart) = apart.unzip();
-        let checks = Noticed::new(quiet.0, checks_apart, checks);
-        let writes = Noticed::new(quiet.1, writes_apart, writes);
-        all.push(Beside { flood: name, flood_rate, checks, writes });
+        let checks = Impact::new(quiet.0, checks_apart, checks);
+        let writes = Impact::new(quiet.1, writes_apart, writes);
+        all.push(FloodResult { flood: name, flood_rate, checks, writes });
     }
     Ok(all)
 }
 
-impl Noticed {
+impl Impact {
     #[expect(clippy::cast_precision_loss, reason = "latencies in microseconds are far below 2^53")]
     fn new(quiet: Measured, elsewhere: Option<Measured>, flooded: Measured) -> Self {
         let ratio_to = |other: &Measured| flooded.p99_us as f64 / other.p99_us.max(1) as f64;
@@ -119,7 +119,7 @@ impl Target {
         client: impl Fn(&[String]) -> anyhow::Result<Client>,
     ) -> anyhow::Result<Self> {
         let nodes: Vec<Client> = endpoints.chunks(1).map(client).collect::<Result<_, _>>()?;
-        let tenant = World::new(FLOODING.0, FLOODING.1).load(&nodes[0]).await.context("cannot load the dataset")?;
+        let tenant = Dataset::new(FLOODING.0, FLOODING.1).load(&nodes[0]).await.context("cannot load the dataset")?;
         Ok(Self { endpoints: endpoints.to_vec(), nodes, tenant, proof })
     }
 
@@ -178,7 +178,7 @@ fn proof(global: &Global) -> Vec<String> {
 }
 
 /// Sends checks and writes at a steady rate.
-async fn steady(world: &World, callers: &[Client], global: &Global, flags: &Flags) -> (Measured, Measured) {
+async fn steady(world: &Dataset, callers: &[Client], global: &Global, flags: &Flags) -> (Measured, Measured) {
     let rate = flags.rate.unwrap_or(RATE);
     let (concurrency, warm_up, period) = (flags.concurrency, super::WARM_UP, flags.period);
     let load = |rate| Load { concurrency, rate: Some(rate), warm_up, period };

@@ -4,7 +4,7 @@ use super::Report;
 use super::drive::Measured;
 use super::elevation::{Elevated, Listed, Took};
 use super::evaluate::Evaluated;
-use super::neighbour::{Beside, Noticed};
+use super::neighbour::{FloodResult, Impact};
 use super::world::Parts;
 use crate::args::Output;
 use crate::output;
@@ -64,7 +64,7 @@ pub(super) fn evaluated(output: Output, evaluated: &Evaluated) -> anyhow::Result
     Ok(())
 }
 
-pub(super) fn beside(output: Output, all: &[Beside]) -> anyhow::Result<()> {
+pub(super) fn beside(output: Output, all: &[FloodResult]) -> anyhow::Result<()> {
     match output {
         Output::Json => output::line(serde_json::to_string(all)?),
         Output::Table | Output::Csv => {
@@ -73,9 +73,9 @@ pub(super) fn beside(output: Output, all: &[Beside]) -> anyhow::Result<()> {
             let elsewhere: &[&str] = if apart { &["P99 IT ELSEWHERE µs", "RATIO TO THAT"] } else { &[] };
             let header = ["FLOOD", "PER SECOND", "", "P50 µs", "P99 µs", "P99 BESIDE IT µs", "RATIO", "ERRORS"];
             table.set_header(header.iter().chain(elsewhere));
-            for Beside { flood, flood_rate, checks, writes } in all {
+            for FloodResult { flood, flood_rate, checks, writes } in all {
                 for (what, noticed) in [("checks", checks), ("writes", writes)] {
-                    let Noticed { quiet, elsewhere, flooded, ratio, ratio_to_elsewhere } = noticed;
+                    let Impact { quiet, elsewhere, flooded, ratio, ratio_to_elsewhere } = noticed;
                     let apart = elsewhere.as_ref().map(|elsewhere| elsewhere.p99_us.to_string());
                     let ratio_to_that = ratio_to_elsewhere.map(|ratio| format!("{ratio:.2}"));
                     let row = [

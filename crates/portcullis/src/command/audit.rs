@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, ensure};
 use clap::{Args, Subcommand};
 use futures::TryStreamExt;
-use portcullis_audit::export::{self, Flaw, Verified};
+use portcullis_audit::export::{self, Verified, VerifyError};
 use portcullis_audit::{Hash, Head, Leaf, Opening, PublicKey, tree};
 use portcullis_client::{Client, v1};
 use portcullis_model::{Object, Timestamp};
@@ -364,7 +364,7 @@ pub(crate) fn verify(output: Output, verify: &Verify) -> anyhow::Result<ExitCode
     let earlier = previous_head.as_ref().map(|path| kept_head(path, keys)).transpose()?;
     let opened = File::open(file).with_context(|| format!("cannot read `{}`", file.display()))?;
     let found = match export::verify(BufReader::new(opened), keys, earlier) {
-        Err(Flaw::Unreadable(error)) => {
+        Err(VerifyError::Unreadable(error)) => {
             return Err(error).with_context(|| format!("cannot read `{}`", file.display()));
         }
         found => found,

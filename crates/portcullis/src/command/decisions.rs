@@ -8,8 +8,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
 use clap::{Subcommand, ValueEnum};
-use portcullis_decisions::folder::{self, Place};
-use portcullis_decisions::{End, Export, Flaw, Intact, Verifier};
+use portcullis_decisions::folder::{self, SegmentPath};
+use portcullis_decisions::{End, Export, Intact, Verifier, VerifyError};
 
 use super::audit::NOT_INTACT;
 use super::now;
@@ -68,7 +68,7 @@ pub(crate) fn run(output: Output, command: &Command) -> anyhow::Result<ExitCode>
 }
 
 /// The verification summary, or the first flaw and its file.
-type Found = Result<Intact, (PathBuf, Flaw)>;
+type Found = Result<Intact, (PathBuf, VerifyError)>;
 
 fn export(data_dir: &Path, out: &Path, format: Format) -> anyhow::Result<Found> {
     let segments = segments(&data_dir.join(folder::NAME))?;
@@ -103,12 +103,12 @@ fn verify_folder(folder: &Path) -> anyhow::Result<Found> {
 }
 
 /// Lists the segments, given a node's data folder or its `decisions` subfolder.
-pub(super) fn segments_of(folder: &Path) -> anyhow::Result<Vec<Place>> {
+pub(super) fn segments_of(folder: &Path) -> anyhow::Result<Vec<SegmentPath>> {
     let within = folder.join(folder::NAME);
     segments(if within.is_dir() { &within } else { folder })
 }
 
-fn segments(folder: &Path) -> anyhow::Result<Vec<Place>> {
+fn segments(folder: &Path) -> anyhow::Result<Vec<SegmentPath>> {
     let segments = folder::segments(folder).with_context(|| unreadable(folder))?;
     ensure!(!segments.is_empty(), "`{}` contains no decisions: specify a node's data folder", folder.display());
     Ok(segments)

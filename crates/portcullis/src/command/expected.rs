@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, anyhow};
 use portcullis_model::{Object, PermissionName, Relationship, Subject};
 
-use super::validate::{Verdict, World};
+use super::validate::{Dataset, Verdict};
 
 /// One expected relation.
 #[derive(Debug, PartialEq, Eq)]
@@ -32,8 +32,8 @@ struct Line {
 
 /// Returns the differences between the expected and actual subjects of `object#relation`.
 pub(super) fn compare(
-    world: &World,
-    singles: &World,
+    world: &Dataset,
+    singles: &Dataset,
     relation: &str,
     expected: &[String],
 ) -> anyhow::Result<Vec<String>> {
@@ -83,7 +83,7 @@ pub(super) fn compare(
     Ok(differences)
 }
 
-fn subjects(world: &World) -> BTreeSet<&Subject> {
+fn subjects(world: &Dataset) -> BTreeSet<&Subject> {
     world.tuples.iter().map(|tuple| &tuple.relationship.subject).collect()
 }
 

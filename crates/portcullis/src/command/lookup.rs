@@ -4,7 +4,7 @@ use futures::TryStreamExt;
 use portcullis_client::{Client, v1};
 
 use super::consistency;
-use crate::args::{Consistency, Lookup, Mode, Output, Part};
+use crate::args::{Consistency, Lookup, LookupOptions, Mode, Output};
 use crate::output;
 
 /// Runs a lookup and prints results as they arrive.
@@ -23,7 +23,7 @@ pub(crate) async fn run(client: &Client, output: Output, lookup: Lookup) -> anyh
             Ok(())
         }
         Lookup::Resources { subject, permission, object_type, part } => {
-            let Part { context, limit, cursor, consistency: given } = part;
+            let LookupOptions { context, limit, cursor, consistency: given } = part;
             let request = v1::LookupResourcesRequest {
                 tenant: String::new(),
                 subject: subject.to_string(),
@@ -46,7 +46,7 @@ pub(crate) async fn run(client: &Client, output: Output, lookup: Lookup) -> anyh
             Ok(())
         }
         Lookup::Subjects { permission, resource, subject_type, part } => {
-            let Part { context, limit, cursor, consistency: given } = part;
+            let LookupOptions { context, limit, cursor, consistency: given } = part;
             let request = v1::LookupSubjectsRequest {
                 tenant: String::new(),
                 permission,

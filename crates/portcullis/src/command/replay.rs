@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use anyhow::{Context as _, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
 use portcullis_client::{Client, Error, Kind as ErrorKind, Options, v1};
-use portcullis_decisions::replay::{Again, Compared, Moment};
+use portcullis_decisions::replay::{Compared, Moment, Replayed};
 use portcullis_decisions::{Answer, End, Kind, Recorded, Verifier, folder};
 use portcullis_model::{GroupId, Revision, Token};
 use portcullis_wire::{timestamp, wire_timestamp};
@@ -35,25 +35,25 @@ const CALLS_MAX: usize = 4;
 const WAITS_MAX: usize = 100;
 
 /// A logged decision to replay.
-struct Made {
+struct LoggedDecision {
     number: u64,
     time: String,
     recorded: Recorded,
 }
 
 /// The result of replaying a decision.
-enum Came {
+enum ReplayResult {
     /// The decision matches.
     Same,
     /// The decision differs; describes the new one.
     Differs(String),
     /// The decision cannot be compared.
-    Unasked(Why),
+    Unasked(SkipReason),
 }
 
 /// Why a decision cannot be compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Why {
+enum SkipReason {
     NotKept,
     TenantGone,
     InDoubt,
@@ -67,7 +67,7 @@ enum Why {
 struct Tally {
     same: u64,
     differ: u64,
-    unasked: BTreeMap<Why, u64>,
+    unasked: BTreeMap<SkipReason, u64>,
 }
 
 struct Replay {
@@ -110,7 +110,7 @@ impl Replay {
         verifier: &mut Verifier,
         lines: impl BufRead,
         tally: &mut Tally,
-    ) -> anyhow::Result<Option<portcullis_decisions::Flaw>> {
+    ) -> anyhow::Result<Option<portcullis_decisions::VerifyError>> {
         let mut held = Vec::new();
         for entry in verifier.entries(lines) {
             let entry = match entry {
@@ -121,7 +121,7 @@ impl Replay {
                 }
             };
             let Kind::Decision(recorded) = entry.kind else { continue };
-            held.push(Made { number: entry.number, time: entry.time, recorded: *recorded });
+            held.push(LoggedDecision { number: entry.number, time: entry.time, recorded: *recorded });
             if held.len() == HELD_MAX {
                 self.ask_all(std::mem::take(&mut held), tally).await?;
             }
@@ -131,17 +131,17 @@ impl Replay {
     }
 
     /// Replays decisions, batched by revision and time, and prints the differences in log order.
-    async fn ask_all(&self, held: Vec<Made>, tally: &mut Tally) -> anyhow::Result<()> {
+    async fn ask_all(&self, held: Vec<LoggedDecision>, tally: &mut Tally) -> anyhow::Result<()> {
         let asked = stream::iter(batches(held)).map(|(moment, made)| self.ask(moment, made));
-        let came: Vec<Vec<(Made, Came)>> = asked.buffer_unordered(CALLS_MAX).try_collect().await?;
+        let came: Vec<Vec<(LoggedDecision, ReplayResult)>> = asked.buffer_unordered(CALLS_MAX).try_collect().await?;
         let mut came: Vec<_> = came.into_iter().flatten().collect();
         came.sort_by_key(|(made, _)| made.number);
         self.mark_erased(&mut came).await?;
         for (made, came) in came {
             match came {
-                Came::Same => tally.same += 1,
-                Came::Unasked(why) => *tally.unasked.entry(why).or_default() += 1,
-                Came::Differs(now) => {
+                ReplayResult::Same => tally.same += 1,
+                ReplayResult::Unasked(why) => *tally.unasked.entry(why).or_default() += 1,
+                ReplayResult::Differs(now) => {
                     tally.differ += 1;
                     print(self.output, &made, &now);
                 }
@@ -151,13 +151,17 @@ impl Replay {
     }
 
     /// Replays decisions that were made at the same revision and time.
-    async fn ask(&self, moment: Moment, made: Vec<Made>) -> anyhow::Result<Vec<(Made, Came)>> {
+    async fn ask(
+        &self,
+        moment: Moment,
+        made: Vec<LoggedDecision>,
+    ) -> anyhow::Result<Vec<(LoggedDecision, ReplayResult)>> {
         let items: Vec<v1::CheckItem> = made.iter().map(|made| question(&made.recorded)).collect();
         let answered = self.answers(&moment, &items).await;
-        let came: Vec<Came> = match answered {
+        let came: Vec<ReplayResult> = match answered {
             Ok(None) => {
                 let never = format!("revision {}, which the cluster has not reached", moment.revision);
-                made.iter().map(|_| Came::Differs(never.clone())).collect()
+                made.iter().map(|_| ReplayResult::Differs(never.clone())).collect()
             }
             Ok(Some(answer)) => {
                 let as_of = answer.evaluation.and_then(|evaluation| evaluation.as_of);
@@ -167,14 +171,14 @@ impl Replay {
                 both.map(|(made, result)| compare(made, result, as_of)).collect()
             }
             Err(error) => match (why(&error), error.kind()) {
-                (Some(why), _) => made.iter().map(|_| Came::Unasked(why)).collect(),
+                (Some(why), _) => made.iter().map(|_| ReplayResult::Unasked(why)).collect(),
                 // One of the checks is invalid, so no node can have decided it.
                 (None, ErrorKind::Invalid) if made.len() > 1 => {
                     let alone = made.into_iter().map(|made| Box::pin(self.ask(moment.clone(), vec![made])));
                     let came: Vec<_> = stream::iter(alone).buffered(1).try_collect().await?;
                     return Ok(came.into_iter().flatten().collect());
                 }
-                (None, ErrorKind::Invalid) => vec![Came::Differs(error.to_string())],
+                (None, ErrorKind::Invalid) => vec![ReplayResult::Differs(error.to_string())],
                 (None, _) => {
                     let number = made.first().map_or(0, |made| made.number);
                     return Err(error).with_context(|| format!("cannot replay entry {number}"));
@@ -229,9 +233,9 @@ impl Replay {
 }
 
 /// Groups decisions with the same revision and time into batches that fit in one call.
-fn batches(mut held: Vec<Made>) -> Vec<(Moment, Vec<Made>)> {
+fn batches(mut held: Vec<LoggedDecision>) -> Vec<(Moment, Vec<LoggedDecision>)> {
     held.sort_by_cached_key(|made| made.recorded.moment());
-    let (mut batches, mut bytes): (Vec<(Moment, Vec<Made>)>, usize) = (Vec::new(), 0);
+    let (mut batches, mut bytes): (Vec<(Moment, Vec<LoggedDecision>)>, usize) = (Vec::new(), 0);
     for made in held {
         let (moment, size) = (made.recorded.moment(), question(&made.recorded).context.len());
         bytes += size;
@@ -258,16 +262,20 @@ fn question(recorded: &Recorded) -> v1::CheckItem {
 }
 
 /// Returns why a decision cannot be replayed, if the error does not indicate a fault in the cluster.
-fn why(error: &Error) -> Option<Why> {
+fn why(error: &Error) -> Option<SkipReason> {
     match error.reason() {
-        "REVISION_NOT_RETAINED" | "TIME_NOT_RETAINED" => Some(Why::NotKept),
-        "TENANT_NOT_FOUND" => Some(Why::TenantGone),
-        "PAST_TOO_LARGE" => Some(Why::Unanswered),
+        "REVISION_NOT_RETAINED" | "TIME_NOT_RETAINED" => Some(SkipReason::NotKept),
+        "TENANT_NOT_FOUND" => Some(SkipReason::TenantGone),
+        "PAST_TOO_LARGE" => Some(SkipReason::Unanswered),
         _ => None,
     }
 }
 
-fn compare(made: &Made, result: v1::BatchCheckResult, as_of: Option<portcullis_model::Timestamp>) -> Came {
+fn compare(
+    made: &LoggedDecision,
+    result: v1::BatchCheckResult,
+    as_of: Option<portcullis_model::Timestamp>,
+) -> ReplayResult {
     let decision = match result.decision() {
         v1::Decision::Allow => Answer::Allow,
         v1::Decision::Deny => Answer::Deny,
@@ -276,20 +284,20 @@ fn compare(made: &Made, result: v1::BatchCheckResult, as_of: Option<portcullis_m
         v1::Decision::Unspecified
             if matches!(result.error_reason.as_str(), "PERMISSION_NOT_FOUND" | "CAVEAT_EVALUATION_FAILED") =>
         {
-            return Came::Differs(format!("no answer: {}", result.error_message));
+            return ReplayResult::Differs(format!("no answer: {}", result.error_message));
         }
-        v1::Decision::Unspecified => return Came::Unasked(Why::Unanswered),
+        v1::Decision::Unspecified => return ReplayResult::Unasked(SkipReason::Unanswered),
     };
-    let again = Again { decision, missing: result.missing, as_of };
+    let again = Replayed { decision, missing: result.missing, as_of };
     match made.recorded.compare(&made.time, &again) {
-        Compared::Same => Came::Same,
-        Compared::Differs => Came::Differs(told(again.decision, &again.missing)),
-        Compared::InDoubt => Came::Unasked(Why::InDoubt),
-        Compared::ClockAhead => Came::Unasked(Why::ClockAhead),
+        Compared::Same => ReplayResult::Same,
+        Compared::Differs => ReplayResult::Differs(decision_text(again.decision, &again.missing)),
+        Compared::InDoubt => ReplayResult::Unasked(SkipReason::InDoubt),
+        Compared::ClockAhead => ReplayResult::Unasked(SkipReason::ClockAhead),
     }
 }
 
-fn told<T: AsRef<str>>(decision: Answer, missing: &[T]) -> String {
+fn decision_text<T: AsRef<str>>(decision: Answer, missing: &[T]) -> String {
     match decision {
         Answer::Allow => "allow".to_owned(),
         Answer::Deny => "deny".to_owned(),
@@ -300,10 +308,10 @@ fn told<T: AsRef<str>>(decision: Answer, missing: &[T]) -> String {
     }
 }
 
-fn print(output: Output, made: &Made, now: &str) {
-    let Made { number, recorded, .. } = made;
+fn print(output: Output, made: &LoggedDecision, now: &str) {
+    let LoggedDecision { number, recorded, .. } = made;
     let Recorded { tenant, subject, permission, resource, revision, as_of, .. } = recorded;
-    let then = told(recorded.decision, &recorded.missing);
+    let then = decision_text(recorded.decision, &recorded.missing);
     match output {
         Output::Json => output::line(json!({
             "entry": number, "tenant": tenant, "subject": subject, "permission": permission, "resource": resource,
@@ -315,7 +323,7 @@ fn print(output: Output, made: &Made, now: &str) {
     }
 }
 
-impl Why {
+impl SkipReason {
     const ALL: [Self; 6] =
         [Self::NotKept, Self::TenantGone, Self::InDoubt, Self::ClockAhead, Self::Unanswered, Self::Erased];
 
@@ -345,16 +353,16 @@ impl Why {
 impl Tally {
     fn print(&self, output: Output, flaw: Option<String>) {
         let Self { same, differ, unasked } = self;
-        let count = |why: &Why| unasked.get(why).copied().unwrap_or_default();
+        let count = |why: &SkipReason| unasked.get(why).copied().unwrap_or_default();
         if output == Output::Json {
             let mut summary = json!({"same": same, "different": differ, "problem": flaw});
-            for why in Why::ALL {
+            for why in SkipReason::ALL {
                 summary[why.name()] = count(&why).into();
             }
             return output::line(summary);
         }
         output::line(format!("{same} decisions are made again as they were, and {differ} are not"));
-        for why in Why::ALL.iter().filter(|why| count(why) > 0) {
+        for why in SkipReason::ALL.iter().filter(|why| count(why) > 0) {
             output::line(format!("{} {}", count(why), why.words()));
         }
         if let Some(flaw) = flaw {

@@ -118,14 +118,14 @@ pub(crate) enum State {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Review {
     /// Approve a request. The final approval creates the grant.
-    Approve(Said),
+    Approve(ReviewArgs),
     /// Deny a request.
-    Deny(Said),
+    Deny(ReviewArgs),
 }
 
 /// The arguments of a review.
 #[derive(Args, Debug)]
-pub(crate) struct Said {
+pub(crate) struct ReviewArgs {
     /// Request id.
     request: RequestId,
     /// Maximum duration to approve, if shorter than requested.

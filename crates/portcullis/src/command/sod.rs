@@ -64,7 +64,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 max: max.get(),
                 kind: kind.into(),
             };
-            let (text, separation, options) = (told(&separation), Some(separation), Some(write_options(write)));
+            let (text, separation, options) = (describe(&separation), Some(separation), Some(write_options(write)));
             let request = v1::CreateSeparationRequest { tenant, separation, options };
             output::one(output, &client.create_separation(request).await?, |_| text);
         }
@@ -84,7 +84,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
     Ok(())
 }
 
-fn told(one: &v1::Separation) -> String {
+fn describe(one: &v1::Separation) -> String {
     format!("{}: at most {} of {}, {}", one.id, one.max, one.roles.join(" "), kind_text(one))
 }
 

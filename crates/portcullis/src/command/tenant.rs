@@ -50,29 +50,29 @@ pub(crate) struct Quota {
     id: TenantId,
     /// Maximum live or scheduled grants.
     #[arg(long, value_name = "N|none", value_parser = most)]
-    grants: Option<Most>,
+    grants: Option<Limit>,
     /// Maximum relationships.
     #[arg(long, value_name = "N|none", value_parser = most)]
-    relationships: Option<Most>,
+    relationships: Option<Limit>,
     /// Maximum uncompressed size of roles, live grants, relationships and the schema, in MiB.
     #[arg(long, value_name = "N|none", value_parser = most)]
-    storage_mib: Option<Most>,
+    storage_mib: Option<Limit>,
     /// Maximum writes per second, per node.
     #[arg(long, value_name = "N|none", value_parser = most)]
-    writes_per_s: Option<Most>,
+    writes_per_s: Option<Limit>,
     /// Maximum checks per second, per node.
     #[arg(long, value_name = "N|none", value_parser = most)]
-    checks_per_s: Option<Most>,
+    checks_per_s: Option<Limit>,
     /// Maximum watchers per node.
     #[arg(long, value_name = "N|none", value_parser = most)]
-    watchers: Option<Most>,
+    watchers: Option<Limit>,
     #[command(flatten)]
     write: Write,
 }
 
 /// A limit, or none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Most {
+enum Limit {
     None,
     Of(u64),
 }
@@ -122,8 +122,8 @@ impl Quota {
     fn request(self) -> v1::ConfigureTenantRequest {
         let (mut quotas, mut lifted) = (v1::Quotas::default(), Vec::new());
         let storage = self.storage_mib.map(|most| match most {
-            Most::None => Most::None,
-            Most::Of(mib) => Most::Of(mib.saturating_mul(MIB)),
+            Limit::None => Limit::None,
+            Limit::Of(mib) => Limit::Of(mib.saturating_mul(MIB)),
         });
         for (name, given, set) in [
             (Name::Grants, self.grants, &mut quotas.grants),
@@ -135,8 +135,8 @@ impl Quota {
         ] {
             match given {
                 None => {}
-                Some(Most::None) => lifted.push(name.to_string()),
-                Some(Most::Of(most)) => *set = Some(most),
+                Some(Limit::None) => lifted.push(name.to_string()),
+                Some(Limit::Of(most)) => *set = Some(most),
             }
         }
         let (id, options) = (self.id.to_string(), Some(write_options(self.write)));
@@ -145,10 +145,10 @@ impl Quota {
 }
 
 /// Parses a limit.
-fn most(text: &str) -> Result<Most, String> {
+fn most(text: &str) -> Result<Limit, String> {
     match text.parse() {
-        Ok(most) => Ok(Most::Of(most)),
-        Err(_) if text == "none" => Ok(Most::None),
+        Ok(most) => Ok(Limit::Of(most)),
+        Err(_) if text == "none" => Ok(Limit::None),
         Err(_) => Err(format!("`{text}` is not a limit: use a number or `none`")),
     }
 }
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn a_limit_is_a_number_or_none() {
-        assert_eq!([most("100"), most("0"), most("none")], [Ok(Most::Of(100)), Ok(Most::Of(0)), Ok(Most::None)]);
+        assert_eq!([most("100"), most("0"), most("none")], [Ok(Limit::Of(100)), Ok(Limit::Of(0)), Ok(Limit::None)]);
         assert_eq!(most("-1"), Err("`-1` is not a limit: use a number or `none`".to_owned()));
     }
 

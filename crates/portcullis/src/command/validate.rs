@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, anyhow, bail};
 use portcullis_eval::memory::{Fact, Memory};
-use portcullis_eval::{Budget, Circumstances, Query, check};
+use portcullis_eval::{Budget, EvaluationContext, Query, check};
 use portcullis_machine::command::check_tuple;
 use portcullis_model::{Clock, Context, Object, PermissionName, Subject, Timestamp, Tuple};
 use portcullis_schema::{Schema, compile};
@@ -83,7 +83,7 @@ fn validate(path: &Path, now: Timestamp) -> anyhow::Result<Found> {
         }
     };
     let schema = compile(&text).map_err(|problems| anyhow!("{problems}"))?;
-    let world = World::new(&schema, &tuples(&file.relationships.unwrap_or_default())?, now)?;
+    let world = Dataset::new(&schema, &tuples(&file.relationships.unwrap_or_default())?, now)?;
     let mut found = Found { assertions: 0, differences: Vec::new() };
     let assertions = file.assertions.unwrap_or_default();
     for (expected, asserted) in [
@@ -119,14 +119,14 @@ pub(super) enum Verdict {
 }
 
 /// A schema and relationships.
-pub(super) struct World {
+pub(super) struct Dataset {
     memory: Memory,
     schema: Schema,
     pub(super) tuples: Vec<Tuple>,
     now: Timestamp,
 }
 
-impl World {
+impl Dataset {
     /// Builds the dataset, omitting relationships that have expired at `now`.
     fn new(schema: &Schema, tuples: &[Tuple], now: Timestamp) -> anyhow::Result<Self> {
         let mut memory = Memory::default();
@@ -158,7 +158,7 @@ impl World {
         let clock = Some(Clock { reading: self.now, error_ms: 0 });
         let is_late = || false;
         let query = Query { subject, permission, resource };
-        let outcome = check(&self.memory, query, Circumstances { clock, context }, &Budget::new(&is_late))?;
+        let outcome = check(&self.memory, query, EvaluationContext { clock, context }, &Budget::new(&is_late))?;
         Ok(match outcome.bounds.decided() {
             Some(true) => Verdict::Allow,
             Some(false) => Verdict::Deny,

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use portcullis_caveat::Program;
 
 use crate::caveat::Caveat;
-use crate::excerpt::Found;
+use crate::excerpt::Diagnostics;
 use crate::problem::ProblemKind;
 
-pub(super) fn check(caveat: &Caveat, found: &mut Found) {
+pub(super) fn check(caveat: &Caveat, found: &mut Diagnostics) {
     let mut seen = BTreeSet::new();
     for parameter in &caveat.parameters {
         let (name, caveat_name) = (parameter.name.clone(), caveat.name.to_string());

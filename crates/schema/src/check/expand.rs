@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::TypeName;
 
-use super::{circles, similar};
-use crate::excerpt::Found;
+use super::{cycles, similar};
+use crate::excerpt::Diagnostics;
 use crate::limit;
-use crate::place::Place;
+use crate::place::Location;
 use crate::problem::ProblemKind;
 use crate::schema::{Definition, Item};
 use crate::syntax::{self, Block, BlockMember};
 
 /// Returns the definitions and caveats with all partials expanded, or `None` if the result is too large.
-pub(super) fn expand(items: Vec<syntax::Item>, found: &mut Found) -> Option<Vec<Item>> {
+pub(super) fn expand(items: Vec<syntax::Item>, found: &mut Diagnostics) -> Option<Vec<Item>> {
     let mut partials = Vec::new();
     let mut others = Vec::new();
     for item in items {
@@ -56,16 +56,16 @@ struct Expansion {
 }
 
 impl Expansion {
-    fn of(partials: &[Block], found: &mut Found) -> Option<Self> {
+    fn of(partials: &[Block], found: &mut Diagnostics) -> Option<Self> {
         let names: BTreeMap<TypeName, usize> =
             partials.iter().enumerate().map(|(index, partial)| (partial.name.clone(), index)).collect();
         let spreads = |partial: usize| {
             let spread = partials[partial].members.iter().filter_map(spread);
             spread.filter_map(|(name, _)| names.get(name).copied())
         };
-        let walk = circles::walk(partials.len(), spreads, limit::PROBLEMS_MAX);
+        let walk = cycles::walk(partials.len(), spreads, limit::PROBLEMS_MAX);
         for circle in &walk.circles {
-            let cycle = circles::named(circle, |partial| partials[partial].name.to_string());
+            let cycle = cycles::named(circle, |partial| partials[partial].name.to_string());
             found.add(partials[circle[0]].place, ProblemKind::CyclicPartial { cycle });
         }
         let members = vec![Vec::new(); partials.len()];
@@ -77,7 +77,7 @@ impl Expansion {
     }
 
     /// Returns the members of a block, including those of the partials that it spreads.
-    fn members(&mut self, block: &Block, found: &mut Found) -> Option<Vec<BlockMember>> {
+    fn members(&mut self, block: &Block, found: &mut Diagnostics) -> Option<Vec<BlockMember>> {
         let mut members = Vec::new();
         let mut taken = BTreeSet::new();
         for member in &block.members {
@@ -116,7 +116,7 @@ impl Expansion {
     }
 }
 
-fn spread(member: &BlockMember) -> Option<(&TypeName, Place)> {
+fn spread(member: &BlockMember) -> Option<(&TypeName, Location)> {
     match member {
         BlockMember::Spread(name, place) => Some((name, *place)),
         BlockMember::Relation(_) | BlockMember::Permission(_) => None,
@@ -124,7 +124,7 @@ fn spread(member: &BlockMember) -> Option<(&TypeName, Place)> {
 }
 
 /// Returns the name of a member, its location, and the number of names that it mentions, including its own.
-fn named(member: &BlockMember) -> Option<(&str, Place, usize)> {
+fn named(member: &BlockMember) -> Option<(&str, Location, usize)> {
     match member {
         BlockMember::Relation(relation) => Some((relation.name.as_str(), relation.place, 1 + relation.subjects.len())),
         BlockMember::Permission(permission) => {

@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 
 use portcullis_model::TypeName;
 
-use super::{World, circles, unknown_member};
-use crate::excerpt::Found;
+use super::{SymbolTable, cycles, unknown_member};
+use crate::excerpt::Diagnostics;
 use crate::expression::{Arrow, Expression};
-use crate::graph::Way;
+use crate::graph::EdgeKind;
 use crate::limit;
-use crate::place::Place;
+use crate::place::Location;
 use crate::problem::ProblemKind;
 use crate::schema::{Definition, Member, Relation};
 
-pub(super) fn check(world: &World<'_>, definition: &Definition, found: &mut Found) {
+pub(super) fn check(world: &SymbolTable<'_>, definition: &Definition, found: &mut Diagnostics) {
     for permission in definition.permissions() {
         for ((leaf, _), place) in permission.expression.leaves().into_iter().zip(&permission.leaves) {
             match leaf {
@@ -30,7 +30,7 @@ pub(super) fn check(world: &World<'_>, definition: &Definition, found: &mut Foun
     }
 }
 
-fn computed(world: &World<'_>, definition: &Definition, name: &str, place: Place, found: &mut Found) {
+fn computed(world: &SymbolTable<'_>, definition: &Definition, name: &str, place: Location, found: &mut Diagnostics) {
     if definition.member(name).is_some() {
         return;
     }
@@ -44,7 +44,7 @@ fn computed(world: &World<'_>, definition: &Definition, name: &str, place: Place
 
 /// Checks that each step of an arrow is a relation without wildcards on every type that has it. A missing first step is
 /// an error, since it has only one type to be on; a missing later step is left to `lint`.
-fn follow(world: &World<'_>, definition: &Definition, arrow: &Arrow, place: Place, found: &mut Found) {
+fn follow(world: &SymbolTable<'_>, definition: &Definition, arrow: &Arrow, place: Location, found: &mut Diagnostics) {
     let mut types: BTreeSet<&TypeName> = [definition.name()].into();
     for (index, step) in arrow.steps.iter().enumerate() {
         let name = step.relation.as_str();
@@ -69,7 +69,13 @@ fn follow(world: &World<'_>, definition: &Definition, arrow: &Arrow, place: Plac
     }
 }
 
-fn no_wildcard(world: &World<'_>, definition: &Definition, relation: &Relation, place: Place, found: &mut Found) {
+fn no_wildcard(
+    world: &SymbolTable<'_>,
+    definition: &Definition,
+    relation: &Relation,
+    place: Location,
+    found: &mut Diagnostics,
+) {
     if let Some((wildcard, via)) = world.wildcard(definition.name(), relation.name.as_str()) {
         let relation = relation.name.to_string();
         found.add(place, ProblemKind::ArrowOverWildcard { relation, wildcard, via });
@@ -77,14 +83,14 @@ fn no_wildcard(world: &World<'_>, definition: &Definition, relation: &Relation, 
 }
 
 /// Checks that no permission is computed from itself on the same object.
-pub(super) fn check_cycles(world: &World<'_>, found: &mut Found) {
+pub(super) fn check_cycles(world: &SymbolTable<'_>, found: &mut Diagnostics) {
     let nodes = &world.graph.nodes;
-    let computed = |id: usize| nodes[id].edges.iter().filter(|edge| edge.way == Way::Computed).map(|edge| edge.to);
-    for circle in circles::walk(nodes.len(), computed, limit::PROBLEMS_MAX).circles {
+    let computed = |id: usize| nodes[id].edges.iter().filter(|edge| edge.way == EdgeKind::Computed).map(|edge| edge.to);
+    for circle in cycles::walk(nodes.len(), computed, limit::PROBLEMS_MAX).circles {
         let first = &nodes[circle[0]];
         let member = world.definitions.get(&first.object_type).and_then(|found| found.member(first.name.as_str()));
-        let place = member.map_or_else(Place::default, Member::place);
-        let cycle = circles::named(&circle, |id| nodes[id].name.to_string());
+        let place = member.map_or_else(Location::default, Member::place);
+        let cycle = cycles::named(&circle, |id| nodes[id].name.to_string());
         found.add(place, ProblemKind::CyclicPermission { cycle });
     }
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use super::{World, similar, unknown_member};
-use crate::excerpt::Found;
-use crate::graph::{Graph, Way};
+use super::{SymbolTable, similar, unknown_member};
+use crate::excerpt::Diagnostics;
+use crate::graph::{EdgeKind, Graph};
 use crate::problem::ProblemKind;
 use crate::schema::{AllowedSubject, Definition, SubjectKind};
 
-pub(super) fn check(world: &World<'_>, definition: &Definition, found: &mut Found) {
+pub(super) fn check(world: &SymbolTable<'_>, definition: &Definition, found: &mut Diagnostics) {
     for relation in definition.relations() {
         let mut seen = BTreeSet::new();
         for subject in &relation.subjects {
@@ -23,7 +23,7 @@ pub(super) fn check(world: &World<'_>, definition: &Definition, found: &mut Foun
     }
 }
 
-fn subject_type(world: &World<'_>, definition: &Definition, subject: &AllowedSubject, found: &mut Found) {
+fn subject_type(world: &SymbolTable<'_>, definition: &Definition, subject: &AllowedSubject, found: &mut Diagnostics) {
     let Some(other) = world.definitions.get(&subject.object_type) else {
         found.add(subject.place, world.unknown_type(&subject.object_type));
         return;
@@ -44,7 +44,7 @@ fn subject_type(world: &World<'_>, definition: &Definition, subject: &AllowedSub
     }
 }
 
-fn condition(world: &World<'_>, subject: &AllowedSubject, found: &mut Found) {
+fn condition(world: &SymbolTable<'_>, subject: &AllowedSubject, found: &mut Diagnostics) {
     let Some(caveat) = &subject.caveat else { return };
     if world.caveats.contains_key(caveat) {
         return;
@@ -71,7 +71,7 @@ pub(super) fn wildcards(graph: &Graph) -> Vec<Option<usize>> {
         }
     }
     while let Some(id) = waiting.pop() {
-        for edge in reversed[id].iter().filter(|edge| edge.way == Way::Userset) {
+        for edge in reversed[id].iter().filter(|edge| edge.way == EdgeKind::Userset) {
             if sources[edge.to].is_none() {
                 sources[edge.to] = sources[id];
                 waiting.push(edge.to);

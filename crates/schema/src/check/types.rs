@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use portcullis_model::TypeName;
 
-use super::World;
-use crate::excerpt::Found;
+use super::SymbolTable;
+use crate::excerpt::Diagnostics;
 use crate::limit;
 use crate::problem::ProblemKind;
 use crate::schema::Permission;
 
-pub(super) fn check(world: &World<'_>, found: &mut Found) {
+pub(super) fn check(world: &SymbolTable<'_>, found: &mut Diagnostics) {
     let mut left = limit::TYPE_STEPS_MAX;
     for definition in world.definitions.values() {
         for permission in definition.permissions().iter().filter(|permission| !permission.types.is_empty()) {
@@ -31,7 +31,7 @@ pub(super) fn check(world: &World<'_>, found: &mut Found) {
     }
 }
 
-fn undeclared(permission: &Permission, mut types: BTreeSet<&TypeName>, found: &mut Found) {
+fn undeclared(permission: &Permission, mut types: BTreeSet<&TypeName>, found: &mut Diagnostics) {
     types.retain(|name| !permission.types.contains(name));
     if !types.is_empty() {
         let (name, types) = (permission.name.to_string(), types.into_iter().map(ToString::to_string).collect());

@@ -1,12 +1,12 @@
 //! `caveat name(parameter type, …) { CEL }`
 
-use super::{Lost, Naming, Parsed, Parser};
+use super::{Naming, NeedsRecovery, Parsed, Parser};
 use portcullis_caveat::Program;
 
 use crate::caveat::{Caveat, Parameter, ParameterType, SIMPLE, scan};
 use crate::limit;
 use crate::name::CaveatName;
-use crate::place::Place;
+use crate::place::Location;
 use crate::problem::ProblemKind;
 use crate::syntax::Item;
 use crate::token::TokenKind;
@@ -44,7 +44,7 @@ impl Parser<'_, '_> {
     }
 
     /// Compiles the expression and reports its problems.
-    fn compiled(&mut self, parameters: &[Parameter], expression: &str, place: Place) -> Option<Program> {
+    fn compiled(&mut self, parameters: &[Parameter], expression: &str, place: Location) -> Option<Program> {
         if expression.is_empty() {
             return None;
         }
@@ -55,7 +55,7 @@ impl Parser<'_, '_> {
             Err(problems) => {
                 let start = place.span().start;
                 for problem in problems {
-                    let place = Place::new(start + problem.span.start, start + problem.span.end);
+                    let place = Location::new(start + problem.span.start, start + problem.span.end);
                     self.found.add(place, ProblemKind::Caveat(problem.kind));
                 }
                 None
@@ -64,7 +64,7 @@ impl Parser<'_, '_> {
     }
 
     /// Extracts the CEL source between the braces.
-    fn body(&mut self, name: &str) -> Parsed<(String, Place)> {
+    fn body(&mut self, name: &str) -> Parsed<(String, Location)> {
         if self.current.kind != TokenKind::BraceOpen {
             return Err(self.unexpected("`{` and an expression"));
         }
@@ -75,7 +75,7 @@ impl Parser<'_, '_> {
             self.found.add(open, ProblemKind::UnterminatedCaveat { name: name.to_owned() });
             self.tokens.jump(scan::next_item(self.text, start));
             self.advance();
-            return Err(Lost);
+            return Err(NeedsRecovery);
         };
         let text = &self.text[start..end];
         let begin = start + (text.len() - text.trim_start().len());
@@ -83,7 +83,7 @@ impl Parser<'_, '_> {
         self.tokens.jump(end);
         self.advance();
         self.expect(TokenKind::BraceClose, "`}`")?;
-        Ok((trimmed.to_owned(), Place::new(begin, begin + trimmed.len())))
+        Ok((trimmed.to_owned(), Location::new(begin, begin + trimmed.len())))
     }
 
     /// Parses the parameter list, omitting parameters with invalid names.
@@ -117,7 +117,7 @@ impl Parser<'_, '_> {
         let place = self.current.place;
         if level > limit::PARAMETER_NESTING_MAX {
             self.found.add(place, ProblemKind::ParameterTooDeep { most: limit::PARAMETER_NESTING_MAX });
-            return Err(Lost);
+            return Err(NeedsRecovery);
         }
         let Some(word) = self.word() else { return Err(self.unexpected("the type of the parameter")) };
         let name = word.to_owned();

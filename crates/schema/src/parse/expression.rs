@@ -2,10 +2,10 @@
 
 use portcullis_model::RelationName;
 
-use super::{Lost, Naming, Parsed, Parser};
+use super::{Naming, NeedsRecovery, Parsed, Parser};
 use crate::expression::{Arrow, Expression, Mode, Step};
 use crate::limit;
-use crate::place::Place;
+use crate::place::Location;
 use crate::problem::ProblemKind;
 use crate::token::TokenKind;
 
@@ -23,7 +23,7 @@ impl Deep {
 
 /// The commutative operators, which are parsed as flat chains.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Row {
+enum ChainOperator {
     Union,
     Intersection,
 }
@@ -36,13 +36,13 @@ impl Parser<'_, '_> {
     /// Parses a chain of `-`, which has the lowest precedence and is left-associative.
     fn exclusion(&mut self) -> Parsed<Deep> {
         let mut closed = self.current.kind == TokenKind::ParenOpen;
-        let mut base = self.row(Row::Intersection)?;
+        let mut base = self.row(ChainOperator::Intersection)?;
         while self.current.kind == TokenKind::Minus {
             let place = self.current.place;
             self.meet(&base, closed, place);
             self.advance();
             closed = self.current.kind == TokenKind::ParenOpen;
-            let taken = self.row(Row::Intersection)?;
+            let taken = self.row(ChainOperator::Intersection)?;
             self.meet(&taken, closed, place);
             closed = true;
             let levels = base.1.max(taken.1) + 1;
@@ -52,12 +52,12 @@ impl Parser<'_, '_> {
     }
 
     /// Parses a chain of `&`, or of `+`, which has the highest precedence.
-    fn row(&mut self, row: Row) -> Parsed<Deep> {
+    fn row(&mut self, row: ChainOperator) -> Parsed<Deep> {
         let start = self.current.place;
         let mut closed = self.current.kind == TokenKind::ParenOpen;
         let sign = match row {
-            Row::Union => TokenKind::Plus,
-            Row::Intersection => TokenKind::And,
+            ChainOperator::Union => TokenKind::Plus,
+            ChainOperator::Intersection => TokenKind::And,
         };
         let first = self.operand(row)?;
         if self.current.kind != sign {
@@ -71,10 +71,9 @@ impl Parser<'_, '_> {
             let Deep(operand, below) = next;
             // Flatten a nested chain of the same operator.
             let (within, below) = match (row, operand) {
-                (Row::Union, Expression::Union(within)) | (Row::Intersection, Expression::Intersection(within)) => {
-                    (within, below)
-                }
-                (Row::Union | Row::Intersection, operand) => (vec![operand], below + 1),
+                (ChainOperator::Union, Expression::Union(within))
+                | (ChainOperator::Intersection, Expression::Intersection(within)) => (within, below),
+                (ChainOperator::Union | ChainOperator::Intersection, operand) => (vec![operand], below + 1),
             };
             operands.extend(within);
             levels = levels.max(below);
@@ -85,34 +84,34 @@ impl Parser<'_, '_> {
             next = self.operand(row)?;
         }
         let joined = match row {
-            Row::Union => Expression::Union(operands),
-            Row::Intersection => Expression::Intersection(operands),
+            ChainOperator::Union => Expression::Union(operands),
+            ChainOperator::Intersection => Expression::Intersection(operands),
         };
         self.limited(Deep(joined, levels), start)
     }
 
     /// Records an operator nested in another without parentheses. An operand that merely starts with a parenthesis is
     /// not flagged.
-    fn meet(&mut self, operand: &Deep, closed: bool, place: Place) {
+    fn meet(&mut self, operand: &Deep, closed: bool, place: Location) {
         if operand.is_operator() && !closed && self.mixed.span().is_empty() {
             self.mixed = place;
         }
     }
 
-    fn operand(&mut self, row: Row) -> Parsed<Deep> {
+    fn operand(&mut self, row: ChainOperator) -> Parsed<Deep> {
         match row {
-            Row::Union => self.base(),
-            Row::Intersection => self.row(Row::Union),
+            ChainOperator::Union => self.base(),
+            ChainOperator::Intersection => self.row(ChainOperator::Union),
         }
     }
 
-    fn limited(&mut self, deep: Deep, place: Place) -> Parsed<Deep> {
+    fn limited(&mut self, deep: Deep, place: Location) -> Parsed<Deep> {
         if deep.1 > limit::NESTING_MAX { Err(self.too_deep(place)) } else { Ok(deep) }
     }
 
-    fn too_deep(&mut self, place: Place) -> Lost {
+    fn too_deep(&mut self, place: Location) -> NeedsRecovery {
         self.found.add(place, ProblemKind::NestedTooDeep { most: limit::NESTING_MAX });
-        Lost
+        NeedsRecovery
     }
 
     /// Parses a name, an arrow, `nil`, `self`, or a parenthesised expression.
@@ -165,7 +164,7 @@ impl Parser<'_, '_> {
             };
             if steps.len() == limit::ARROWS_MAX {
                 self.found.add(start.to(self.end), ProblemKind::TooManyArrows { most: limit::ARROWS_MAX });
-                return Err(Lost);
+                return Err(NeedsRecovery);
             }
             steps.push(Step { relation: std::mem::replace(&mut target, next), mode });
         }
@@ -187,6 +186,6 @@ impl Parser<'_, '_> {
 
     fn relation_name(&mut self, expected: &'static str) -> Parsed<RelationName> {
         let (text, place) = self.name(Naming::Mentioned, expected)?;
-        self.checked(place, RelationName::new(text)).ok_or(Lost)
+        self.checked(place, RelationName::new(text)).ok_or(NeedsRecovery)
     }
 }

@@ -2,10 +2,10 @@
 
 use portcullis_model::{PermissionName, RelationName, TypeName};
 
-use super::{Lost, Naming, Parsed, Parser};
+use super::{Naming, NeedsRecovery, Parsed, Parser};
 use crate::expression::Expression;
 use crate::name::CaveatName;
-use crate::place::Place;
+use crate::place::Location;
 use crate::problem::ProblemKind;
 use crate::schema::{AllowedSubject, Permission, Relation, SubjectKind};
 use crate::syntax::BlockMember;
@@ -123,7 +123,7 @@ impl Parser<'_, '_> {
         let name = self.checked(place, PermissionName::new(text));
         let types = if self.accept(TokenKind::Colon) { self.types()? } else { Vec::new() };
         self.expect(TokenKind::Equals, "`=` and what the permission is computed from")?;
-        self.mixed = Place::default();
+        self.mixed = Location::default();
         let (expression, leaves) = if self.member_begins() {
             self.found.add(place, ProblemKind::EmptyPermission { name: text.to_owned() });
             (Expression::Nil, vec![place])
@@ -161,7 +161,7 @@ impl Parser<'_, '_> {
             self.found.add(start, ProblemKind::NotInUse { what: "`...`", feature: "partial" });
         }
         let (text, place) = self.path(Naming::Mentioned, "the name of a partial")?;
-        let name = self.checked(place, TypeName::new(&text)).ok_or(Lost)?;
+        let name = self.checked(place, TypeName::new(&text)).ok_or(NeedsRecovery)?;
         Ok(Some(BlockMember::Spread(name, start.to(place))))
     }
 }

@@ -4,7 +4,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use super::worlds::{laid_out, separators, tokens};
+use super::generators::{laid_out, separators, tokens};
 use crate::{Problems, Reference, Schema, compile, diff, lint, print};
 
 fn sound(text: &str) -> Schema {

@@ -91,7 +91,7 @@ impl Stage {
         match words.as_slice() {
             ["print"] => print(schema),
             ["lint"] => {
-                let place = |place: crate::Place| place.line_and_column(&self.text);
+                let place = |place: crate::Location| place.line_and_column(&self.text);
                 listed(lint(schema).iter().map(|warning| {
                     let (line, column) = place(warning.place);
                     format!("{line}:{column} {warning}")

@@ -12,7 +12,7 @@ use super::{error, read};
 use crate::bulk::{Import, pieces};
 use crate::call::Call;
 use crate::lookup::Stream;
-use crate::reading::{Reading, cursor_behind};
+use crate::reading::{Reading, cursor_after};
 
 /// Default number of relationships per export message.
 const EXPORTED: usize = 1_000;
@@ -40,7 +40,7 @@ pub(super) async fn import(
         let updates = creations(&message?.relationships).map_err(crate::error::field)?;
         Ok::<_, Status>(pieces(&updates))
     });
-    let mut written = Box::pin(import.carry_out(call, writes.try_flatten(), error::write));
+    let mut written = Box::pin(import.execute(call, writes.try_flatten(), error::write));
     let mut num_loaded = 0;
     loop {
         match written.try_next().await {
@@ -83,7 +83,7 @@ pub(super) async fn export(
     let reading = Reading::begin(call.with(()), tenant, filter, from, usize::MAX, piece).await?;
     let token = reading.token;
     let messages = reading.pages().map_ok(move |tuples| v1::ExportBulkRelationshipsResponse {
-        after_result_cursor: tuples.last().map(|last| wire::cursor(cursor_behind(token, last))),
+        after_result_cursor: tuples.last().map(|last| wire::cursor(cursor_after(token, last))),
         relationships: tuples.iter().map(wire::relationship).collect(),
     });
     Ok(Response::new(messages.boxed()))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use portcullis_eval::Step;
 use portcullis_model::{TenantId, limit};
-use portcullis_node::{Answer, CheckError, DecideError, Decision, Freshness, Question, Served, Traced};
+use portcullis_node::{Answer, CheckError, CheckQuery, DecideError, Decision, Freshness, Served, Traced};
 use portcullis_schema::Schema;
 use portcullis_wire::authzed::{self as wire, v1};
 use portcullis_wire::{FieldError, wire_timestamp};
@@ -15,7 +15,7 @@ use v1::check_permission_response::Permissionship;
 use super::{error, freshness, token, trace};
 use crate::call::Call;
 use crate::signals::Signals;
-use crate::{emission, meter};
+use crate::{meter, response_guard};
 
 pub(super) async fn one(
     call: Call<v1::CheckPermissionRequest>,
@@ -23,7 +23,7 @@ pub(super) async fn one(
     signals: &Signals,
 ) -> Result<Response<v1::CheckPermissionResponse>, Status> {
     let message = &call.message;
-    let question = Question {
+    let question = CheckQuery {
         subject: field(wire::subject("subject", message.subject.as_ref()))?,
         permission: field(portcullis_wire::field("permission", &message.permission))?,
         resource: field(wire::object("resource", message.resource.as_ref()))?,
@@ -36,7 +36,7 @@ pub(super) async fn one(
     signals.note(&tenant, &question, &answer, &served);
     let expires = step.as_ref().filter(|_| answer.is_guarded()).and_then(|step| step.expires);
     let traced = step.filter(|_| message.with_tracing);
-    let admits = call.still_admits();
+    let admits = call.revalidate_admission();
     let mut response = Response::new(v1::CheckPermissionResponse {
         checked_at: token(&call.node, &served),
         permissionship: permissionship(&answer).into(),
@@ -46,7 +46,9 @@ pub(super) async fn one(
     });
     if answer.is_guarded() {
         let (node, deadline, decided) = (call.node, call.deadline, [(question, answer.decision)]);
-        emission::guard(&mut response, move || admits() && node.still_allows(&served, &tenant, &decided, deadline));
+        response_guard::guard(&mut response, move || {
+            admits() && node.revalidate_decisions(&served, &tenant, &decided, deadline)
+        });
     }
     Ok(response)
 }
@@ -62,7 +64,7 @@ async fn decide<T>(
     call: &Call<T>,
     freshness: Freshness,
     tenant: &TenantId,
-    question: &Question,
+    question: &CheckQuery,
     with_tracing: bool,
 ) -> Result<Answered, Status> {
     let told = |error: &DecideError| call.hinted(error::decide(&call.node, tenant, error));
@@ -100,7 +102,7 @@ pub(super) async fn many(
         return Err(crate::error::invalid("with_tracing", "bulk checks cannot be traced: call `CheckPermission`"));
     }
     let parse = |(nth, item)| self::item(item).map_err(|error| error.within(&format!("items[{nth}]")));
-    let questions: Vec<Question> = field(items.iter().enumerate().map(parse).collect())?;
+    let questions: Vec<CheckQuery> = field(items.iter().enumerate().map(parse).collect())?;
     let freshness = freshness(call.message.consistency.as_ref())?;
     let answered = call.node.check_all(freshness, &tenant, &questions, call.deadline).await;
     let (answers, served) = answered.map_err(|error| call.hinted(error::decide(&call.node, &tenant, &error)))?;
@@ -124,18 +126,20 @@ pub(super) async fn many(
     };
     let pairs = items.iter().zip(questions.iter().zip(&answers)).map(pair).collect();
     let checked_at = token(&call.node, &served);
-    let admits = call.still_admits();
+    let admits = call.revalidate_admission();
     let mut response = Response::new(v1::CheckBulkPermissionsResponse { checked_at, pairs });
     let decided = questions.into_iter().zip(answers).filter_map(|(question, answer)| Some((question, answer.ok()?)));
     let decided = decided.filter(|(_, answer)| answer.is_guarded());
     let decided: Arc<[_]> = decided.map(|(question, answer)| (question, answer.decision)).collect();
     let (node, deadline) = (call.node, call.deadline);
-    emission::guard(&mut response, move || admits() && node.still_allows(&served, &tenant, &decided, deadline));
+    response_guard::guard(&mut response, move || {
+        admits() && node.revalidate_decisions(&served, &tenant, &decided, deadline)
+    });
     Ok(response)
 }
 
-fn item(item: &v1::CheckBulkPermissionsRequestItem) -> Result<Question, FieldError> {
-    Ok(Question {
+fn item(item: &v1::CheckBulkPermissionsRequestItem) -> Result<CheckQuery, FieldError> {
+    Ok(CheckQuery {
         subject: wire::subject("subject", item.subject.as_ref())?,
         permission: portcullis_wire::field("permission", &item.permission)?,
         resource: wire::object("resource", item.resource.as_ref())?,
@@ -145,7 +149,7 @@ fn item(item: &v1::CheckBulkPermissionsRequestItem) -> Result<Question, FieldErr
 
 /// Rejects types and permissions that are not in the schema. A successful check implies that the permission is in the
 /// schema, unless only a role names it.
-fn check_known(schema: Option<&Schema>, question: &Question) -> Result<(), Status> {
+fn check_known(schema: Option<&Schema>, question: &CheckQuery) -> Result<(), Status> {
     error::check_member(schema, &question.resource.object_type, question.permission.as_str())?;
     error::check_subject(schema, &question.subject)
 }

@@ -32,7 +32,7 @@ pub(super) fn decide(node: &Node, tenant: &TenantId, error: &DecideError) -> Sta
 pub(super) fn check(node: &Node, tenant: &TenantId, error: &CheckError) -> Status {
     match error {
         CheckError::PermissionUnknown { object_type, permission } => {
-            let schema = node.schema_shown(tenant);
+            let schema = node.published_schema(tenant);
             match schema.as_ref().and_then(|schema| schema.definition(object_type)) {
                 Some(_) => unknown_member(object_type, permission.as_str()),
                 None => unknown_definition(object_type),

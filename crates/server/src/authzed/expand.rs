@@ -9,7 +9,7 @@ use v1::permission_relationship_tree::TreeType;
 
 use super::{error, freshness, token};
 use crate::call::Call;
-use crate::emission;
+use crate::response_guard;
 
 pub(super) async fn tree(
     call: Call<v1::ExpandPermissionTreeRequest>,
@@ -24,11 +24,11 @@ pub(super) async fn tree(
     let (expanded, served) = expanded.map_err(|error| call.hinted(error::decide(&call.node, &tenant, &error)))?;
     error::check_member(served.schema(&tenant), &resource.object_type, permission.as_str())?;
     let tree_root = expanded.as_ref().map(node);
-    let admits = call.still_admits();
+    let admits = call.revalidate_admission();
     let mut response =
         Response::new(v1::ExpandPermissionTreeResponse { expanded_at: token(&call.node, &served), tree_root });
     let node = call.node;
-    emission::guard(&mut response, move || admits() && node.still_expands(&served, &tenant));
+    response_guard::guard(&mut response, move || admits() && node.revalidate_expansion(&served, &tenant));
     Ok(response)
 }
 

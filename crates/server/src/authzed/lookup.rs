@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use futures::stream::{self, StreamExt};
 use portcullis_model::{ObjectKey, TenantId};
-use portcullis_node::{Beginning, Cursor, Found, Sought, Who};
+use portcullis_node::{Beginning, Cursor, Found, LookupQuery, Who};
 use portcullis_schema::Schema;
 use portcullis_wire::authzed::{self as wire, v1};
 use portcullis_wire::{FieldError, field as parse};
@@ -14,15 +14,15 @@ use v1::lookup_subjects_request::WildcardOption;
 
 use super::{error, freshness, token};
 use crate::call::Call;
-use crate::emission;
-use crate::lookup::{Leaving, Stream, Under};
+use crate::lookup::{ActiveLookup, LookupGuard, Stream};
+use crate::response_guard;
 
 pub(super) async fn resources(
     call: Call<v1::LookupResourcesRequest>,
     tenant: TenantId,
 ) -> Result<Response<Stream<v1::LookupResourcesResponse>>, Status> {
     let message = &call.message;
-    let sought = Sought::Resources {
+    let sought = LookupQuery::Resources {
         subject: field(wire::subject("subject", message.subject.as_ref()))?,
         permission: field(parse("permission", &message.permission))?,
         object_type: field(parse("resource_object_type", &message.resource_object_type))?,
@@ -38,7 +38,7 @@ pub(super) async fn resources(
             resource_object_id: id.to_string(),
             permissionship: permissionship.into(),
             partial_caveat_info,
-            after_result_cursor: Some(wire::cursor(under.cursor_behind(id))),
+            after_result_cursor: Some(wire::cursor(under.cursor_after(id))),
         })
     }))
 }
@@ -49,7 +49,7 @@ pub(super) async fn subjects(
 ) -> Result<Response<Stream<v1::LookupSubjectsResponse>>, Status> {
     let message = &call.message;
     let relation = wire::subject_relation("optional_subject_relation", &message.optional_subject_relation);
-    let sought = Sought::Subjects {
+    let sought = LookupQuery::Subjects {
         permission: field(parse("permission", &message.permission))?,
         resource: field(wire::object("resource", message.resource.as_ref()))?,
         subject_type: field(parse("subject_object_type", &message.subject_object_type))?,
@@ -72,7 +72,7 @@ pub(super) async fn subjects(
 /// Builds a response with both the current fields and the deprecated ones that older clients read.
 #[expect(deprecated, reason = "older clients read them")]
 fn subject(
-    under: &Under,
+    under: &ActiveLookup,
     subject: v1::ResolvedSubject,
     excluded: Vec<v1::ResolvedSubject>,
     behind: Option<&ObjectKey>,
@@ -85,7 +85,7 @@ fn subject(
         partial_caveat_info: subject.partial_caveat_info.clone(),
         subject: Some(subject),
         excluded_subjects: excluded,
-        after_result_cursor: behind.map(|id| wire::cursor(under.cursor_behind(id))),
+        after_result_cursor: behind.map(|id| wire::cursor(under.cursor_after(id))),
     }
 }
 
@@ -105,10 +105,10 @@ fn said(missing: impl Iterator<Item = impl ToString>) -> (LookupPermissionship, 
 async fn begin<T>(
     call: &Call<T>,
     tenant: TenantId,
-    sought: Sought,
+    sought: LookupQuery,
     (consistency, cursor): (Option<&v1::Consistency>, Option<&v1::Cursor>),
     most: u32,
-) -> Result<Under, Status> {
+) -> Result<ActiveLookup, Status> {
     let beginning = match cursor {
         None => Beginning::First(freshness(consistency)?),
         Some(cursor) => {
@@ -116,7 +116,7 @@ async fn begin<T>(
         }
     };
     let most = if most == 0 { usize::MAX } else { usize::try_from(most).unwrap_or(usize::MAX) };
-    let under = Under::begin_at(call, tenant.clone(), sought, beginning, most, |decided| {
+    let under = ActiveLookup::begin_at(call, tenant.clone(), sought, beginning, most, |decided| {
         error::decide(&call.node, &tenant, decided)
     });
     let under = under.await?;
@@ -124,13 +124,13 @@ async fn begin<T>(
     Ok(under)
 }
 
-fn check_known(schema: Option<&Schema>, sought: &Sought) -> Result<(), Status> {
+fn check_known(schema: Option<&Schema>, sought: &LookupQuery) -> Result<(), Status> {
     match sought {
-        Sought::Resources { subject, permission, object_type, .. } => {
+        LookupQuery::Resources { subject, permission, object_type, .. } => {
             error::check_member(schema, object_type, permission.as_str())?;
             error::check_subject(schema, subject)
         }
-        Sought::Subjects { permission, resource, subject_type, subject_relation, .. } => {
+        LookupQuery::Subjects { permission, resource, subject_type, subject_relation, .. } => {
             error::check_member(schema, &resource.object_type, permission.as_str())?;
             error::check_kind(schema, subject_type, subject_relation.as_ref())
         }
@@ -138,13 +138,13 @@ fn check_known(schema: Option<&Schema>, sought: &Sought) -> Result<(), Status> {
 }
 
 /// Streams the results, one per message. A slow reader may delay them, so each is revalidated when it is polled (R7).
-fn answers<T, F>(under: Under, answer: F) -> Response<Stream<T>>
+fn answers<T, F>(under: ActiveLookup, answer: F) -> Response<Stream<T>>
 where
     T: Send + 'static,
-    F: Fn(&Under, &Found) -> Option<T> + Send + 'static,
+    F: Fn(&ActiveLookup, &Found) -> Option<T> + Send + 'static,
 {
     let (leaving, emissions) = under.leaving();
-    let next = async |(mut under, mut waiting, leaving, answer): (Under, VecDeque<Found>, Leaving, F)| loop {
+    let next = async |(mut under, mut waiting, leaving, answer): (ActiveLookup, VecDeque<Found>, LookupGuard, F)| loop {
         let Some(found) = waiting.pop_front() else {
             match under.found().await? {
                 Some(found) => waiting.extend(found),
@@ -152,13 +152,13 @@ where
             }
             continue;
         };
-        under.check_may_leave(&found)?;
+        under.revalidate_lookup(&found)?;
         if let Some(said) = answer(&under, &found) {
             leaving.guard_next(vec![found]);
             return Ok(Some((said, (under, waiting, leaving, answer))));
         }
     };
-    emission::streamed(stream::try_unfold((under, VecDeque::new(), leaving, answer), next).boxed(), emissions)
+    response_guard::streamed(stream::try_unfold((under, VecDeque::new(), leaving, answer), next).boxed(), emissions)
 }
 
 fn field<T>(field: Result<T, FieldError>) -> Result<T, Status> {

@@ -33,7 +33,7 @@ impl PermissionsService for Front {
     ) -> Answer<v1::CheckBulkPermissionsResponse> {
         let (call, tenant) = self.call(request).await?;
         let (node, deadline, checks) = (Arc::clone(&call.node), call.deadline, call.message.items.len());
-        let answered = node.at_length(&tenant, deadline, checks, check::many(call, tenant.clone())).await;
+        let answered = node.run_on_worker_pool(&tenant, deadline, checks, check::many(call, tenant.clone())).await;
         answered.map_err(|problem| crate::error::crowded(&problem))?
     }
 

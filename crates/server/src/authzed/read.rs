@@ -10,7 +10,7 @@ use tonic::{Code, Response, Status};
 use super::{error, freshness};
 use crate::call::Call;
 use crate::lookup::Stream;
-use crate::reading::{Place, Reading, cursor_behind};
+use crate::reading::{Place, Reading, cursor_after};
 
 pub(super) async fn relationships(
     call: Call<v1::ReadRelationshipsRequest>,
@@ -38,7 +38,7 @@ pub(super) async fn relationships(
             Ok(v1::ReadRelationshipsResponse {
                 read_at: Some(wire::zed_token(token.group, token.revision)),
                 relationship: Some(wire::relationship(&tuple)),
-                after_result_cursor: Some(wire::cursor(cursor_behind(token, &tuple))),
+                after_result_cursor: Some(wire::cursor(cursor_after(token, &tuple))),
             })
         };
         stream::iter(tuples.into_iter().map(one))
@@ -57,11 +57,11 @@ pub(super) fn from(consistency: Option<&v1::Consistency>, cursor: Option<&v1::Cu
 /// This node's schema may be older than one acknowledged elsewhere, so a filter is only rejected after a linearizable
 /// read.
 pub(super) async fn check_filter<T>(call: &Call<T>, tenant: &TenantId, filter: &TupleFilter) -> Result<(), Status> {
-    if is_known(call.node.schema_shown(tenant).as_ref(), filter).is_ok() {
+    if is_known(call.node.published_schema(tenant).as_ref(), filter).is_ok() {
         return Ok(());
     }
     call.standing(Freshness::Linearizable).await?;
-    is_known(call.node.schema_shown(tenant).as_ref(), filter)
+    is_known(call.node.published_schema(tenant).as_ref(), filter)
 }
 
 fn is_known(schema: Option<&Schema>, filter: &TupleFilter) -> Result<(), Status> {

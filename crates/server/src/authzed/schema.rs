@@ -7,7 +7,7 @@ use portcullis_wire::authzed::server::schema_service_server::SchemaService;
 use portcullis_wire::authzed::v1;
 use tonic::{Code, Request, Response, Status};
 
-use super::write::carry_out;
+use super::write::execute;
 use super::{Front, error, freshness, reflect, token_at};
 use crate::call::Call;
 
@@ -25,7 +25,7 @@ impl SchemaService for Front {
     async fn write_schema(&self, request: Request<v1::WriteSchemaRequest>) -> Answer<v1::WriteSchemaResponse> {
         let (call, tenant) = self.call(request).await?;
         let action = Action::WriteSchema(call.message.schema.clone());
-        let written = carry_out(&call, tenant, Vec::new(), action).await?;
+        let written = execute(&call, tenant, Vec::new(), action).await?;
         Ok(Response::new(v1::WriteSchemaResponse { written_at: token_at(&call.node, written.revision) }))
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use portcullis_machine::Effect;
 use portcullis_model::{GroupId, Token, limit};
-use portcullis_node::{ChangeKind, Commit, Told, Wanted, Watched};
+use portcullis_node::{ChangeKind, Commit, WatchEvent, WatchFilter, Watched};
 use portcullis_wire::FieldError;
 use portcullis_wire::authzed::server::watch_service_server::WatchService;
 use portcullis_wire::authzed::{self as wire, v1};
@@ -35,13 +35,13 @@ impl WatchService for Front {
         let begun = begun.map_err(|error| call.hinted(crate::error::watch(&error)))?;
         let with_checkpoints = kinds.contains(&WatchKind::IncludeCheckpoints);
         let told = events(&self.gate.node, begun, self.stopped.clone(), move |group, told| {
-            (with_checkpoints || matches!(told, Told::Commit(_))).then(|| response(group, told))
+            (with_checkpoints || matches!(told, WatchEvent::Commit(_))).then(|| response(group, told))
         });
         Ok(Response::new(call.while_admitted(told.filter_map(async |told| told.transpose()).boxed())))
     }
 }
 
-fn wanted(message: &v1::WatchRequest, kinds: &BTreeSet<WatchKind>) -> Result<Wanted, FieldError> {
+fn wanted(message: &v1::WatchRequest, kinds: &BTreeSet<WatchKind>) -> Result<WatchFilter, FieldError> {
     let mut changes = BTreeSet::new();
     // A request without update kinds receives relationship updates.
     if kinds.is_empty() || kinds.contains(&WatchKind::IncludeRelationshipUpdates) {
@@ -51,7 +51,7 @@ fn wanted(message: &v1::WatchRequest, kinds: &BTreeSet<WatchKind>) -> Result<Wan
         changes.insert(ChangeKind::Schema);
     }
     let filter = |(nth, given)| wire::filter(&format!("optional_relationship_filters[{nth}]"), Some(given));
-    Ok(Wanted {
+    Ok(WatchFilter {
         kinds: changes,
         types: portcullis_wire::fields("optional_object_types", &message.optional_object_types)?,
         relationships: message
@@ -63,11 +63,11 @@ fn wanted(message: &v1::WatchRequest, kinds: &BTreeSet<WatchKind>) -> Result<Wan
     })
 }
 
-fn response(group: GroupId, told: Told) -> v1::WatchResponse {
+fn response(group: GroupId, told: WatchEvent) -> v1::WatchResponse {
     let changes_through = Some(wire::zed_token(group, told.position()));
     match told {
-        Told::Checkpoint(_) => v1::WatchResponse { changes_through, is_checkpoint: true, ..Default::default() },
-        Told::Commit(Commit { effects, metadata, .. }) => v1::WatchResponse {
+        WatchEvent::Checkpoint(_) => v1::WatchResponse { changes_through, is_checkpoint: true, ..Default::default() },
+        WatchEvent::Commit(Commit { effects, metadata, .. }) => v1::WatchResponse {
             updates: effects.iter().filter_map(update).collect(),
             changes_through,
             optional_transaction_metadata: metadata.as_ref().map(wire::struct_of),

@@ -6,7 +6,7 @@ use portcullis_consensus::Ack;
 use portcullis_machine::command::{DeleteTuples, Update};
 use portcullis_machine::{Precondition, Target};
 use portcullis_model::{Context, TenantId, TupleFilter, limit};
-use portcullis_node::{Action, Draft, Written};
+use portcullis_node::{Action, WriteRequest, Written};
 use portcullis_wire::FieldError;
 use portcullis_wire::authzed::{self as wire, v1};
 use tonic::{Code, Response, Status};
@@ -41,7 +41,7 @@ pub(super) async fn relationships(
     let preconditions = preconditions(&message.optional_preconditions)?;
     let metadata = metadata(message.optional_transaction_metadata.as_ref())?;
     let action = Action::WriteRelationships(updates).annotated(metadata);
-    let written = carry_out(&call, tenant, preconditions, action).await?;
+    let written = execute(&call, tenant, preconditions, action).await?;
     Ok(Response::new(v1::WriteRelationshipsResponse { written_at: token_at(&call.node, written.revision) }))
 }
 
@@ -65,7 +65,7 @@ pub(super) async fn delete(
     let preconditions = preconditions(&message.optional_preconditions)?;
     let metadata = metadata(message.optional_transaction_metadata.as_ref())?;
     let action = Action::DeleteTuples(DeleteTuples { filter, most, partly }).annotated(metadata);
-    let written = carry_out(&call, tenant, preconditions, action).await?;
+    let written = execute(&call, tenant, preconditions, action).await?;
     let (_, deleted, more) = counts(&written.outcome)?;
     let progress = if more { DeletionProgress::Partial } else { DeletionProgress::Complete };
     Ok(Response::new(v1::DeleteRelationshipsResponse {
@@ -76,13 +76,13 @@ pub(super) async fn delete(
 }
 
 /// Executes a write with a generated idempotency key, so that it can be retried during a leader election.
-pub(super) async fn carry_out<T>(
+pub(super) async fn execute<T>(
     call: &Call<T>,
     tenant: TenantId,
     preconditions: Vec<Precondition>,
     action: Action,
 ) -> Result<Written, Status> {
-    let draft = Draft {
+    let draft = WriteRequest {
         tenant,
         actor: call.admission.actor.clone(),
         reason: None,
@@ -92,7 +92,7 @@ pub(super) async fn carry_out<T>(
         action,
     };
     call.check_may_require(&draft).await?;
-    call.carry_out(draft).await.map_err(|error| call.hinted(error::write(&error)))
+    call.execute(draft).await.map_err(|error| call.hinted(error::write(&error)))
 }
 
 fn update(given: &v1::RelationshipUpdate) -> Result<Update, FieldError> {

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::limits::Limits;
-use crate::emission::Emission;
+use crate::response_guard::ResponseGuard;
 
 /// The resources that one connection currently uses.
 pub(crate) struct Account {
@@ -25,10 +25,10 @@ pub(crate) struct Account {
     /// Total response bytes that the remote end has read.
     taken: AtomicU64,
     /// Guards of responses that were written but may not have been flushed to the operating system.
-    written: Mutex<Vec<Emission>>,
+    written: Mutex<Vec<ResponseGuard>>,
     /// Whether a written response has failed revalidation.
     spoilt: AtomicBool,
-    told_to_leave: Notify,
+    close_requested: Notify,
 }
 
 /// Why a connection is closed.
@@ -64,7 +64,7 @@ impl Account {
             taken: AtomicU64::new(0),
             written: Mutex::default(),
             spoilt: AtomicBool::new(false),
-            told_to_leave: Notify::new(),
+            close_requested: Notify::new(),
         })
     }
 
@@ -73,9 +73,9 @@ impl Account {
     }
 
     /// Registers a call, which ends when the returned value is dropped.
-    pub(crate) fn begin_call(self: &Arc<Self>) -> UnderWay {
+    pub(crate) fn begin_call(self: &Arc<Self>) -> InFlightCall {
         self.calls.fetch_add(1, Ordering::Relaxed);
-        UnderWay { account: Arc::clone(self), asked: AtomicUsize::new(0) }
+        InFlightCall { account: Arc::clone(self), asked: AtomicUsize::new(0) }
     }
 
     /// Returns whether the connection has ever had a call and how long it has been idle, or `None` while a call is in
@@ -108,21 +108,21 @@ impl Account {
 
     /// Signals the connection to close, even with calls in flight.
     pub(crate) fn leave(&self) {
-        self.told_to_leave.notify_one();
+        self.close_requested.notify_one();
     }
 
-    pub(crate) async fn told_to_leave(&self) {
-        self.told_to_leave.notified().await;
+    pub(crate) async fn close_requested(&self) {
+        self.close_requested.notified().await;
     }
 
     /// Registers the guard of a response that is being written.
-    pub(crate) fn write(&self, emission: &Emission) {
+    pub(crate) fn write(&self, emission: &ResponseGuard) {
         self.written().push(emission.clone());
     }
 
     /// Revalidates the unflushed responses, and blocks all further writes if any fails.
-    pub(crate) fn look_again(&self) {
-        if !self.written().iter().all(Emission::may_leave) {
+    pub(crate) fn revalidate(&self) {
+        if !self.written().iter().all(ResponseGuard::may_send) {
             self.spoilt.store(true, Ordering::Relaxed);
         }
     }
@@ -132,16 +132,16 @@ impl Account {
         self.written().clear();
     }
 
-    fn written(&self) -> MutexGuard<'_, Vec<Emission>> {
+    fn written(&self) -> MutexGuard<'_, Vec<ResponseGuard>> {
         self.written.lock().expect("INVARIANT: nothing panics while holding the guards")
     }
 
-    pub(crate) fn is_spoilt(&self) -> bool {
+    pub(crate) fn is_poisoned(&self) -> bool {
         self.spoilt.load(Ordering::Relaxed)
     }
 
     /// Returns whether the unread response bytes exceed the limit.
-    pub(crate) fn leaves_too_much(&self) -> bool {
+    pub(crate) fn exceeds_unread_limit(&self) -> bool {
         self.untaken.load(Ordering::Relaxed) > self.limits.untaken_bytes
     }
 
@@ -163,13 +163,13 @@ impl Account {
 }
 
 /// A call in flight.
-pub(crate) struct UnderWay {
+pub(crate) struct InFlightCall {
     pub(crate) account: Arc<Account>,
     /// Size of the request message in bytes; for a stream, of the latest message.
     asked: AtomicUsize,
 }
 
-impl UnderWay {
+impl InFlightCall {
     /// Accounts for a new request message. Returns `false` if it exceeds the connection's limit.
     pub(crate) fn ask(&self, bytes: usize) -> bool {
         let before = self.asked.swap(bytes, Ordering::Relaxed);
@@ -179,7 +179,7 @@ impl UnderWay {
     }
 }
 
-impl Drop for UnderWay {
+impl Drop for InFlightCall {
     fn drop(&mut self) {
         self.account.asked.fetch_sub(self.asked.load(Ordering::Relaxed), Ordering::Relaxed);
         let open_for = u64::try_from(self.account.opened.elapsed().as_millis()).unwrap_or(u64::MAX);

@@ -13,22 +13,22 @@ use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use super::account::{Account, UnderWay};
-use crate::emission::{self, Emission, Emissions};
+use super::account::{Account, InFlightCall};
 use crate::error;
+use crate::response_guard::{self, ResponseGuard, StreamGuards};
 
 /// How long a response may wait to be written before it is revalidated again; longer than an unobstructed write takes.
 /// If that revalidation fails, the connection is closed, along with its other calls.
-pub(super) const ON_ITS_WAY: Duration = Duration::from_millis(1);
+pub(super) const REVALIDATE_AFTER: Duration = Duration::from_millis(1);
 
 /// A response body.
 pub(crate) struct Answer {
     body: Body,
     /// Guard for the whole response; `emissions` guards individual messages instead.
-    emission: Option<Emission>,
-    emissions: Option<Emissions>,
+    emission: Option<ResponseGuard>,
+    emissions: Option<StreamGuards>,
     stage: Stage,
-    call: Arc<UnderWay>,
+    call: Arc<InFlightCall>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,20 +43,20 @@ enum Stage {
 
 impl Answer {
     /// Wraps the response of a call.
-    pub(crate) fn to(call: Arc<UnderWay>, mut response: Response<Body>) -> Response<Self> {
-        let emission = response.extensions_mut().remove::<Emission>();
-        let emissions = response.extensions_mut().remove::<Emissions>();
+    pub(crate) fn to(call: Arc<InFlightCall>, mut response: Response<Body>) -> Response<Self> {
+        let emission = response.extensions_mut().remove::<ResponseGuard>();
+        let emissions = response.extensions_mut().remove::<StreamGuards>();
         response.map(|body| Self { body, emission, emissions, stage: Stage::Waits, call })
     }
 
     /// Returns the error that ends the response, if too much is unread or revalidation fails.
     fn refusal(&self) -> Option<Status> {
-        if self.call.account.leaves_too_much() {
+        if self.call.account.exceeds_unread_limit() {
             return Some(untaken(self.call.account.limits().untaken_bytes));
         }
         // Frames after the first belong to the same response, which has already been revalidated.
         let emission = self.emission.as_ref().filter(|_| self.stage == Stage::Waits)?;
-        (!emission.may_leave()).then(emission::changed)
+        (!emission.may_send()).then(response_guard::changed)
     }
 }
 
@@ -98,7 +98,7 @@ impl http_body::Body for Answer {
 /// A chunk of a response. Flow control may delay it, so it is revalidated when it is written.
 pub(crate) struct Piece {
     bytes: Bytes,
-    emission: Option<Emission>,
+    emission: Option<ResponseGuard>,
     /// Whether any of it has been written.
     is_written: Cell<bool>,
     /// When it was last revalidated.
@@ -107,7 +107,7 @@ pub(crate) struct Piece {
 }
 
 impl Piece {
-    fn new(bytes: Bytes, emission: Option<Emission>, account: &Arc<Account>) -> Self {
+    fn new(bytes: Bytes, emission: Option<ResponseGuard>, account: &Arc<Account>) -> Self {
         account.wait(bytes.len());
         Self {
             bytes,
@@ -121,13 +121,13 @@ impl Piece {
     fn look(&self) {
         let Some(emission) = &self.emission else { return };
         let now = Instant::now();
-        let is_held_up = now.saturating_duration_since(self.looked.get()) > ON_ITS_WAY;
+        let is_held_up = now.saturating_duration_since(self.looked.get()) > REVALIDATE_AFTER;
         if is_held_up || !self.is_written.replace(true) {
             self.account.write(emission);
         }
         if is_held_up {
             self.looked.set(now);
-            self.account.look_again();
+            self.account.revalidate();
         }
     }
 }
@@ -181,7 +181,7 @@ mod tests {
         Account::open(Arc::new(Limits::of_clients()))
     }
 
-    async fn first_frame(account: &Arc<Account>, emission: Emission) -> Frame<Piece> {
+    async fn first_frame(account: &Arc<Account>, emission: ResponseGuard) -> Frame<Piece> {
         let mut response = Response::new(Body::new("allow".to_owned()));
         response.extensions_mut().insert(emission);
         let mut body = Answer::to(Arc::new(account.begin_call()), response).into_body();
@@ -196,38 +196,38 @@ mod tests {
     #[tokio::test]
     async fn a_revoked_allow_is_sent_as_an_error() {
         let account = account();
-        let allowed = first_frame(&account, Emission::new(|| true)).await.into_data().ok();
+        let allowed = first_frame(&account, ResponseGuard::new(|| true)).await.into_data().ok();
         assert_eq!(allowed.map(|piece| piece.chunk().to_vec()).as_deref(), Some(b"allow".as_slice()));
-        let trailers = first_frame(&account, Emission::new(|| false)).await.into_trailers();
+        let trailers = first_frame(&account, ResponseGuard::new(|| false)).await.into_trailers();
         assert_eq!(trailers.ok().expect("no data may be sent")["grpc-status"], "14");
-        assert!(!account.is_spoilt());
+        assert!(!account.is_poisoned());
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_allow_revoked_while_waiting_for_the_reader_is_not_sent() {
         let account = account();
         let holds = Arc::new(AtomicBool::new(true));
-        let emission = Emission::new({
+        let emission = ResponseGuard::new({
             let holds = Arc::clone(&holds);
             move || holds.load(Ordering::Relaxed)
         });
         let piece = first_frame(&account, emission).await.into_data().ok().expect("the allow is still valid");
         holds.store(false, Ordering::Relaxed);
         let _ = piece.chunk();
-        assert!(!account.is_spoilt(), "it was just revalidated");
-        tokio::time::advance(ON_ITS_WAY * 2).await;
+        assert!(!account.is_poisoned(), "it was just revalidated");
+        tokio::time::advance(REVALIDATE_AFTER * 2).await;
         let _ = piece.chunk();
-        assert!(account.is_spoilt(), "the connection must not write it");
+        assert!(account.is_poisoned(), "the connection must not write it");
     }
 
     #[tokio::test]
     async fn responses_over_the_unread_limit_become_errors() {
         let account = account();
-        let piece = first_frame(&account, Emission::new(|| true)).await;
+        let piece = first_frame(&account, ResponseGuard::new(|| true)).await;
         account.wait(account.limits().untaken_bytes);
-        let trailers = first_frame(&account, Emission::new(|| true)).await.into_trailers();
+        let trailers = first_frame(&account, ResponseGuard::new(|| true)).await.into_trailers();
         assert_eq!(trailers.ok().expect("the unread limit is exceeded")["grpc-status"], "8");
         drop(piece);
-        assert!(!account.leaves_too_much());
+        assert!(!account.exceeds_unread_limit());
     }
 }

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tower::ServiceExt;
 
-use super::crowd::Place;
+use super::connection_table::Slot;
 use super::limits::Limits;
 
 /// Maximum lifetime of a connection. One with an unread response is closed soon afterwards.
@@ -40,7 +40,7 @@ where
     })
 }
 
-async fn serve_one<I>(connection: I, place: Place, router: Router, mut stopped: watch::Receiver<bool>)
+async fn serve_one<I>(connection: I, place: Slot, router: Router, mut stopped: watch::Receiver<bool>)
 where
     I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -69,7 +69,7 @@ where
     }
 }
 
-fn ended(place: &Place, served: hyper::Result<()>) {
+fn ended(place: &Slot, served: hyper::Result<()>) {
     if let Err(error) = served {
         tracing::debug!(?error, listener = place.listener(), "connection failed");
     }

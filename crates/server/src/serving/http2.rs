@@ -20,11 +20,11 @@ use tonic::transport::server::Connected;
 use tonic::{Code, Status};
 use tower::Service;
 
-use super::account::UnderWay;
+use super::account::InFlightCall;
 use super::answer::Answer;
-use super::crowd::Place;
+use super::connection_table::Slot;
+use super::guarded_io::GuardedIo;
 use super::limits::Limits;
-use super::outlet::Outlet;
 use super::request;
 use crate::{call, error};
 
@@ -46,12 +46,12 @@ where
     })
 }
 
-async fn serve_one<I>(connection: I, place: Place, services: Routes, mut stopped: watch::Receiver<bool>)
+async fn serve_one<I>(connection: I, place: Slot, services: Routes, mut stopped: watch::Receiver<bool>)
 where
     I: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let (account, arrived) = (Arc::clone(&place.account), connection.connect_info());
-    let outlet = TokioIo::new(Outlet::new(connection, Arc::clone(&account)));
+    let outlet = TokioIo::new(GuardedIo::new(connection, Arc::clone(&account)));
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(arrived.clone());
         answer(services.clone(), Arc::new(account.begin_call()), request)
@@ -74,7 +74,7 @@ where
     let _ = served.now_or_never();
 }
 
-fn ended(place: &Place, served: hyper::Result<()>) {
+fn ended(place: &Slot, served: hyper::Result<()>) {
     if let Err(error) = served {
         tracing::debug!(?error, listener = place.listener(), "connection failed");
     }
@@ -82,7 +82,7 @@ fn ended(place: &Place, served: hyper::Result<()>) {
 
 async fn answer(
     mut services: Routes,
-    call: Arc<UnderWay>,
+    call: Arc<InFlightCall>,
     request: Request<Incoming>,
 ) -> Result<Response<Answer>, Infallible> {
     let timeout = timeout(request.headers(), call.account.limits().answer_within);

@@ -10,7 +10,7 @@ use hyper::body::Incoming;
 use tokio::time::Sleep;
 use tonic::{Code, Status};
 
-use super::account::UnderWay;
+use super::account::InFlightCall;
 use crate::error;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -22,13 +22,13 @@ const PREFIX_BYTES: usize = 5;
 pub(crate) struct Request {
     body: Incoming,
     messages: Messages,
-    call: Arc<UnderWay>,
+    call: Arc<InFlightCall>,
     /// Timer that runs while a message is outstanding.
     patience: Option<Pin<Box<Sleep>>>,
 }
 
 impl Request {
-    pub(crate) fn new(body: Incoming, call: Arc<UnderWay>) -> Self {
+    pub(crate) fn new(body: Incoming, call: Arc<InFlightCall>) -> Self {
         Self { body, messages: Messages::default(), call, patience: None }
     }
 

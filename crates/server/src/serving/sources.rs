@@ -18,8 +18,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
+use crate::log_limiter::LogLimiter;
 use crate::meter;
-use crate::told::Told;
 
 /// Delay after a failed `accept`, for example when file descriptors are exhausted.
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(50);
@@ -29,7 +29,7 @@ pub(crate) struct Sources {
     listener: &'static str,
     most: usize,
     open: Arc<Mutex<Open>>,
-    told: Told,
+    told: LogLimiter,
 }
 
 /// An accepted connection.
@@ -57,7 +57,7 @@ struct Open(HashMap<Source, usize>);
 impl Sources {
     /// Creates an empty table that allows `most` connections per source.
     pub(crate) fn new(listener: &'static str, most: usize) -> Self {
-        Self { listener, most, open: Arc::default(), told: Told::default() }
+        Self { listener, most, open: Arc::default(), told: LogLimiter::default() }
     }
 
     /// Accepts the next connection whose source is within its limit.
@@ -84,7 +84,7 @@ impl Sources {
             return Some(Counts { open: Arc::clone(&self.open), source });
         }
         meter::connection_closed(self.listener, "source_full");
-        if self.told.may_tell(Instant::now()) {
+        if self.told.may_log(Instant::now()) {
             let (listener, most) = (self.listener, self.most);
             tracing::warn!(
                 %from, listener, most,

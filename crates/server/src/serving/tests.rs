@@ -18,8 +18,8 @@ use tonic::service::Routes;
 use tonic::transport::Endpoint;
 
 use super::*;
-use crate::emission::Emission;
 use crate::empty::Empty;
+use crate::response_guard::ResponseGuard;
 
 /// Timeout for anything that is expected to happen.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -134,11 +134,11 @@ struct Frame {
 }
 
 /// A raw client connection.
-struct Stranger {
+struct RawClient {
     stream: TcpStream,
 }
 
-impl Stranger {
+impl RawClient {
     async fn connect(listener: &Listener, frames: Frames) -> Self {
         let mut stream = TcpStream::connect(listener.address).await.unwrap();
         stream.write_all(&frames.0).await.unwrap();
@@ -206,14 +206,14 @@ async fn a_message_is_refused_by_its_length_alone() {
     let listener = Listener::of_nothing(Limits::of_clients()).await;
     let prefix = [0, 0xff, 0xff, 0xff, 0xff];
     let frames = Frames::hello(65_535).call(1).and(DATA, 0, 1, &prefix);
-    let mut stranger = Stranger::connect(&listener, frames).await;
+    let mut stranger = RawClient::connect(&listener, frames).await;
     assert_eq!(stranger.until(is_answer).await.map(|frame| frame.stream), Some(1));
     // Each message is within the size limit, but together they exceed the connection's limit.
     let limits = Limits { asked_bytes: 100, ..Limits::of_clients() };
     let listener = Listener::of_nothing(limits).await;
     let part = [0, 0, 0, 0, 80];
     let frames = Frames::hello(65_535).call(1).and(DATA, 0, 1, &part).call(3).and(DATA, 0, 3, &part);
-    let mut stranger = Stranger::connect(&listener, frames).await;
+    let mut stranger = RawClient::connect(&listener, frames).await;
     assert!(stranger.until(is_answer).await.is_some(), "one of the two exceeds the limit");
 }
 
@@ -223,7 +223,7 @@ async fn an_incomplete_message_times_out() {
         Listener::of_nothing(Limits { message_within: Duration::from_millis(50), ..Limits::of_clients() }).await;
     // One message is truncated, and the other never starts.
     let frames = Frames::hello(65_535).call(1).and(DATA, 0, 1, &[0, 0, 0, 0, 9, 1, 2, 3]).call(3);
-    let mut stranger = Stranger::connect(&listener, frames).await;
+    let mut stranger = RawClient::connect(&listener, frames).await;
     let mut given_up =
         [stranger.until(is_answer).await, stranger.until(is_answer).await].map(|frame| frame.unwrap().stream);
     given_up.sort_unstable();
@@ -245,7 +245,7 @@ async fn idle_connections_do_not_exhaust_the_listener() {
     let listener = Listener::of_nothing(Limits { connections: 8, ..Limits::of_clients() }).await;
     let mut resting = Vec::new();
     for _ in 0..100 {
-        resting.push(Stranger::connect(&listener, Frames::hello(65_535)).await);
+        resting.push(RawClient::connect(&listener, Frames::hello(65_535)).await);
     }
     listener.is_asked().await;
     let mut open = 0;
@@ -264,7 +264,7 @@ async fn rapid_resets_do_not_block_other_clients() {
             .map(nth_stream)
             .fold(Frames::default(), |frames, stream| frames.call(stream).and(RESET, 0, stream, &8_u32.to_be_bytes()))
     };
-    let stranger = Stranger::connect(&listener, Frames::hello(65_535)).await;
+    let stranger = RawClient::connect(&listener, Frames::hello(65_535)).await;
     let flood = tokio::spawn(stranger.flood(given_up, 2_000));
     while !flood.is_finished() {
         listener.is_asked().await;
@@ -275,7 +275,7 @@ async fn rapid_resets_do_not_block_other_clients() {
 async fn headers_that_do_not_end_close_their_connection() {
     let listener = Listener::of_nothing(Limits::of_clients()).await;
     let frames = Frames::hello(65_535).and(HEADERS, 0, 1, &headers("/"));
-    let stranger = Stranger::connect(&listener, frames).await;
+    let stranger = RawClient::connect(&listener, frames).await;
     // Each frame carries a header of 1,000 bytes.
     let header = [&[0x00, 0x01, b'a', 0x7f, 0xe9, 0x06][..], &[b'a'; 1_000]].concat();
     let flood = stranger.flood(|_| Frames::default().and(CONTINUATION, 0, 1, &header), 100_000);
@@ -293,7 +293,7 @@ async fn ping_and_settings_floods_do_not_block_other_clients() {
     let listener = Listener::of_nothing(Limits::of_clients()).await;
     for (kind, payload) in [(PING, &[0; 8][..]), (SETTINGS, &[])] {
         let many = move |_| (0..100).fold(Frames::default(), |frames, _| frames.and(kind, 0, 0, payload));
-        let stranger = Stranger::connect(&listener, Frames::hello(65_535)).await;
+        let stranger = RawClient::connect(&listener, Frames::hello(65_535)).await;
         let flood = tokio::spawn(stranger.flood(many, 2_000));
         while !flood.is_finished() {
             listener.is_asked().await;
@@ -308,7 +308,7 @@ fn megabytes(holds: &Arc<AtomicBool>) -> Routes {
         let holds = Arc::clone(&holds);
         async move {
             let mut response = Response::new(Body::new("7".repeat(MEGABYTE)));
-            response.extensions_mut().insert(Emission::new(move || holds.load(Ordering::Relaxed)));
+            response.extensions_mut().insert(ResponseGuard::new(move || holds.load(Ordering::Relaxed)));
             response.map(axum::body::Body::new)
         }
     };
@@ -320,12 +320,12 @@ async fn an_allow_revoked_while_blocked_by_flow_control_is_never_sent() {
     for taken_away in [false, true] {
         let holds = Arc::new(AtomicBool::new(true));
         let listener = Listener::start(Limits::of_clients(), megabytes(&holds)).await;
-        let mut stranger = Stranger::connect(&listener, Frames::hello(0).megabyte(1)).await;
+        let mut stranger = RawClient::connect(&listener, Frames::hello(0).megabyte(1)).await;
         assert!(stranger.until(|frame| frame.kind == HEADERS).await.is_some(), "the answer begins");
         holds.store(!taken_away, Ordering::Relaxed);
         // Keep the connection active with pings in the meantime.
         let begun = Instant::now();
-        while begun.elapsed() <= answer::ON_ITS_WAY * 2 {
+        while begun.elapsed() <= answer::REVALIDATE_AFTER * 2 {
             assert!(stranger.is_there().await);
         }
         stranger.say(Frames::default().room(1)).await;
@@ -339,7 +339,7 @@ async fn unread_responses_are_limited() {
     let limits = Limits { untaken_bytes: 4 * MEGABYTE, ..Limits::of_clients() };
     let listener = Listener::start(limits, megabytes(&Arc::new(AtomicBool::new(true)))).await;
     let calls = (0..64).map(nth_stream).fold(Frames::hello(0), Frames::megabyte);
-    let mut stranger = Stranger::connect(&listener, calls).await;
+    let mut stranger = RawClient::connect(&listener, calls).await;
     let mut refused = 0;
     // Five responses start before the limit of four megabytes is exceeded.
     while refused < 64 - 5 {
@@ -354,7 +354,7 @@ async fn a_client_that_ignores_pings_or_reads_nothing_is_disconnected() {
     let untaken = Limits { untaken_for: Duration::from_millis(50), ..Limits::of_clients() };
     for limits in [silent, untaken] {
         let listener = Listener::start(limits, megabytes(&Arc::new(AtomicBool::new(true)))).await;
-        let mut stranger = Stranger::connect(&listener, Frames::hello(0).megabyte(1)).await;
+        let mut stranger = RawClient::connect(&listener, Frames::hello(0).megabyte(1)).await;
         assert!(stranger.until(|_| false).await.is_none());
     }
 }

@@ -26,14 +26,14 @@ const TEST: &str = "webhook.test";
 
 /// The context needed to deliver events.
 #[derive(Clone)]
-pub(crate) struct Post {
+pub(crate) struct EventSender {
     node: Weak<Node>,
     webhooks: Webhooks,
     credentials: Option<Credentials>,
 }
 
 /// An event before it is serialized.
-struct Letter<'a> {
+struct OutgoingEvent<'a> {
     tenant: &'a TenantId,
     id: String,
     kind: &'a str,
@@ -44,7 +44,7 @@ struct Letter<'a> {
     object: Option<v1::event_data::Object>,
 }
 
-impl Post {
+impl EventSender {
     pub(crate) fn new(node: &Arc<Node>, webhooks: Webhooks, credentials: Option<Credentials>) -> Self {
         Self { node: Arc::downgrade(node), webhooks, credentials }
     }
@@ -81,7 +81,7 @@ impl Post {
         terms: Option<&Terms>,
     ) -> Result<(), SendError> {
         let event = event(change, effect).expect("INVARIANT: only events are queued for delivery");
-        let letter = Letter {
+        let letter = OutgoingEvent {
             tenant,
             id: id(cluster, EventPlace { revision: change.revision, effect }),
             kind: event.kind.name(),
@@ -104,11 +104,12 @@ impl Post {
     ) -> (String, Result<(), SendError>) {
         let id = format!("test-{nth}");
         let at = self.now();
-        let letter = Letter { tenant, id: id.clone(), kind: TEST, at, actor, reason: None, revision, object: None };
+        let letter =
+            OutgoingEvent { tenant, id: id.clone(), kind: TEST, at, actor, reason: None, revision, object: None };
         (id, self.send(webhook, secret, letter).await)
     }
 
-    async fn send(&self, webhook: &Webhook, secret: &Secret, letter: Letter<'_>) -> Result<(), SendError> {
+    async fn send(&self, webhook: &Webhook, secret: &Secret, letter: OutgoingEvent<'_>) -> Result<(), SendError> {
         let id = letter.id.clone();
         let message = Message { id, timestamp_s: self.now().0.div_euclid(1_000), body: letter.body() };
         let status = self.sender().send(&webhook.url, message, secret).await?;
@@ -125,7 +126,7 @@ pub(super) fn id(cluster: ClusterId, place: EventPlace) -> String {
     format!("{cluster}-{}-{}", place.revision, place.effect)
 }
 
-impl Letter<'_> {
+impl OutgoingEvent<'_> {
     /// Serializes the event as JSON. If it is too large, the object is omitted; the receiver can fetch it separately.
     fn body(mut self) -> Bytes {
         let whole = self.json();
@@ -168,7 +169,7 @@ mod tests {
     fn body(object: v1::event_data::Object) -> Value {
         let actor = Actor { caller: "user:admin".parse().unwrap(), on_behalf_of: None, verified: Verified::Assumed };
         let (tenant, reason) = ("acme".parse().unwrap(), "an audit".parse().unwrap());
-        let letter = Letter {
+        let letter = OutgoingEvent {
             tenant: &tenant,
             id: id(ClusterId([1; 16]), EventPlace { revision: Revision(7), effect: 2 }),
             kind: "role.deleted",

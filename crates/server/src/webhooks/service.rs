@@ -5,21 +5,21 @@ use std::collections::BTreeSet;
 use portcullis_machine::Outcome;
 use portcullis_machine::command::{CreateWebhook, DeleteWebhook, RedeliverEvents};
 use portcullis_model::{ClusterId, EventKind, Revision, TenantId, WebhookId, WebhookUrl};
-use portcullis_node::{Action, AdministerError, Listed, Standing};
+use portcullis_node::{Action, AdministerError, Listed, WebhookStatus};
 use portcullis_webhook::Secret;
 use portcullis_webhook::send::SendError;
 use portcullis_wire::v1::webhooks_server::Webhooks;
 use portcullis_wire::{self as wire, v1};
 use tonic::{Request, Response, Status};
 
-use super::post::{Post, id};
+use super::post::{EventSender, id};
 use crate::call::{Call, position};
-use crate::callers::Gate;
+use crate::callers::AuthGate;
 use crate::{error, paging};
 
 pub(crate) struct Service {
-    pub(crate) gate: Gate,
-    pub(crate) post: Post,
+    pub(crate) gate: AuthGate,
+    pub(crate) post: EventSender,
 }
 
 #[tonic::async_trait]
@@ -114,7 +114,7 @@ impl Webhooks for Service {
     ) -> Result<Response<v1::TestWebhookResponse>, Status> {
         let call = Call::new(&self.gate, request).await?;
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let Listed { found: Standing { webhook, .. }, revision } =
+        let Listed { found: WebhookStatus { webhook, .. }, revision } =
             standing(&call, &call.message.tenant, &call.message.id).await?;
         let secret = self.post.open(cluster(&call)?, &webhook);
         let secret = secret
@@ -166,7 +166,7 @@ impl Webhooks for Service {
 }
 
 /// Returns a webhook and its delivery state, or a not-found error.
-async fn standing<T>(call: &Call<T>, tenant: &str, id: &str) -> Result<Listed<Standing>, Status> {
+async fn standing<T>(call: &Call<T>, tenant: &str, id: &str) -> Result<Listed<WebhookStatus>, Status> {
     let tenant: TenantId = wire::tenant(tenant).map_err(error::field)?;
     let id: WebhookId = wire::field("id", id).map_err(error::field)?;
     let source = call.source(None).await?;
@@ -176,7 +176,7 @@ async fn standing<T>(call: &Call<T>, tenant: &str, id: &str) -> Result<Listed<St
     Ok(Listed { found: read.found.ok_or_else(missing)?, revision: read.revision })
 }
 
-fn shown(standing: &Standing) -> v1::Webhook {
+fn shown(standing: &WebhookStatus) -> v1::Webhook {
     wire::wire_webhook(&standing.webhook, standing.progress, standing.letters.len())
 }
 

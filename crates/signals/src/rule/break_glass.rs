@@ -1,7 +1,7 @@
 use portcullis_model::{Alert, AlertRule};
 
 use crate::detector::once;
-use crate::seen::{Deed, What, grant};
+use crate::event::{Activity, ActivityKind, grant};
 
 /// Detects emergency access. Every use raises an alert, because each must be reviewed.
 #[derive(Debug)]
@@ -9,12 +9,15 @@ pub(crate) struct BreakGlass;
 
 impl BreakGlass {
     #[expect(clippy::unused_self, reason = "every rule has this method")]
-    pub(crate) fn see(&self, deed: &Deed) -> Option<Alert> {
+    pub(crate) fn see(&self, deed: &Activity) -> Option<Alert> {
         match &deed.what {
-            What::Elevated { grant: id, whose, is_emergency: true, .. } => {
+            ActivityKind::Elevated { grant: id, whose, is_emergency: true, .. } => {
                 Some(once(AlertRule::BreakGlass, whose, Some(&grant(id))))
             }
-            What::Elevated { .. } | What::Revoked(_) | What::Expanded(_) | What::Other => None,
+            ActivityKind::Elevated { .. }
+            | ActivityKind::Revoked(_)
+            | ActivityKind::Expanded(_)
+            | ActivityKind::Other => None,
         }
     }
 }
@@ -29,7 +32,7 @@ mod tests {
         for (is_emergency, expected) in [(true, "grant:g-1".parse().ok()), (false, None)] {
             let (grant, whose) = ("g-1".parse().unwrap(), "user:olga".parse().unwrap());
             let from = "2026-12-01T09:00:00Z".parse().unwrap();
-            let what = What::Elevated { grant, whose, from, is_emergency };
+            let what = ActivityKind::Elevated { grant, whose, from, is_emergency };
             let alert = BreakGlass.see(&deed("2026-12-01T09:00:00Z", "service:portal", what));
             assert_eq!(alert.and_then(|alert| alert.with), expected);
         }

@@ -2,20 +2,20 @@ use portcullis_model::{Alert, AlertRule};
 
 use super::{SUBJECTS_MAX, Who};
 use crate::detector::often;
+use crate::event::Denial;
 use crate::limit::{Count, Limit};
-use crate::recent::Recent;
-use crate::seen::Denial;
+use crate::lru::LruMap;
 
 /// Detects repeated denials of one subject on any resources, which suggest a misconfigured program or an attack.
 #[derive(Debug)]
 pub(crate) struct DenialBurst {
     limit: Limit,
-    denied: Recent<Who, Count>,
+    denied: LruMap<Who, Count>,
 }
 
 impl DenialBurst {
     pub(crate) fn new(limit: Limit) -> Self {
-        Self { limit, denied: Recent::new(SUBJECTS_MAX) }
+        Self { limit, denied: LruMap::new(SUBJECTS_MAX) }
     }
 
     pub(crate) fn see(&mut self, denial: &Denial) -> Option<Alert> {

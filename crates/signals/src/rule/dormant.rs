@@ -3,8 +3,8 @@ use std::time::Duration;
 use portcullis_model::{Alert, AlertRule, Subject, Timestamp};
 
 use crate::detector::once;
-use crate::recent::Recent;
-use crate::seen::Deed;
+use crate::event::Activity;
+use crate::lru::LruMap;
 
 /// The number of subjects whose last activity is tracked. Each takes only a timestamp.
 const SUBJECTS_MAX: usize = 100_000;
@@ -14,15 +14,15 @@ const SUBJECTS_MAX: usize = 100_000;
 #[derive(Debug)]
 pub(crate) struct Dormant {
     after_ms: u64,
-    last_deeds: Recent<Subject, Option<Timestamp>>,
+    last_deeds: LruMap<Subject, Option<Timestamp>>,
 }
 
 impl Dormant {
     pub(crate) fn new(after: Duration) -> Self {
-        Self { after_ms: after.as_secs() * 1_000, last_deeds: Recent::new(SUBJECTS_MAX) }
+        Self { after_ms: after.as_secs() * 1_000, last_deeds: LruMap::new(SUBJECTS_MAX) }
     }
 
-    pub(crate) fn see(&mut self, deed: &Deed) -> Option<Alert> {
+    pub(crate) fn see(&mut self, deed: &Activity) -> Option<Alert> {
         let before = self.last_deeds.of(deed.by.clone()).replace(deed.at)?;
         (deed.at >= before.plus_ms(self.after_ms)).then(|| once(AlertRule::Dormant, &deed.by, None))
     }
@@ -31,8 +31,8 @@ impl Dormant {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::event::ActivityKind;
     use crate::rule::seen::deed;
-    use crate::seen::What;
 
     #[test]
     fn a_dormant_subject_raises_one_alert_when_it_returns() {
@@ -44,7 +44,7 @@ mod tests {
             ("2026-06-30T08:59:59Z", "user:bob", true),
             ("2026-06-30T09:00:00Z", "user:bob", false),
         ] {
-            assert_eq!(rule.see(&deed(at, by, What::Other)).is_some(), expected, "{by} at {at}");
+            assert_eq!(rule.see(&deed(at, by, ActivityKind::Other)).is_some(), expected, "{by} at {at}");
         }
     }
 }

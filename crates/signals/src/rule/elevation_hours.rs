@@ -1,15 +1,15 @@
 use portcullis_model::{Alert, AlertRule, Schedule};
 
 use crate::detector::once;
-use crate::seen::{Deed, What, grant};
+use crate::event::{Activity, ActivityKind, grant};
 
 /// Detects elevated access that starts outside working hours.
 #[derive(Debug)]
 pub(crate) struct ElevationHours(pub(crate) Schedule);
 
 impl ElevationHours {
-    pub(crate) fn see(&self, deed: &Deed) -> Option<Alert> {
-        let What::Elevated { grant: id, whose, from, .. } = &deed.what else { return None };
+    pub(crate) fn see(&self, deed: &Activity) -> Option<Alert> {
+        let ActivityKind::Elevated { grant: id, whose, from, .. } = &deed.what else { return None };
         let is_usual = self.0.open_until(*from).is_some();
         (!is_usual).then(|| once(AlertRule::ElevationHours, whose, Some(&grant(id))))
     }
@@ -32,7 +32,7 @@ mod tests {
             ("2026-12-19T12:00:00Z", true),
         ] {
             let (grant, whose) = ("g-1".parse().unwrap(), "user:olga".parse().unwrap());
-            let what = What::Elevated { grant, whose, from: from.parse().unwrap(), is_emergency: false };
+            let what = ActivityKind::Elevated { grant, whose, from: from.parse().unwrap(), is_emergency: false };
             let alert = rule.see(&deed("2026-12-18T12:00:00Z", "user:olga", what));
             assert_eq!(alert.is_some(), expected, "{from}");
         }

@@ -2,25 +2,25 @@ use portcullis_model::{Alert, AlertRule};
 
 use super::{SUBJECTS_MAX, Who};
 use crate::detector::often;
+use crate::event::{Activity, ActivityKind};
 use crate::limit::{Count, Limit};
-use crate::recent::Recent;
-use crate::seen::{Deed, What};
+use crate::lru::LruMap;
 
 /// Detects one subject revoking many grants, which suggests a mistake or an attempt to lock others out. Expired grants
 /// are not counted.
 #[derive(Debug)]
 pub(crate) struct MassRevocation {
     limit: Limit,
-    revoked: Recent<Who, Count>,
+    revoked: LruMap<Who, Count>,
 }
 
 impl MassRevocation {
     pub(crate) fn new(limit: Limit) -> Self {
-        Self { limit, revoked: Recent::new(SUBJECTS_MAX) }
+        Self { limit, revoked: LruMap::new(SUBJECTS_MAX) }
     }
 
-    pub(crate) fn see(&mut self, deed: &Deed) -> Option<Alert> {
-        let What::Revoked(grants) = deed.what else { return None };
+    pub(crate) fn see(&mut self, deed: &Activity) -> Option<Alert> {
+        let ActivityKind::Revoked(grants) = deed.what else { return None };
         let times = self.revoked.of((deed.tenant.clone(), deed.by.clone())).add(self.limit, deed.at, grants)?;
         Some(often(AlertRule::MassRevocation, &deed.by, times))
     }
@@ -35,11 +35,11 @@ mod tests {
     fn grants_are_counted_and_not_calls() {
         let mut rule = MassRevocation::new("100/10m".parse().unwrap());
         for (at, what, expected) in [
-            ("2026-12-01T09:00:00Z", What::Revoked(60), None),
-            ("2026-12-01T09:05:00Z", What::Other, None),
-            ("2026-12-01T09:10:00Z", What::Revoked(60), None),
-            ("2026-12-01T09:10:01Z", What::Revoked(60), Some(120)),
-            ("2026-12-01T09:10:02Z", What::Revoked(5_000), Some(5_000)),
+            ("2026-12-01T09:00:00Z", ActivityKind::Revoked(60), None),
+            ("2026-12-01T09:05:00Z", ActivityKind::Other, None),
+            ("2026-12-01T09:10:00Z", ActivityKind::Revoked(60), None),
+            ("2026-12-01T09:10:01Z", ActivityKind::Revoked(60), Some(120)),
+            ("2026-12-01T09:10:02Z", ActivityKind::Revoked(5_000), Some(5_000)),
         ] {
             let alert = rule.see(&deed(at, "user:admin", what));
             assert_eq!(alert.map(|alert| alert.times), expected, "{at}");

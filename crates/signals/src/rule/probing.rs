@@ -4,9 +4,9 @@ use portcullis_model::{Alert, AlertRule, Object, Timestamp};
 
 use super::{SUBJECTS_MAX, Who};
 use crate::detector::often;
+use crate::event::Denial;
 use crate::limit::Limit;
-use crate::recent::Recent;
-use crate::seen::Denial;
+use crate::lru::LruMap;
 
 /// Detects denials of one subject on many distinct objects, even at a low rate, which suggest a search for accessible
 /// ones.
@@ -14,12 +14,12 @@ use crate::seen::Denial;
 pub(crate) struct Probing {
     limit: Limit,
     /// The distinct objects, ordered by their latest denial.
-    denied: Recent<Who, VecDeque<(Timestamp, Object)>>,
+    denied: LruMap<Who, VecDeque<(Timestamp, Object)>>,
 }
 
 impl Probing {
     pub(crate) fn new(limit: Limit) -> Self {
-        Self { limit, denied: Recent::new(SUBJECTS_MAX) }
+        Self { limit, denied: LruMap::new(SUBJECTS_MAX) }
     }
 
     pub(crate) fn see(&mut self, denial: &Denial) -> Option<Alert> {

@@ -1,7 +1,7 @@
 use portcullis_model::{Alert, AlertRule};
 
 use crate::detector::once;
-use crate::seen::{Deed, What};
+use crate::event::{Activity, ActivityKind};
 
 /// Detects a subject expanding its own access: through a grant, a permission added to one of its roles, or a group that
 /// has grants. Access obtained through a request is excluded.
@@ -10,8 +10,8 @@ pub(crate) struct SelfExpansion;
 
 impl SelfExpansion {
     #[expect(clippy::unused_self, reason = "every rule has this method")]
-    pub(crate) fn see(&self, deed: &Deed) -> Option<Alert> {
-        let What::Expanded(by) = &deed.what else { return None };
+    pub(crate) fn see(&self, deed: &Activity) -> Option<Alert> {
+        let ActivityKind::Expanded(by) = &deed.what else { return None };
         Some(once(AlertRule::SelfExpansion, &deed.by, Some(by)))
     }
 }
@@ -25,9 +25,9 @@ mod tests {
     fn each_role_and_grant_raises_its_own_alert() {
         let see = |what| SelfExpansion.see(&deed("2026-12-01T09:00:00Z", "user:admin", what));
         for with in ["role:editor", "grant:g-1"] {
-            let alert = see(What::Expanded(with.parse().unwrap())).unwrap();
+            let alert = see(ActivityKind::Expanded(with.parse().unwrap())).unwrap();
             assert_eq!((alert.subject.to_string(), alert.with), ("user:admin".to_owned(), with.parse().ok()));
         }
-        assert_eq!(see(What::Other), None);
+        assert_eq!(see(ActivityKind::Other), None);
     }
 }

@@ -34,12 +34,12 @@ pub(super) enum Malformed {
 
 /// Binds a log to a cluster permanently.
 #[derive(Clone)]
-pub struct Adopter {
+pub struct ClusterBinder {
     path: PathBuf,
     identity: Arc<Mutex<Identity>>,
 }
 
-impl Adopter {
+impl ClusterBinder {
     pub(super) fn new(path: PathBuf, identity: Identity) -> Self {
         Self { path, identity: Arc::new(Mutex::new(identity)) }
     }

@@ -8,12 +8,12 @@ use portcullis_fault::{Fault, Point};
 use rocksdb::{DB, DBRecoveryMode, Options as RocksOptions, WriteBatch, WriteOptions};
 
 use super::acked::{Acked, AckedFile, Found};
-use super::identity::{self, Adopter, Identity, Malformed, Owner};
+use super::identity::{self, ClusterBinder, Identity, Malformed, Owner};
 use super::rows::{Mark, RowError, Rows, term};
 use super::tail::Tail;
 use super::writer::Writer;
 use super::{Bounds, Log, Options, Shared, View, Vote};
-use crate::journal::{self, Flaw};
+use crate::wal::{self, CorruptRecord};
 
 /// The remedy that errors suggest for a corrupt store.
 const REMEDY: &str = "wipe the node's data folder and let it join again as a learner under a new node id";
@@ -88,9 +88,9 @@ impl Log {
             return Err(damaged(&identity_path, "it is missing"));
         };
         let path = folder.join("entries");
-        let flaws = journal::flaws(&path).map_err(|source| OpenError::Io { path: path.clone(), source })?;
+        let flaws = wal::flaws(&path).map_err(|source| OpenError::Io { path: path.clone(), source })?;
         let drops_records = options.faults.has(Fault::RecoveryDropsRecords);
-        if let Some(Flaw { path, at }) = flaws.first().filter(|_| !drops_records) {
+        if let Some(CorruptRecord { path, at }) = flaws.first().filter(|_| !drops_records) {
             return Err(damaged(path, &format!("the record at byte {at} is corrupt")));
         }
         let recovery = if drops_records { DBRecoveryMode::PointInTime } else { RECOVERY };
@@ -118,7 +118,7 @@ impl Log {
             view: RwLock::new(View { tail, vote: contents.vote }),
             incarnation,
             pristine: contents.bounds.last.is_none() && contents.vote.is_none(),
-            adopter: Adopter::new(identity_path, identity),
+            adopter: ClusterBinder::new(identity_path, identity),
         });
         let writer = Writer::start(Arc::clone(&shared), acked_file, options)
             .map_err(|source| OpenError::Io { path: folder.to_owned(), source })?;
@@ -243,7 +243,7 @@ fn rocks_options(is_new: bool, recovery: DBRecoveryMode, options: &Options) -> R
     rocks.set_wal_recovery_mode(recovery);
     rocks.set_write_buffer_size(options.write_buffer_bytes);
     rocks.set_max_file_opening_threads(options.opening_threads.into());
-    journal::set_aside(&mut rocks, options.journal_bytes);
+    wal::limit_preallocation(&mut rocks, options.journal_bytes);
     rocks.set_max_background_jobs(2);
     rocks.set_keep_log_file_num(4);
     rocks

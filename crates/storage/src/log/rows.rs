@@ -262,7 +262,7 @@ mod tests {
         rows.put_id(&mut batch, Mark::Purged, entry.id);
         rows.put_number(&mut batch, Mark::Incarnation, 6);
         rows.db.write(batch).unwrap();
-        let mut frozen = crate::frozen::Frozen::new(include_str!("../../frozen/log-v1.txt"));
+        let mut frozen = crate::golden_tests::GoldenFile::new(include_str!("../../frozen/log-v1.txt"));
         for (name, row) in ["Entry", "Incarnation", "Purged", "Vote"].iter().zip(rows.db.iterator(IteratorMode::Start))
         {
             let (key, value) = row.unwrap();

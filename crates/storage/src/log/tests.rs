@@ -13,7 +13,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 
-use portcullis_fault::{Deed, Hook, Point, Points};
+use portcullis_fault::{Hook, HookAction, Point, Points};
 use tempfile::TempDir;
 
 use super::{Bounds, Done, Entry, Log, LogId, OpenError, Options, Owner, Vote, Writing};
@@ -35,8 +35,8 @@ fn open(path: &Path) -> Result<Log, OpenError> {
 fn failing_at(point: Point) -> Points {
     struct FailsAt(Point);
     impl Hook for FailsAt {
-        fn pass(&self, point: Point) -> Deed {
-            if point == self.0 { Deed::Fail } else { Deed::Nothing }
+        fn pass(&self, point: Point) -> HookAction {
+            if point == self.0 { HookAction::Fail } else { HookAction::Nothing }
         }
     }
     Points::told(Arc::new(FailsAt(point)))

@@ -14,9 +14,9 @@ pub enum Writing {
     /// On the log's own writer thread.
     #[default]
     Thread,
-    /// By an external scheduler, which receives each [`Turn`] through this callback. It must not take the turn before
+    /// By an external scheduler, which receives each [`WritePermit`] through this callback. It must not take the turn before
     /// the callback returns.
-    Turns(Arc<dyn Fn(Turn) + Send + Sync>),
+    Turns(Arc<dyn Fn(WritePermit) + Send + Sync>),
 }
 
 impl fmt::Debug for Writing {
@@ -30,9 +30,9 @@ impl fmt::Debug for Writing {
 
 /// A permit to write one batch, consisting of the operations queued when it is taken. At most one exists at a time.
 /// Dropping it stops all writing, simulating a machine crash.
-pub struct Turn(Arc<Turns>);
+pub struct WritePermit(Arc<Turns>);
 
-impl Turn {
+impl WritePermit {
     /// Writes the batch and calls the completion callbacks.
     pub fn take(self) {
         let turns = &self.0;
@@ -43,7 +43,7 @@ impl Turn {
         };
         let written = {
             let mut work = turns.work.lock().expect("INVARIANT: nothing panics while writing");
-            work.carry_out(operations.unwrap_or_default())
+            work.execute(operations.unwrap_or_default())
         };
         for (done, written) in written {
             done(written);
@@ -62,7 +62,7 @@ impl Turn {
 /// The queue of operations that wait for a turn. It is unbounded, because a caller blocked on a full queue could be the
 /// scheduler itself.
 pub(super) struct Turns {
-    begin: Arc<dyn Fn(Turn) + Send + Sync>,
+    begin: Arc<dyn Fn(WritePermit) + Send + Sync>,
     queue: Mutex<Queue>,
     work: Mutex<Work>,
 }
@@ -75,7 +75,7 @@ struct Queue {
 }
 
 impl Turns {
-    pub(super) fn new(work: Work, begin: Arc<dyn Fn(Turn) + Send + Sync>) -> Arc<Self> {
+    pub(super) fn new(work: Work, begin: Arc<dyn Fn(WritePermit) + Send + Sync>) -> Arc<Self> {
         Arc::new(Self { begin, queue: Mutex::default(), work: Mutex::new(work) })
     }
 
@@ -86,7 +86,7 @@ impl Turns {
             !std::mem::replace(&mut queue.is_under_way, true)
         };
         if begins {
-            (self.begin)(Turn(Arc::clone(self)));
+            (self.begin)(WritePermit(Arc::clone(self)));
         }
     }
 

@@ -148,14 +148,14 @@ impl Work {
                 acknowledge(&mut batch);
                 std::thread::sleep(LATE);
             }
-            for (done, written) in self.carry_out(batch) {
+            for (done, written) in self.execute(batch) {
                 done(written);
             }
         }
     }
 
     /// Writes a batch and returns each completion callback with its result.
-    pub(super) fn carry_out(&mut self, batch: Vec<(Operation, Done)>) -> Vec<(Done, io::Result<()>)> {
+    pub(super) fn execute(&mut self, batch: Vec<(Operation, Done)>) -> Vec<(Done, io::Result<()>)> {
         let (batch, callbacks): (Vec<Operation>, Vec<Done>) = batch.into_iter().unzip();
         if !batch.is_empty() {
             self.try_write(&batch);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use portcullis_eval::{Keys, RelationKey, TypeKey};
 use portcullis_model::TypeName;
 
-use super::places::{Hash, Places};
+use super::hash_index::{Hash, HashIndex};
 use super::vector::Vector;
 
 /// The object ID that denotes all objects of a type.
@@ -25,7 +25,7 @@ pub(super) struct Ids {
     /// Each block holds a header with the end offset of each ID, relative to the end of the header, followed by the
     /// IDs.
     blocks: Vector<Arc<[u8]>>,
-    places: Places,
+    places: HashIndex,
     bytes: usize,
 }
 
@@ -87,7 +87,7 @@ impl Ids {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Names {
     names: imbl::Vector<Arc<str>>,
-    places: Places,
+    places: HashIndex,
 }
 
 impl Names {

@@ -13,10 +13,10 @@ use portcullis_model::{
 use portcullis_schema::Schema;
 
 use super::Map;
+use super::hash_index::{Hash, HashIndex};
 use super::links::{Links, Row, Side};
 use super::locks::Locks;
 use super::names::{Ids, SchemaNames, WILDCARD};
-use super::places::{Hash, Places};
 use super::qualifiers::Qualifiers;
 use super::roles::Roles;
 use super::set::{self, Set};
@@ -55,7 +55,7 @@ pub struct TenantIndex {
     slots: imbl::Vector<Option<Slot>>,
     /// The empty positions in `slots`.
     free: imbl::Vector<GrantHandle>,
-    handles: Places,
+    handles: HashIndex,
     locks: Locks,
     risks: Map<Object, RiskScore>,
     roles: Roles,

@@ -11,7 +11,7 @@ use portcullis_model::{
 };
 
 use super::{Resident, TenantIndex};
-use crate::dice::{self, Dice};
+use crate::rng::{self, TestRng};
 
 const NOW: Timestamp = Timestamp(1_000_000);
 const CLOCK: Clock = Clock { reading: NOW, error_ms: 250 };
@@ -41,7 +41,7 @@ fn index(resident: &Resident) -> &TenantIndex {
     resident.tenant(&tenant()).unwrap()
 }
 
-impl Dice {
+impl TestRng {
     fn subject(&mut self) -> String {
         match self.below(8) {
             0..3 => format!("user:u{}", self.below(3)),
@@ -114,7 +114,7 @@ impl Facts {
     }
 }
 
-fn mutate(resident: &mut Resident, facts: &mut Facts, dice: &mut Dice) {
+fn mutate(resident: &mut Resident, facts: &mut Facts, dice: &mut TestRng) {
     let tenant = tenant();
     match dice.below(10) {
         0..3 => {
@@ -185,9 +185,9 @@ fn compare(index: &TenantIndex, facts: &Facts, shares: &mut Shares) {
 #[test]
 fn decisions_match_the_model_and_old_versions_are_immutable() {
     let mut shares = Shares::default();
-    for seed in dice::seeds("RESIDENT_SEED", SEEDS) {
+    for seed in rng::seeds("RESIDENT_SEED", SEEDS) {
         println!("replay with RESIDENT_SEED={seed}");
-        sequence(&mut Dice(seed), &mut shares);
+        sequence(&mut TestRng(seed), &mut shares);
     }
     let Shares { allows, denies, undecided } = shares;
     let all = allows + denies + undecided;
@@ -198,7 +198,7 @@ fn decisions_match_the_model_and_old_versions_are_immutable() {
     );
 }
 
-fn sequence(dice: &mut Dice, shares: &mut Shares) {
+fn sequence(dice: &mut TestRng, shares: &mut Shares) {
     let (mut resident, mut facts, mut kept) = (resident(), Facts::default(), Vec::new());
     for mutation in 1..=MUTATIONS {
         mutate(&mut resident, &mut facts, dice);

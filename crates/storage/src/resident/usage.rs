@@ -34,7 +34,7 @@ impl Usage {
 
 /// The usage that a change added to and removed from a tenant.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Turnover {
+pub(crate) struct UsageDelta {
     pub(crate) gained: Usage,
     pub(crate) lost: Usage,
 }

@@ -3,27 +3,27 @@
 use portcullis_machine::elevation::access_review::CompleteReview;
 use portcullis_model::{AccessReview, AccessReviewId, GrantId, ReviewedGrant, TenantId, Timestamp};
 
-use super::keys::{Family, Key, Keys};
-use super::past::{Past, PastError, decode};
-use super::present::Present;
+use super::historical::{HistoricalReader, HistoryError, decode};
+use super::keys::{Key, Keys, Table};
+use super::latest::LatestReader;
 use super::reader::{Page, Reader};
 use super::reads::{Reads, StoreError};
 
 impl Keys {
     pub(super) fn access_review(self, tenant: &TenantId, review: &AccessReviewId) -> Key {
-        self.of(tenant, Family::AccessReview).text(review.as_str())
+        self.of(tenant, Table::AccessReview).text(review.as_str())
     }
 
     pub(super) fn open_access_reviews(self, tenant: &TenantId) -> Key {
-        self.of(tenant, Family::OpenAccessReview)
+        self.of(tenant, Table::OpenAccessReview)
     }
 
     pub(super) fn access_review_due(self, at: Timestamp, tenant: &TenantId, review: &AccessReviewId) -> Key {
-        self.global(Family::AccessReviewDue).time(at).text(tenant.as_str()).text(review.as_str())
+        self.global(Table::AccessReviewDue).time(at).text(tenant.as_str()).text(review.as_str())
     }
 
     pub(super) fn reviewed_grants(self, tenant: &TenantId, review: &AccessReviewId) -> Key {
-        self.of(tenant, Family::ReviewedGrant).text(review.as_str())
+        self.of(tenant, Table::ReviewedGrant).text(review.as_str())
     }
 
     pub(super) fn reviewed_grant(self, tenant: &TenantId, review: &AccessReviewId, grant: &GrantId) -> Key {
@@ -57,7 +57,7 @@ impl Reader {
     /// Returns up to `most` access reviews that were due at or before `by`.
     pub(super) fn due_access_reviews(&self, by: Timestamp, most: usize) -> Result<Vec<CompleteReview>, StoreError> {
         let reads = self.reads();
-        reads.due(Family::AccessReviewDue, by, most, |tenant, id: AccessReviewId| {
+        reads.due(Table::AccessReviewDue, by, most, |tenant, id: AccessReviewId| {
             let review: Option<AccessReview> = reads.get(&reads.keys.access_review(&tenant, &id))?;
             let review = review.filter(AccessReview::is_open);
             Ok(review.map(|review| CompleteReview { tenant, id, version: review.modified, filter: review.filter }))
@@ -65,7 +65,7 @@ impl Reader {
     }
 }
 
-impl Present {
+impl LatestReader {
     /// An access review.
     pub fn access_review(&self, tenant: &TenantId, id: &AccessReviewId) -> Result<Option<AccessReview>, StoreError> {
         self.get(&self.keys().access_review(tenant, id))
@@ -79,7 +79,7 @@ impl Present {
         after: Option<&[u8]>,
         most: usize,
     ) -> Result<Page<AccessReview>, StoreError> {
-        let all = self.keys().of(tenant, Family::AccessReview);
+        let all = self.keys().of(tenant, Table::AccessReview);
         self.page(&all, after, most, |key, row| Ok(Some(decode(key, row)?).filter(is_wanted)))
     }
 
@@ -96,9 +96,9 @@ impl Present {
     }
 }
 
-impl Past {
+impl HistoricalReader {
     /// An access review.
-    pub fn access_review(&self, tenant: &TenantId, id: &AccessReviewId) -> Result<Option<AccessReview>, PastError> {
+    pub fn access_review(&self, tenant: &TenantId, id: &AccessReviewId) -> Result<Option<AccessReview>, HistoryError> {
         self.get(tenant, &self.reads.keys.access_review(tenant, id))
     }
 
@@ -109,8 +109,8 @@ impl Past {
         is_wanted: &dyn Fn(&AccessReview) -> bool,
         after: Option<&[u8]>,
         most: usize,
-    ) -> Result<Page<AccessReview>, PastError> {
-        self.page(tenant, Family::AccessReview, after, most, |key, row| Ok(Some(decode(key, row)?).filter(is_wanted)))
+    ) -> Result<Page<AccessReview>, HistoryError> {
+        self.page(tenant, Table::AccessReview, after, most, |key, row| Ok(Some(decode(key, row)?).filter(is_wanted)))
     }
 
     /// Lists the grants that an access review covers, ordered by ID.
@@ -120,9 +120,9 @@ impl Past {
         review: &AccessReviewId,
         after: Option<&[u8]>,
         most: usize,
-    ) -> Result<Page<ReviewedGrant>, PastError> {
+    ) -> Result<Page<ReviewedGrant>, HistoryError> {
         let of_review = self.reads.keys.reviewed_grants(tenant, review);
-        let below = (Family::ReviewedGrant, &of_review);
+        let below = (Table::ReviewedGrant, &of_review);
         self.page_below(tenant, below, after, most, |key, row| decode(key, row).map(Some))
     }
 }

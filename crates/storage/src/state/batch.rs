@@ -4,24 +4,24 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use portcullis_machine::erasure::Erasure;
-use portcullis_machine::{Change, Effect, MemoryKey, Remembered, WebhookEffect};
+use portcullis_machine::{Change, Effect, IdempotencyRecordKey, Remembered, WebhookEffect};
 use portcullis_model::{
     Grant, GrantState, Lock, LockId, Relationship, Revision, Role, TenantId, Timestamp, Tuple, WebhookId,
 };
 
+mod audit;
 mod elevated;
 mod erase;
-mod evidence;
-mod names;
+mod pseudonyms;
 
 use super::compaction;
-use super::keys::{Family, Key, Keys};
+use super::keys::{Key, Keys, Table};
 use super::measure::measure;
 use super::moment::TimeResets;
-use super::reads::{Ahead, Reads, StoreError, qualifier};
+use super::reads::{Reads, StoreError, WriterState, qualifier};
 use super::row;
 use super::sum::Sum;
-use crate::resident::Turnover;
+use crate::resident::UsageDelta;
 
 /// Running totals for one tenant, which allow it to be dropped without scanning its rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -54,19 +54,19 @@ impl<'a> Batch<'a> {
         for effect in &change.effects {
             self.effect(effect)?;
         }
-        self.put(None, Family::Cluster, self.keys.global(Family::Cluster).text("stamp"), &change.at.0)?;
+        self.put(None, Table::Cluster, self.keys.global(Table::Cluster).text("stamp"), &change.at.0)?;
         if change.resets_time() {
             let resets = TimeResets::read(self.reads)?.with(change);
-            self.put(None, Family::Cluster, self.keys.time_resets(), &resets)?;
+            self.put(None, Table::Cluster, self.keys.time_resets(), &resets)?;
         }
         let nameless = self.nameless(change);
-        self.put(None, Family::Change, self.keys.change(change.revision), nameless.as_ref().unwrap_or(change))
+        self.put(None, Table::Change, self.keys.change(change.revision), nameless.as_ref().unwrap_or(change))
     }
 
     /// Finishes the change by writing the tenant totals and the state hash.
     pub(super) fn finish(mut self) -> Sum {
         for (tenant, totals) in std::mem::take(&mut self.totals) {
-            let key = self.keys.of(&tenant, Family::Totals);
+            let key = self.keys.of(&tenant, Table::Totals);
             self.write(key, Some(row::encode(self.revision, &totals)));
         }
         let sum = self.sum.to_bytes();
@@ -76,44 +76,42 @@ impl<'a> Batch<'a> {
 
     /// Writes a row that is local to this replica.
     pub(super) fn meta<T: serde::Serialize>(&mut self, name: &str, value: &T) {
-        let key = self.keys.global(Family::Meta).text(name);
+        let key = self.keys.global(Table::Meta).text(name);
         self.write(key, Some(row::encode(self.revision, value)));
     }
 
     fn effect(&mut self, effect: &Effect) -> Result<(), StoreError> {
         let keys = self.keys;
         match effect {
-            Effect::Cluster(cluster) => {
-                self.put(None, Family::Cluster, keys.global(Family::Cluster).text("id"), cluster)
-            }
+            Effect::Cluster(cluster) => self.put(None, Table::Cluster, keys.global(Table::Cluster).text("id"), cluster),
             Effect::ActiveVersion(version) => {
-                self.put(None, Family::Cluster, keys.global(Family::Cluster).text("version"), version)
+                self.put(None, Table::Cluster, keys.global(Table::Cluster).text("version"), version)
             }
             Effect::Leases(leases) => {
-                self.put(None, Family::Cluster, keys.global(Family::Cluster).text("leases"), leases)
+                self.put(None, Table::Cluster, keys.global(Table::Cluster).text("leases"), leases)
             }
-            Effect::Trust(trust) => self.put(None, Family::Cluster, keys.global(Family::Cluster).text("trust"), trust),
-            Effect::SigningKeys(signing) => self.put(None, Family::Cluster, keys.signing_keys(), signing),
-            Effect::LeaderPreference(regions) => self.put(None, Family::Cluster, keys.leader_preference(), regions),
-            Effect::WitnessHead(head) => self.put(None, Family::WitnessedHead, keys.witnessed_head(&head.log), head),
-            Effect::PutNotBefore { subject, time } => self.put(None, Family::NotBefore, keys.not_before(subject), time),
-            Effect::RightsReduced(revision) => self.put(None, Family::Cluster, keys.rights_reduced(), revision),
+            Effect::Trust(trust) => self.put(None, Table::Cluster, keys.global(Table::Cluster).text("trust"), trust),
+            Effect::SigningKeys(signing) => self.put(None, Table::Cluster, keys.signing_keys(), signing),
+            Effect::LeaderPreference(regions) => self.put(None, Table::Cluster, keys.leader_preference(), regions),
+            Effect::WitnessHead(head) => self.put(None, Table::WitnessedHead, keys.witnessed_head(&head.log), head),
+            Effect::PutNotBefore { subject, time } => self.put(None, Table::NotBefore, keys.not_before(subject), time),
+            Effect::RightsReduced(revision) => self.put(None, Table::Cluster, keys.rights_reduced(), revision),
             Effect::HoldingsReduced(tenant, revision) => {
-                self.put(Some(tenant), Family::Cluster, keys.holdings_reduced(tenant), revision)
+                self.put(Some(tenant), Table::Cluster, keys.holdings_reduced(tenant), revision)
             }
             Effect::HistoryFloor(floor) => {
                 for key in compaction::outdated(self.reads, *floor)? {
                     self.write(key, None);
                 }
-                self.put(None, Family::Cluster, keys.history_floor(), floor)
+                self.put(None, Table::Cluster, keys.history_floor(), floor)
             }
             Effect::EraseSubject { subject, rows, last } => self.erase(subject, rows, *last),
-            Effect::AdmitNode(node) => self.put(None, Family::AdmittedNode, keys.admitted(*node), &()),
-            Effect::RetireNode(node) => self.put(None, Family::RetiredNode, keys.retired(*node), &()),
+            Effect::AdmitNode(node) => self.put(None, Table::AdmittedNode, keys.admitted(*node), &()),
+            Effect::RetireNode(node) => self.put(None, Table::RetiredNode, keys.retired(*node), &()),
             Effect::PutTenant(tenant) => {
                 // An existing tenant keeps its totals, as it keeps its rows.
                 self.totals(&tenant.id)?;
-                self.put(None, Family::Tenant, keys.tenant(&tenant.id), tenant)
+                self.put(None, Table::Tenant, keys.tenant(&tenant.id), tenant)
             }
             Effect::DropTenant(tenant) => self.drop_tenant(tenant),
             Effect::PutRole { tenant, role } => self.put_role(tenant, role),
@@ -121,32 +119,32 @@ impl<'a> Batch<'a> {
                 if let Some(old) = self.reads.get::<Role>(&keys.role(tenant, role))? {
                     self.heirs(tenant, &old, false);
                 }
-                self.delete(tenant, Family::Role, keys.role(tenant, role))
+                self.delete(tenant, Table::Role, keys.role(tenant, role))
             }
             Effect::PutGrant { tenant, grant } => self.put_grant(tenant, grant),
             Effect::PutRelationship { tenant, relationship } => {
                 self.write_tuple(tenant, relationship, Some((row::encode(self.revision, &()), None)))
             }
             Effect::PutTuple { tenant, tuple } => self.put_tuple(tenant, tuple),
-            Effect::PutSchema { tenant, schema } => self.put(Some(tenant), Family::Schema, keys.schema(tenant), schema),
+            Effect::PutSchema { tenant, schema } => self.put(Some(tenant), Table::Schema, keys.schema(tenant), schema),
             Effect::DeleteRelationship { tenant, relationship } => self.write_tuple(tenant, relationship, None),
             Effect::PutLock { tenant, lock } => self.put_lock(tenant, lock),
             Effect::DeleteLock { tenant, id, .. } => self.delete_lock(tenant, id),
             Effect::PutRisk { tenant, risk } => {
-                self.put(Some(tenant), Family::Risk, keys.risk(tenant, &risk.subject), risk)
+                self.put(Some(tenant), Table::Risk, keys.risk(tenant, &risk.subject), risk)
             }
-            Effect::DeleteRisk { tenant, subject } => self.delete(tenant, Family::Risk, keys.risk(tenant, subject)),
-            Effect::PutQuotas { tenant, quotas } => self.put(Some(tenant), Family::Quotas, keys.quotas(tenant), quotas),
+            Effect::DeleteRisk { tenant, subject } => self.delete(tenant, Table::Risk, keys.risk(tenant, subject)),
+            Effect::PutQuotas { tenant, quotas } => self.put(Some(tenant), Table::Quotas, keys.quotas(tenant), quotas),
             Effect::Elevation { tenant, put } => self.elevation(tenant, put),
             Effect::Webhook { tenant, id, effect } => self.change_webhook(tenant, id, effect),
             // An alert is stored only in the change record and the audit leaf.
             Effect::Alert { .. } => Ok(()),
             Effect::Remember { tenant, caller, key, remembered } => {
-                let memory = MemoryKey { tenant: tenant.clone(), caller: caller.clone(), key: key.clone() };
+                let memory = IdempotencyRecordKey { tenant: tenant.clone(), caller: caller.clone(), key: key.clone() };
                 self.remember(&memory, remembered)
             }
             Effect::Forget { tenant, caller, key, revision } => {
-                let memory = MemoryKey { tenant: tenant.clone(), caller: caller.clone(), key: key.clone() };
+                let memory = IdempotencyRecordKey { tenant: tenant.clone(), caller: caller.clone(), key: key.clone() };
                 self.forget(&memory, *revision)
             }
         }
@@ -158,7 +156,7 @@ impl<'a> Batch<'a> {
             self.heirs(tenant, &old, false);
         }
         self.heirs(tenant, role, true);
-        self.put(Some(tenant), Family::Role, key, role)
+        self.put(Some(tenant), Table::Role, key, role)
     }
 
     fn heirs(&mut self, tenant: &TenantId, role: &Role, present: bool) {
@@ -171,7 +169,7 @@ impl<'a> Batch<'a> {
         if let Some(end) = lock.end {
             self.index(self.keys.lock_due(end, tenant, &lock.id), true);
         }
-        self.put(Some(tenant), Family::Lock, self.keys.lock(tenant, &lock.id), lock)
+        self.put(Some(tenant), Table::Lock, self.keys.lock(tenant, &lock.id), lock)
     }
 
     fn delete_lock(&mut self, tenant: &TenantId, id: &LockId) -> Result<(), StoreError> {
@@ -179,7 +177,7 @@ impl<'a> Batch<'a> {
         if let Some(end) = self.reads.get::<Lock>(&key)?.and_then(|lock| lock.end) {
             self.index(self.keys.lock_due(end, tenant, id), false);
         }
-        self.delete(tenant, Family::Lock, key)
+        self.delete(tenant, Table::Lock, key)
     }
 
     fn put_grant(&mut self, tenant: &TenantId, grant: &Grant) -> Result<(), StoreError> {
@@ -207,19 +205,19 @@ impl<'a> Batch<'a> {
         let ends = due(is_live, grant.window.end);
         for (end, is_due) in [(ended, false), (ends, true)] {
             if let Some(end) = end.filter(|_| ended != ends) {
-                self.index(keys.due(Family::EndDue, end, tenant, &grant.id), is_due);
+                self.index(keys.due(Table::EndDue, end, tenant, &grant.id), is_due);
             }
         }
         if let Some(start) = grant.window.start {
             let (waited, waits) = (old_state == Some(&GrantState::Scheduled), grant.state == GrantState::Scheduled);
             if waited != waits {
-                self.index(keys.due(Family::StartDue, start, tenant, &grant.id), waits);
+                self.index(keys.due(Table::StartDue, start, tenant, &grant.id), waits);
             }
         }
         let new = row::encode(self.revision, grant);
         let (gone, come) = (old.as_deref().filter(|_| was_live), Some(&*new).filter(|_| is_live));
-        self.count(tenant, Family::Grant, &key, gone, come);
-        self.replace_old(Some(tenant), Family::Grant, key, old.as_deref(), Some(new))
+        self.count(tenant, Table::Grant, &key, gone, come);
+        self.replace_old(Some(tenant), Table::Grant, key, old.as_deref(), Some(new))
     }
 
     fn put_tuple(&mut self, tenant: &TenantId, tuple: &Tuple) -> Result<(), StoreError> {
@@ -246,35 +244,35 @@ impl<'a> Batch<'a> {
         if let Some(expires) = expires.flatten() {
             self.index(keys.tuple_due(expires, tenant, relationship), true);
         }
-        self.replace_old(Some(tenant), Family::Tuple, key, old.as_deref(), value)
+        self.replace_old(Some(tenant), Table::Tuple, key, old.as_deref(), value)
     }
 
     fn change_webhook(&mut self, tenant: &TenantId, id: &WebhookId, effect: &WebhookEffect) -> Result<(), StoreError> {
         let (keys, of) = (self.keys, Some(tenant));
         match effect {
-            WebhookEffect::Put(webhook) => self.put(of, Family::Webhook, keys.webhook(tenant, id), webhook),
+            WebhookEffect::Put(webhook) => self.put(of, Table::Webhook, keys.webhook(tenant, id), webhook),
             WebhookEffect::Told(progress) => {
-                self.put(of, Family::WebhookProgress, keys.webhook_progress(tenant, id), progress)
+                self.put(of, Table::WebhookProgress, keys.webhook_progress(tenant, id), progress)
             }
             WebhookEffect::PutLetter(letter) => {
-                self.put(of, Family::DeadLetter, keys.dead_letter(tenant, id, letter.place), letter)
+                self.put(of, Table::DeadLetter, keys.dead_letter(tenant, id, letter.place), letter)
             }
             WebhookEffect::DeleteLetter(place) => {
-                self.delete(tenant, Family::DeadLetter, keys.dead_letter(tenant, id, *place))
+                self.delete(tenant, Table::DeadLetter, keys.dead_letter(tenant, id, *place))
             }
             WebhookEffect::Delete => {
                 let letters = self.reads.rows(&keys.dead_letters(tenant, id));
                 let letters: Vec<Key> = letters.map(|row| Ok(Key::read(&row?.0))).collect::<Result<_, StoreError>>()?;
                 for letter in letters {
-                    self.delete(tenant, Family::DeadLetter, letter)?;
+                    self.delete(tenant, Table::DeadLetter, letter)?;
                 }
-                self.delete(tenant, Family::WebhookProgress, keys.webhook_progress(tenant, id))?;
-                self.delete(tenant, Family::Webhook, keys.webhook(tenant, id))
+                self.delete(tenant, Table::WebhookProgress, keys.webhook_progress(tenant, id))?;
+                self.delete(tenant, Table::Webhook, keys.webhook(tenant, id))
             }
         }
     }
 
-    fn remember(&mut self, memory: &MemoryKey, remembered: &Remembered) -> Result<(), StoreError> {
+    fn remember(&mut self, memory: &IdempotencyRecordKey, remembered: &Remembered) -> Result<(), StoreError> {
         let key = self.keys.remembered(memory);
         match self.reads.get::<Remembered>(&key)? {
             Some(old) => {
@@ -284,15 +282,15 @@ impl<'a> Batch<'a> {
             None => self.totals(&memory.tenant)?.remembered += 1,
         }
         self.index(self.keys.remembered_by_age(memory, remembered.revision), true);
-        self.put(Some(&memory.tenant), Family::Remembered, key, remembered)
+        self.put(Some(&memory.tenant), Table::Remembered, key, remembered)
     }
 
-    fn forget(&mut self, memory: &MemoryKey, revision: Revision) -> Result<(), StoreError> {
+    fn forget(&mut self, memory: &IdempotencyRecordKey, revision: Revision) -> Result<(), StoreError> {
         self.ahead().oldest.changes(memory);
         self.index(self.keys.remembered_by_age(memory, revision), false);
         let totals = self.totals(&memory.tenant)?;
         totals.remembered = totals.remembered.saturating_sub(1);
-        self.delete(&memory.tenant, Family::Remembered, self.keys.remembered(memory))
+        self.delete(&memory.tenant, Table::Remembered, self.keys.remembered(memory))
     }
 
     fn drop_tenant(&mut self, tenant: &TenantId) -> Result<(), StoreError> {
@@ -333,14 +331,14 @@ impl<'a> Batch<'a> {
     fn put<T: serde::Serialize>(
         &mut self,
         tenant: Option<&TenantId>,
-        family: Family,
+        family: Table,
         key: Key,
         value: &T,
     ) -> Result<(), StoreError> {
         self.replace(tenant, family, key, Some(row::encode(self.revision, value)))
     }
 
-    fn delete(&mut self, tenant: &TenantId, family: Family, key: Key) -> Result<(), StoreError> {
+    fn delete(&mut self, tenant: &TenantId, family: Table, key: Key) -> Result<(), StoreError> {
         self.replace(Some(tenant), family, key, None)
     }
 
@@ -348,7 +346,7 @@ impl<'a> Batch<'a> {
     fn replace(
         &mut self,
         tenant: Option<&TenantId>,
-        family: Family,
+        family: Table,
         key: Key,
         value: Option<Vec<u8>>,
     ) -> Result<(), StoreError> {
@@ -360,7 +358,7 @@ impl<'a> Batch<'a> {
     fn replace_old(
         &mut self,
         tenant: Option<&TenantId>,
-        family: Family,
+        family: Table,
         key: Key,
         old: Option<&[u8]>,
         value: Option<Vec<u8>>,
@@ -379,7 +377,7 @@ impl<'a> Batch<'a> {
     fn swap(
         &mut self,
         tenant: Option<&TenantId>,
-        family: Family,
+        family: Table,
         key: Key,
         old: Option<&[u8]>,
         value: Option<Vec<u8>>,
@@ -394,7 +392,7 @@ impl<'a> Batch<'a> {
             }
         }
         // Grant usage is accounted for by the caller, which knows whether the grant has ended.
-        if let Some(tenant) = tenant.filter(|_| family != Family::Grant) {
+        if let Some(tenant) = tenant.filter(|_| family != Table::Grant) {
             self.count(tenant, family, &key, old, value.as_deref());
         }
         self.write(key, value);
@@ -402,7 +400,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Updates the tenant's usage for a removed row and an added row.
-    fn count(&mut self, tenant: &TenantId, family: Family, key: &Key, gone: Option<&[u8]>, come: Option<&[u8]>) {
+    fn count(&mut self, tenant: &TenantId, family: Table, key: &Key, gone: Option<&[u8]>, come: Option<&[u8]>) {
         let measured = |row: Option<&[u8]>| row.map(|row| measure(family, key.as_bytes(), row)).unwrap_or_default();
         let (gone, come) = (measured(gone), measured(come));
         if gone == come {
@@ -410,15 +408,15 @@ impl<'a> Batch<'a> {
         }
         let turnovers = &mut self.ahead().turnovers;
         if !turnovers.contains_key(tenant) {
-            turnovers.insert(tenant.clone(), Turnover::default());
+            turnovers.insert(tenant.clone(), UsageDelta::default());
         }
         let turnover = turnovers.get_mut(tenant).expect("INVARIANT: it was just inserted");
-        *turnover = Turnover { gained: turnover.gained.plus(come), lost: turnover.lost.plus(gone) };
+        *turnover = UsageDelta { gained: turnover.gained.plus(come), lost: turnover.lost.plus(gone) };
     }
 
     fn totals(&mut self, tenant: &TenantId) -> Result<&mut Totals, StoreError> {
         if !self.totals.contains_key(tenant) {
-            let stored = self.reads.get::<Totals>(&self.keys.of(tenant, Family::Totals))?;
+            let stored = self.reads.get::<Totals>(&self.keys.of(tenant, Table::Totals))?;
             self.totals.insert(tenant.clone(), stored.unwrap_or_default());
         }
         Ok(self.totals.get_mut(tenant).expect("INVARIANT: the totals were just inserted"))
@@ -428,7 +426,7 @@ impl<'a> Batch<'a> {
         self.ahead().pending.put(key, value);
     }
 
-    fn ahead(&mut self) -> &mut Ahead {
+    fn ahead(&mut self) -> &mut WriterState {
         self.reads.ahead.as_mut().expect("INVARIANT: only the owner of the store writes")
     }
 }

@@ -6,14 +6,14 @@
 use portcullis_machine::Change;
 use portcullis_model::Revision;
 
-use super::keys::Family;
+use super::keys::Table;
 use super::reader::Reader;
 use super::reads::StoreError;
 use super::row;
 
 /// Limits for one read.
 #[derive(Clone, Copy, Debug)]
-pub struct Most {
+pub struct ReadLimits {
     /// The maximum number of records.
     pub records: usize,
     /// The approximate maximum stored size in bytes. One record always fits.
@@ -41,11 +41,11 @@ pub struct Records {
 impl Reader {
     /// Returns the records after `after`, up to `upto` or the limits in `most`. `upto` must not exceed the published
     /// revision, because later changes must not be exposed. Blocks on disk I/O.
-    pub fn changes(&self, after: Revision, upto: Revision, most: Most) -> Result<Records, StoreError> {
+    pub fn changes(&self, after: Revision, upto: Revision, most: ReadLimits) -> Result<Records, StoreError> {
         let reads = self.reads();
         let last = reads.keys.change(upto);
         let (mut records, mut bytes): (Vec<Record>, usize) = (Vec::new(), 0);
-        for row in reads.rows_after(&reads.keys.global(Family::Change), Some(&after.0.to_be_bytes())) {
+        for row in reads.rows_after(&reads.keys.global(Table::Change), Some(&after.0.to_be_bytes())) {
             let (key, value) = row?;
             if *key > *last.as_bytes() {
                 break;

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use portcullis_machine::{Change, Effect};
 use portcullis_model::{Revision, Timestamp};
 
-use super::keys::{Family, Key, Keys, lifetime};
+use super::keys::{Key, Keys, Table, lifetime};
 use super::moment::TimeResets;
 use super::reads::{Reads, StoreError};
 use super::row;
@@ -23,7 +23,7 @@ const EFFECTS_MAX: usize = 10_000;
 
 /// How far history can be compacted in one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ripe {
+pub struct CompactionRange {
     /// The last change that is old enough.
     pub upto: Revision,
     /// Whether compaction would delete anything.
@@ -33,11 +33,11 @@ pub struct Ripe {
 }
 
 /// Finds the changes after `after` that were made at or before `by`, up to the limits for one step.
-pub(super) fn ripe(reads: &Reads, after: Revision, by: Timestamp) -> Result<Option<Ripe>, StoreError> {
-    let mut ripe: Option<Ripe> = None;
+pub(super) fn ripe(reads: &Reads, after: Revision, by: Timestamp) -> Result<Option<CompactionRange>, StoreError> {
+    let mut ripe: Option<CompactionRange> = None;
     let (mut changes, mut effects) = (0, 0);
     let resets = TimeResets::read(reads)?;
-    for change in changes_behind(reads, after) {
+    for change in changes_after(reads, after) {
         let change = change?;
         if resets.time_of(&change) > by {
             break;
@@ -45,11 +45,11 @@ pub(super) fn ripe(reads: &Reads, after: Revision, by: Timestamp) -> Result<Opti
         changes += 1;
         effects += change.effects.len();
         if ripe.is_some() && (changes > CHANGES_MAX || effects > EFFECTS_MAX) {
-            return Ok(ripe.map(|ripe| Ripe { more: true, ..ripe }));
+            return Ok(ripe.map(|ripe| CompactionRange { more: true, ..ripe }));
         }
         let replaces = change.effects.iter().any(|effect| replaced(reads.keys, effect).is_some());
         let replaces = replaces || ripe.is_some_and(|ripe| ripe.replaces);
-        ripe = Some(Ripe { upto: change.revision, replaces, more: false });
+        ripe = Some(CompactionRange { upto: change.revision, replaces, more: false });
     }
     Ok(ripe)
 }
@@ -58,7 +58,7 @@ pub(super) fn ripe(reads: &Reads, after: Revision, by: Timestamp) -> Result<Opti
 pub(super) fn outdated(reads: &Reads, floor: Revision) -> Result<Vec<Key>, StoreError> {
     let before = reads.get(&reads.keys.history_floor())?.unwrap_or_default();
     let mut rows = BTreeSet::new();
-    for change in changes_behind(reads, before) {
+    for change in changes_after(reads, before) {
         let change = change?;
         if change.revision > floor {
             break;
@@ -81,8 +81,8 @@ pub(super) fn outdated(reads: &Reads, floor: Revision) -> Result<Vec<Key>, Store
     Ok(outdated)
 }
 
-fn changes_behind(reads: &Reads, after: Revision) -> impl Iterator<Item = Result<Change, StoreError>> {
-    let records = reads.keys.global(Family::Change);
+fn changes_after(reads: &Reads, after: Revision) -> impl Iterator<Item = Result<Change, StoreError>> {
+    let records = reads.keys.global(Table::Change);
     reads.rows_after(&records, Some(&after.0.to_be_bytes())).map(|row| {
         let (key, value) = row?;
         row::decode(&value).map_err(|source| StoreError::Damaged { key: key.to_vec(), source })

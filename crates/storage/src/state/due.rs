@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use portcullis_model::{TenantId, Timestamp};
 
-use super::keys::{Family, texts};
+use super::keys::{Table, texts};
 use super::reads::{Reads, StoreError};
 use crate::codec::DecodeError;
 
@@ -14,7 +14,7 @@ impl Reads {
     /// listed.
     pub(super) fn due<I: FromStr, T>(
         &self,
-        family: Family,
+        family: Table,
         by: Timestamp,
         most: usize,
         find: impl Fn(TenantId, I) -> Result<Option<T>, StoreError>,

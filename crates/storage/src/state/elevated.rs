@@ -8,16 +8,16 @@ use portcullis_model::{
     Timestamp, limit,
 };
 
-use super::keys::{Family, Key, Keys};
-use super::past::{Past, PastError, decode};
-use super::present::Present;
+use super::historical::{HistoricalReader, HistoryError, decode};
+use super::keys::{Key, Keys, Table};
+use super::latest::LatestReader;
 use super::reader::{Page, Reader};
 use super::reads::{Reads, StoreError};
 use crate::codec::DecodeError;
 
 impl Keys {
     pub(super) fn entitlement(self, tenant: &TenantId, entitlement: &EntitlementId) -> Key {
-        self.of(tenant, Family::Entitlement).text(entitlement.as_str())
+        self.of(tenant, Table::Entitlement).text(entitlement.as_str())
     }
 
     /// Returns the key of the row that a `Put` writes.
@@ -38,48 +38,48 @@ impl Keys {
     }
 
     pub(super) fn separation(self, tenant: &TenantId, separation: &SeparationId) -> Key {
-        self.of(tenant, Family::Separation).text(separation.as_str())
+        self.of(tenant, Table::Separation).text(separation.as_str())
     }
 
     pub(super) fn elevated_only(self, tenant: &TenantId, role: &RoleId) -> Key {
-        self.of(tenant, Family::ElevatedOnly).text(role.as_str())
+        self.of(tenant, Table::ElevatedOnly).text(role.as_str())
     }
 
     pub(super) fn external(self, tenant: &TenantId, subject: &Object) -> Key {
-        self.of(tenant, Family::External).object(subject)
+        self.of(tenant, Table::External).object(subject)
     }
 
     /// The key prefix of the external subjects that `sponsor` sponsors.
     pub(super) fn sponsored(self, tenant: &TenantId, sponsor: &Object) -> Key {
-        self.of(tenant, Family::ExternalBySponsor).object(sponsor)
+        self.of(tenant, Table::ExternalBySponsor).object(sponsor)
     }
 
     pub(super) fn entitlements_by_who(self, tenant: &TenantId, who: &Subject) -> Key {
-        self.of(tenant, Family::EntitlementByWho).subject(who)
+        self.of(tenant, Table::EntitlementByWho).subject(who)
     }
 
     pub(super) fn access_request(self, tenant: &TenantId, request: &RequestId) -> Key {
-        self.of(tenant, Family::AccessRequest).text(request.as_str())
+        self.of(tenant, Table::AccessRequest).text(request.as_str())
     }
 
     pub(super) fn open_requests(self, tenant: &TenantId) -> Key {
-        self.of(tenant, Family::OpenRequest)
+        self.of(tenant, Table::OpenRequest)
     }
 
     pub(super) fn uses_to_judge(self, tenant: &TenantId, who: &Object) -> Key {
-        self.of(tenant, Family::UseToJudge).object(who)
+        self.of(tenant, Table::UseToJudge).object(who)
     }
 
     pub(super) fn request_due(self, at: Timestamp, tenant: &TenantId, request: &RequestId) -> Key {
-        self.global(Family::RequestDue).time(at).text(tenant.as_str()).text(request.as_str())
+        self.global(Table::RequestDue).time(at).text(tenant.as_str()).text(request.as_str())
     }
 
     pub(super) fn terms(self, tenant: &TenantId, grant: &GrantId) -> Key {
-        self.of(tenant, Family::Terms).text(grant.as_str())
+        self.of(tenant, Table::Terms).text(grant.as_str())
     }
 
     pub(super) fn grants_by_group(self, tenant: &TenantId, group: &Group) -> Key {
-        let key = self.of(tenant, Family::GrantByGroup);
+        let key = self.of(tenant, Table::GrantByGroup);
         match group {
             Group::Entitlement(id) => key.text("entitlement").text(id.as_str()),
             Group::Session(label) => key.text("session").text(label.as_str()),
@@ -88,7 +88,7 @@ impl Keys {
     }
 
     pub(super) fn held(self, tenant: &TenantId, entitlement: &EntitlementId, who: &Object) -> Key {
-        self.of(tenant, Family::LastHeld).text(entitlement.as_str()).object(who)
+        self.of(tenant, Table::LastHeld).text(entitlement.as_str()).object(who)
     }
 }
 
@@ -119,7 +119,7 @@ impl Reads {
 
     /// The separations of duty of a tenant.
     pub(super) fn separated(&self, tenant: &TenantId) -> Result<Vec<Separation>, StoreError> {
-        let rows = self.rows(&self.keys.of(tenant, Family::Separation));
+        let rows = self.rows(&self.keys.of(tenant, Table::Separation));
         rows.map(|row| row.and_then(|(key, row)| decode(&key, &row))).collect()
     }
 
@@ -172,7 +172,7 @@ impl Reader {
     /// Returns up to `most` pending requests that expired at or before `by`.
     pub(super) fn due_requests(&self, by: Timestamp, most: usize) -> Result<Vec<DueRequest>, StoreError> {
         let reads = self.reads();
-        reads.due(Family::RequestDue, by, most, |tenant, id: RequestId| {
+        reads.due(Table::RequestDue, by, most, |tenant, id: RequestId| {
             let request: Option<AccessRequest> = reads.get(&reads.keys.access_request(&tenant, &id))?;
             let request = request.filter(|request| request.state == RequestState::Pending);
             Ok(request.map(|request| DueRequest { tenant, id, version: request.modified }))
@@ -193,7 +193,7 @@ fn standing(
     Ok(Some(grant).filter(|_| !was_asked_for))
 }
 
-impl Present {
+impl LatestReader {
     /// An external subject.
     pub fn external(&self, tenant: &TenantId, subject: &Object) -> Result<Option<External>, StoreError> {
         self.get(&self.keys().external(tenant, subject))
@@ -206,7 +206,7 @@ impl Present {
         after: Option<&[u8]>,
         most: usize,
     ) -> Result<Page<External>, StoreError> {
-        self.page(&self.keys().of(tenant, Family::External), after, most, |key, row| decode(key, row).map(Some))
+        self.page(&self.keys().of(tenant, Table::External), after, most, |key, row| decode(key, row).map(Some))
     }
 
     /// Whether a role applies only when it was granted through an access request.
@@ -223,14 +223,14 @@ impl Present {
         most: usize,
     ) -> Result<Page<Grant>, StoreError> {
         let terms = |grant: &Grant| self.terms(tenant, &grant.id);
-        let grants = self.keys().of(tenant, Family::Grant);
+        let grants = self.keys().of(tenant, Table::Grant);
         self.page(&grants, after, most, |key, row| standing(decode(key, row)?, filter, terms))
     }
 
     /// Returns a tenant's separations of duty, ordered by ID.
     pub fn separations(&self, tenant: &TenantId) -> Result<Vec<Separation>, StoreError> {
         let most = limit::SEPARATIONS_MAX;
-        let sets = self.keys().of(tenant, Family::Separation);
+        let sets = self.keys().of(tenant, Table::Separation);
         Ok(self.page(&sets, None, most, |key, row| decode(key, row).map(Some))?.items)
     }
 
@@ -246,7 +246,7 @@ impl Present {
         after: Option<&[u8]>,
         most: usize,
     ) -> Result<Page<Entitlement>, StoreError> {
-        self.page(&self.keys().of(tenant, Family::Entitlement), after, most, |key, row| decode(key, row).map(Some))
+        self.page(&self.keys().of(tenant, Table::Entitlement), after, most, |key, row| decode(key, row).map(Some))
     }
 
     /// Lists the entitlements that name any of `subjects`, ordered by ID.
@@ -272,19 +272,24 @@ impl Present {
     }
 }
 
-impl Past {
+impl HistoricalReader {
     /// Returns an external subject as of this revision.
-    pub fn external(&self, tenant: &TenantId, subject: &Object) -> Result<Option<External>, PastError> {
+    pub fn external(&self, tenant: &TenantId, subject: &Object) -> Result<Option<External>, HistoryError> {
         self.get(tenant, &self.reads.keys.external(tenant, subject))
     }
 
     /// Lists a tenant's external subjects as of this revision, ordered by subject.
-    pub fn externals(&self, tenant: &TenantId, after: Option<&[u8]>, most: usize) -> Result<Page<External>, PastError> {
-        self.page(tenant, Family::External, after, most, |key, row| decode(key, row).map(Some))
+    pub fn externals(
+        &self,
+        tenant: &TenantId,
+        after: Option<&[u8]>,
+        most: usize,
+    ) -> Result<Page<External>, HistoryError> {
+        self.page(tenant, Table::External, after, most, |key, row| decode(key, row).map(Some))
     }
 
     /// Whether, at this revision, a role applied only when it was granted through an access request.
-    pub fn is_elevated_only(&self, tenant: &TenantId, role: &RoleId) -> Result<bool, PastError> {
+    pub fn is_elevated_only(&self, tenant: &TenantId, role: &RoleId) -> Result<bool, HistoryError> {
         Ok(self.get::<()>(tenant, &self.reads.keys.elevated_only(tenant, role))?.is_some())
     }
 
@@ -295,22 +300,22 @@ impl Past {
         filter: &GrantFilter,
         after: Option<&[u8]>,
         most: usize,
-    ) -> Result<Page<Grant>, PastError> {
+    ) -> Result<Page<Grant>, HistoryError> {
         let terms = |grant: &Grant| self.reads.get::<Terms>(&self.reads.keys.terms(tenant, &grant.id));
-        self.page(tenant, Family::Grant, after, most, |key, row| {
+        self.page(tenant, Table::Grant, after, most, |key, row| {
             // A grant's origin never changes, so its current constraints can be used.
             standing(decode(key, row)?, filter, terms)
         })
     }
 
     /// Returns a tenant's separations of duty, ordered by ID.
-    pub fn separations(&self, tenant: &TenantId) -> Result<Vec<Separation>, PastError> {
+    pub fn separations(&self, tenant: &TenantId) -> Result<Vec<Separation>, HistoryError> {
         let most = limit::SEPARATIONS_MAX;
-        Ok(self.page(tenant, Family::Separation, None, most, |key, row| decode(key, row).map(Some))?.items)
+        Ok(self.page(tenant, Table::Separation, None, most, |key, row| decode(key, row).map(Some))?.items)
     }
 
     /// An entitlement.
-    pub fn entitlement(&self, tenant: &TenantId, id: &EntitlementId) -> Result<Option<Entitlement>, PastError> {
+    pub fn entitlement(&self, tenant: &TenantId, id: &EntitlementId) -> Result<Option<Entitlement>, HistoryError> {
         self.get(tenant, &self.reads.keys.entitlement(tenant, id))
     }
 
@@ -320,12 +325,12 @@ impl Past {
         tenant: &TenantId,
         after: Option<&[u8]>,
         most: usize,
-    ) -> Result<Page<Entitlement>, PastError> {
-        self.page(tenant, Family::Entitlement, after, most, |key, row| decode(key, row).map(Some))
+    ) -> Result<Page<Entitlement>, HistoryError> {
+        self.page(tenant, Table::Entitlement, after, most, |key, row| decode(key, row).map(Some))
     }
 
     /// A request for access.
-    pub fn access_request(&self, tenant: &TenantId, id: &RequestId) -> Result<Option<AccessRequest>, PastError> {
+    pub fn access_request(&self, tenant: &TenantId, id: &RequestId) -> Result<Option<AccessRequest>, HistoryError> {
         self.get(tenant, &self.reads.keys.access_request(tenant, id))
     }
 
@@ -337,13 +342,13 @@ impl Past {
         is_wanted: &dyn Fn(&AccessRequest) -> bool,
         after: Option<&[u8]>,
         most: usize,
-    ) -> Result<Page<AccessRequest>, PastError> {
+    ) -> Result<Page<AccessRequest>, HistoryError> {
         let wanted = |request: &AccessRequest| filter.matches(request) && is_wanted(request);
-        self.page(tenant, Family::AccessRequest, after, most, |key, row| Ok(Some(decode(key, row)?).filter(wanted)))
+        self.page(tenant, Table::AccessRequest, after, most, |key, row| Ok(Some(decode(key, row)?).filter(wanted)))
     }
 
     /// Returns a grant's constraints other than its time window as of this revision, if it had any.
-    pub fn terms(&self, tenant: &TenantId, grant: &GrantId) -> Result<Option<Terms>, PastError> {
+    pub fn terms(&self, tenant: &TenantId, grant: &GrantId) -> Result<Option<Terms>, HistoryError> {
         self.get(tenant, &self.reads.keys.terms(tenant, grant))
     }
 }

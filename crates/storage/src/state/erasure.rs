@@ -19,8 +19,8 @@ use portcullis_model::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::keys::{Family, Key, LIFETIME_BYTES, lifetime, texts};
-use super::past::decode;
+use super::historical::decode;
+use super::keys::{Key, LIFETIME_BYTES, Table, lifetime, texts};
 use super::reader::Reader;
 use super::reads::{Reads, StoreError, whole_tuple};
 use super::row;
@@ -73,7 +73,7 @@ pub enum InUse {
 
 /// Rows that mention a subject.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NamedIn {
+pub struct SubjectRows {
     /// Their keys, at most [`limit::ERASED_ROWS_MAX`].
     pub rows: Vec<Vec<u8>>,
     /// A live reference that blocks the erasure, if any.
@@ -84,7 +84,7 @@ pub struct NamedIn {
 
 /// What erasure does to a row.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum ErasureAction {
     Stays,
     Goes,
     Becomes(Key, Vec<u8>),
@@ -93,29 +93,29 @@ pub(super) enum Fate {
 
 impl Reader {
     /// Scans one batch of rows after the key `after` for mentions of `subject`. Blocks on disk I/O.
-    pub fn named_in(&self, subject: &Object, after: Option<&[u8]>) -> Result<NamedIn, StoreError> {
+    pub fn named_in(&self, subject: &Object, after: Option<&[u8]>) -> Result<SubjectRows, StoreError> {
         let reads = self.reads();
         let erasure = reads.erasure(subject)?;
         let (name, stand_in) = (memmem::Finder::new(subject.key.as_str()), erasure.stand_in().to_string());
         let stand_in = memmem::Finder::new(&stand_in);
         let group = Key::group(reads.keys.group);
         let after = after.map(|after| after.get(group.as_bytes().len()..).unwrap_or_default());
-        let (mut found, mut bytes) = (NamedIn::default(), 0);
+        let (mut found, mut bytes) = (SubjectRows::default(), 0);
         for row in reads.rows_after(&group, after) {
             let (key, value) = row?;
             bytes += key.len() + value.len();
-            if Family::of(&key) == Some(Family::Leaf) && stand_in.find(&value).is_some() {
-                let reason = reads.keys.global(Family::LeafReason).as_bytes().to_vec();
+            if Table::of(&key) == Some(Table::Leaf) && stand_in.find(&value).is_some() {
+                let reason = reads.keys.global(Table::LeafReason).as_bytes().to_vec();
                 let reason = Key::read(&[&reason, &key[reason.len()..]].concat());
                 found.rows.extend(reads.raw(&reason)?.map(|_| reason.as_bytes().to_vec()));
             } else if name.find(&key).or_else(|| name.find(&value)).is_some() {
                 match reads.fate(&erasure, &key, &value)? {
-                    Fate::Goes | Fate::Becomes(..) => found.rows.push(key.to_vec()),
+                    ErasureAction::Goes | ErasureAction::Becomes(..) => found.rows.push(key.to_vec()),
                     // A not-before time can be overridden, so it must not hide a reference that cannot.
-                    Fate::InUse(what) if matches!(found.in_use, None | Some(InUse::NotBefore(_))) => {
+                    ErasureAction::InUse(what) if matches!(found.in_use, None | Some(InUse::NotBefore(_))) => {
                         found.in_use = Some(what);
                     }
-                    Fate::Stays | Fate::InUse(_) => {}
+                    ErasureAction::Stays | ErasureAction::InUse(_) => {}
                 }
             }
             if found.rows.len() == limit::ERASED_ROWS_MAX || bytes > LOOKED_AT_BYTES {
@@ -127,10 +127,10 @@ impl Reader {
     }
 
     /// Returns the revision of the last completed erasure, unless this replica's files have been rewritten since.
-    pub fn to_leave_nothing_of(&self) -> Result<Option<Revision>, StoreError> {
+    pub fn unpurged_erasure(&self) -> Result<Option<Revision>, StoreError> {
         let reads = self.reads();
         let erased: Option<Revision> = reads.get(&reads.keys.erased())?;
-        let done: Option<Revision> = reads.get(&reads.keys.global(Family::Meta).text(CLEAN))?;
+        let done: Option<Revision> = reads.get(&reads.keys.global(Table::Meta).text(CLEAN))?;
         Ok(erased.filter(|erased| done.is_none_or(|done| done < *erased)))
     }
 
@@ -143,9 +143,9 @@ impl Reader {
 
     /// Records that this replica's files contain no data erased up to a revision. This is the only row that is written
     /// by anything but the store's owner, and only its writer reads it.
-    pub fn has_left_nothing_of(&self, erased: Revision) -> Result<(), StoreError> {
+    pub fn mark_erasure_purged(&self, erased: Revision) -> Result<(), StoreError> {
         let reads = self.reads();
-        Ok(reads.db.put(reads.keys.global(Family::Meta).text(CLEAN).as_bytes(), row::encode(erased, &erased))?)
+        Ok(reads.db.put(reads.keys.global(Table::Meta).text(CLEAN).as_bytes(), row::encode(erased, &erased))?)
     }
 }
 
@@ -160,65 +160,65 @@ impl Reads {
     }
 
     /// Decides what an erasure does to a row.
-    pub(super) fn fate(&self, erasure: &Erasure, key: &[u8], value: &[u8]) -> Result<Fate, StoreError> {
+    pub(super) fn fate(&self, erasure: &Erasure, key: &[u8], value: &[u8]) -> Result<ErasureAction, StoreError> {
         let row = Row { reads: self, erasure, key, value };
-        let Some(family) = Family::of(key) else { return Ok(Fate::Stays) };
+        let Some(family) = Table::of(key) else { return Ok(ErasureAction::Stays) };
         match family {
-            Family::Change => row.renamed::<Change>(|_| None),
-            Family::Grant => row.grant(),
-            Family::Lock => row.lock(),
-            Family::Risk => row.risk(),
-            Family::Entitlement => row.entitlement(),
-            Family::AccessRequest => row.request(),
-            Family::AccessReview => row.review(),
-            Family::External => row.external(),
-            Family::ReviewedGrant => row.renamed::<ReviewedGrant>(|_| None),
-            Family::Remembered => row.remembered(),
-            Family::Tuple => row.relationship(),
-            Family::NotBefore => row.not_before(),
-            Family::History => row.earlier(),
-            Family::LastHeld => row.held(),
-            Family::LeafReason => row.reason(),
+            Table::Change => row.renamed::<Change>(|_| None),
+            Table::Grant => row.grant(),
+            Table::Lock => row.lock(),
+            Table::Risk => row.risk(),
+            Table::Entitlement => row.entitlement(),
+            Table::AccessRequest => row.request(),
+            Table::AccessReview => row.review(),
+            Table::External => row.external(),
+            Table::ReviewedGrant => row.renamed::<ReviewedGrant>(|_| None),
+            Table::Remembered => row.remembered(),
+            Table::Tuple => row.relationship(),
+            Table::NotBefore => row.not_before(),
+            Table::History => row.earlier(),
+            Table::LastHeld => row.held(),
+            Table::LeafReason => row.reason(),
             // These tables contain no names, are cleaned up by the last erasure step, or are derived from other tables.
-            Family::Meta
-            | Family::Tenant
-            | Family::RetiredNode
-            | Family::Cluster
-            | Family::StartDue
-            | Family::EndDue
-            | Family::AdmittedNode
-            | Family::TupleDue
-            | Family::RequestDue
-            | Family::LockDue
-            | Family::Leaf
-            | Family::TreeHash
-            | Family::AccessReviewDue
-            | Family::Role
-            | Family::RoleHeir
-            | Family::GrantBySubject
-            | Family::GrantByScope
-            | Family::GrantByRole
-            | Family::TupleBySubject
-            | Family::Schema
-            | Family::RememberedByAge
-            | Family::Totals
-            | Family::Quotas
-            | Family::EntitlementByWho
-            | Family::OpenRequest
-            | Family::UseToJudge
-            | Family::Terms
-            | Family::GrantByGroup
-            | Family::Separation
-            | Family::ElevatedOnly
-            | Family::ExternalBySponsor
-            | Family::OpenAccessReview
-            | Family::RequestList
-            | Family::Webhook
-            | Family::WebhookProgress
-            | Family::DeadLetter
-            | Family::Salt
-            | Family::Named
-            | Family::WitnessedHead => Ok(Fate::Stays),
+            Table::Meta
+            | Table::Tenant
+            | Table::RetiredNode
+            | Table::Cluster
+            | Table::StartDue
+            | Table::EndDue
+            | Table::AdmittedNode
+            | Table::TupleDue
+            | Table::RequestDue
+            | Table::LockDue
+            | Table::Leaf
+            | Table::TreeHash
+            | Table::AccessReviewDue
+            | Table::Role
+            | Table::RoleHeir
+            | Table::GrantBySubject
+            | Table::GrantByScope
+            | Table::GrantByRole
+            | Table::TupleBySubject
+            | Table::Schema
+            | Table::RememberedByAge
+            | Table::Totals
+            | Table::Quotas
+            | Table::EntitlementByWho
+            | Table::OpenRequest
+            | Table::UseToJudge
+            | Table::Terms
+            | Table::GrantByGroup
+            | Table::Separation
+            | Table::ElevatedOnly
+            | Table::ExternalBySponsor
+            | Table::OpenAccessReview
+            | Table::RequestList
+            | Table::Webhook
+            | Table::WebhookProgress
+            | Table::DeadLetter
+            | Table::Salt
+            | Table::Named
+            | Table::WitnessedHead => Ok(ErasureAction::Stays),
         }
     }
 }
@@ -237,73 +237,77 @@ impl Row<'_> {
     fn renamed<T: Serialize + DeserializeOwned>(
         &self,
         in_use: impl FnOnce(&T) -> Option<InUse>,
-    ) -> Result<Fate, StoreError> {
+    ) -> Result<ErasureAction, StoreError> {
         let value: T = decode(self.key, self.value)?;
-        let Some(renamed) = self.erasure.of(&value) else { return Ok(Fate::Stays) };
+        let Some(renamed) = self.erasure.of(&value) else { return Ok(ErasureAction::Stays) };
         match in_use(&value) {
-            Some(what) => Ok(Fate::InUse(what)),
-            None => Ok(Fate::Becomes(Key::read(self.key), row::encode(self.written()?, &renamed))),
+            Some(what) => Ok(ErasureAction::InUse(what)),
+            None => Ok(ErasureAction::Becomes(Key::read(self.key), row::encode(self.written()?, &renamed))),
         }
     }
 
-    fn grant(&self) -> Result<Fate, StoreError> {
+    fn grant(&self) -> Result<ErasureAction, StoreError> {
         self.renamed(|grant: &Grant| {
             let is_theirs = self.is(&grant.subject) || grant.scope == *self.erasure.subject();
             (grant.state.is_live() && is_theirs).then(|| InUse::Grant(self.tenant(), grant.id.clone()))
         })
     }
 
-    fn lock(&self) -> Result<Fate, StoreError> {
+    fn lock(&self) -> Result<ErasureAction, StoreError> {
         self.renamed(|lock: &Lock| {
             self.is(lock.target.as_subject()).then(|| InUse::Lock(self.tenant(), lock.id.clone()))
         })
     }
 
-    fn risk(&self) -> Result<Fate, StoreError> {
+    fn risk(&self) -> Result<ErasureAction, StoreError> {
         self.renamed(|_: &Risk| Some(InUse::Risk(self.tenant())))
     }
 
-    fn entitlement(&self) -> Result<Fate, StoreError> {
+    fn entitlement(&self) -> Result<ErasureAction, StoreError> {
         self.renamed(|one: &Entitlement| Some(InUse::Entitlement(self.tenant(), one.id.clone())))
     }
 
-    fn request(&self) -> Result<Fate, StoreError> {
+    fn request(&self) -> Result<ErasureAction, StoreError> {
         self.renamed(|request: &AccessRequest| {
             request.is_open().then(|| InUse::Request(self.tenant(), request.id.clone()))
         })
     }
 
-    fn review(&self) -> Result<Fate, StoreError> {
+    fn review(&self) -> Result<ErasureAction, StoreError> {
         self.renamed(|review: &AccessReview| {
             review.is_open().then(|| InUse::AccessReview(self.tenant(), review.id.clone()))
         })
     }
 
-    fn external(&self) -> Result<Fate, StoreError> {
+    fn external(&self) -> Result<ErasureAction, StoreError> {
         self.renamed(|external: &External| {
             let is_theirs = [&external.subject, &external.sponsor].contains(&self.erasure.subject());
             is_theirs.then(|| InUse::External(self.tenant(), external.subject.clone()))
         })
     }
 
-    fn relationship(&self) -> Result<Fate, StoreError> {
+    fn relationship(&self) -> Result<ErasureAction, StoreError> {
         let relationship = whole_tuple(self.key, self.skip(), self.value)?.relationship;
         if self.is(&relationship.subject) || relationship.resource == *self.erasure.subject() {
-            return Ok(Fate::InUse(InUse::Relationship(self.tenant(), Box::new(relationship))));
+            return Ok(ErasureAction::InUse(InUse::Relationship(self.tenant(), Box::new(relationship))));
         }
-        Ok(Fate::Stays)
+        Ok(ErasureAction::Stays)
     }
 
-    fn not_before(&self) -> Result<Fate, StoreError> {
+    fn not_before(&self) -> Result<ErasureAction, StoreError> {
         let is_theirs = self.first_text().as_ref() == Some(self.erasure.subject());
-        Ok(if is_theirs { Fate::InUse(InUse::NotBefore(decode(self.key, self.value)?)) } else { Fate::Stays })
+        Ok(if is_theirs {
+            ErasureAction::InUse(InUse::NotBefore(decode(self.key, self.value)?))
+        } else {
+            ErasureAction::Stays
+        })
     }
 
     /// Handles an idempotency record. Other callers' records keep their keys, so that their requests are not executed
     /// twice.
-    fn remembered(&self) -> Result<Fate, StoreError> {
+    fn remembered(&self) -> Result<ErasureAction, StoreError> {
         let is_theirs = self.first_text().is_some_and(|caller| self.is(&caller));
-        if is_theirs { Ok(Fate::Goes) } else { self.renamed::<Remembered>(|_| None) }
+        if is_theirs { Ok(ErasureAction::Goes) } else { self.renamed::<Remembered>(|_| None) }
     }
 
     /// Whether `subject` is the erased subject or one of its usersets.
@@ -315,53 +319,53 @@ impl Row<'_> {
     }
 
     /// Handles a history row.
-    fn earlier(&self) -> Result<Fate, StoreError> {
+    fn earlier(&self) -> Result<ErasureAction, StoreError> {
         let keys = self.reads.keys;
         let (created, deleted) = lifetime(self.key).ok_or_else(|| self.damaged())?;
         if deleted <= self.reads.get(&keys.history_floor())?.unwrap_or_default() {
-            return Ok(Fate::Goes);
+            return Ok(ErasureAction::Goes);
         }
         let tenant = self.tenant();
         let body = &self.key[self.skip()..self.key.len() - LIFETIME_BYTES];
         let then = Key::read(&[Key::tenant(keys.group, &tenant).as_bytes(), body].concat());
         let row = Row { key: then.as_bytes(), ..*self };
-        let (renamed_key, fate) = match Family::of(row.key) {
-            Some(Family::Tuple) => {
+        let (renamed_key, fate) = match Table::of(row.key) {
+            Some(Table::Tuple) => {
                 let tuple = whole_tuple(row.key, row.skip(), row.value)?;
                 let renamed = self.erasure.of(&tuple.relationship).map(|renamed| keys.tuple(&tenant, &renamed));
                 let is_plain = tuple.qualifier.is_none();
-                (renamed, if is_plain { Fate::Stays } else { row.renamed::<Qualifier>(|_| None)? })
+                (renamed, if is_plain { ErasureAction::Stays } else { row.renamed::<Qualifier>(|_| None)? })
             }
-            Some(Family::External) => {
+            Some(Table::External) => {
                 let subject = row.first_text::<Object>().and_then(|subject| self.erasure.of(&subject));
                 (subject.map(|subject| keys.external(&tenant, &subject)), row.renamed::<External>(|_| None)?)
             }
-            Some(Family::Risk) => {
+            Some(Table::Risk) => {
                 let subject = row.first_text::<Object>().and_then(|subject| self.erasure.of(&subject));
                 (subject.map(|subject| keys.risk(&tenant, &subject)), row.renamed::<Risk>(|_| None)?)
             }
-            Some(Family::Grant) => (None, row.renamed::<Grant>(|_| None)?),
-            Some(Family::Lock) => (None, row.renamed::<Lock>(|_| None)?),
-            Some(Family::Entitlement) => (None, row.renamed::<Entitlement>(|_| None)?),
-            Some(Family::AccessRequest) => (None, row.renamed::<AccessRequest>(|_| None)?),
-            Some(Family::AccessReview) => (None, row.renamed::<AccessReview>(|_| None)?),
-            Some(Family::ReviewedGrant) => (None, row.renamed::<ReviewedGrant>(|_| None)?),
+            Some(Table::Grant) => (None, row.renamed::<Grant>(|_| None)?),
+            Some(Table::Lock) => (None, row.renamed::<Lock>(|_| None)?),
+            Some(Table::Entitlement) => (None, row.renamed::<Entitlement>(|_| None)?),
+            Some(Table::AccessRequest) => (None, row.renamed::<AccessRequest>(|_| None)?),
+            Some(Table::AccessReview) => (None, row.renamed::<AccessReview>(|_| None)?),
+            Some(Table::ReviewedGrant) => (None, row.renamed::<ReviewedGrant>(|_| None)?),
             // The other tables either have no history or contain no names.
-            Some(_) | None => (None, Fate::Stays),
+            Some(_) | None => (None, ErasureAction::Stays),
         };
         let value = match fate {
-            Fate::Becomes(_, value) => Some(value),
-            Fate::Stays | Fate::Goes | Fate::InUse(_) => None,
+            ErasureAction::Becomes(_, value) => Some(value),
+            ErasureAction::Stays | ErasureAction::Goes | ErasureAction::InUse(_) => None,
         };
         if renamed_key.is_none() && value.is_none() {
-            return Ok(Fate::Stays);
+            return Ok(ErasureAction::Stays);
         }
         let key = keys.history(&tenant, renamed_key.as_ref().unwrap_or(&then), created, deleted);
-        Ok(Fate::Becomes(key, value.unwrap_or_else(|| self.value.to_vec())))
+        Ok(ErasureAction::Becomes(key, value.unwrap_or_else(|| self.value.to_vec())))
     }
 
     /// Handles a row that records when a subject last held an entitlement.
-    fn held(&self) -> Result<Fate, StoreError> {
+    fn held(&self) -> Result<ErasureAction, StoreError> {
         let mut parts = self.key[self.skip()..].splitn(3, |byte| *byte == 0);
         let (Some(entitlement), Some(who), Some(when)) = (parts.next(), parts.next(), parts.next()) else {
             return Err(self.damaged());
@@ -369,22 +373,22 @@ impl Row<'_> {
         let parsed = |part| std::str::from_utf8(part).map_err(|_| self.damaged());
         let entitlement: EntitlementId = parsed(entitlement)?.parse().map_err(|_| self.damaged())?;
         let who: Object = parsed(who)?.parse().map_err(|_| self.damaged())?;
-        let Some(who) = self.erasure.of(&who) else { return Ok(Fate::Stays) };
+        let Some(who) = self.erasure.of(&who) else { return Ok(ErasureAction::Stays) };
         let held = self.reads.keys.held(&self.tenant(), &entitlement, &who);
-        Ok(Fate::Becomes(Key::read(&[held.as_bytes(), when].concat()), self.value.to_vec()))
+        Ok(ErasureAction::Becomes(Key::read(&[held.as_bytes(), when].concat()), self.value.to_vec()))
     }
 
     /// Deletes an audit reason if it contains the name or belongs to a leaf that mentions the subject.
-    fn reason(&self) -> Result<Fate, StoreError> {
+    fn reason(&self) -> Result<ErasureAction, StoreError> {
         let (_, reason): (Salt, String) = decode(self.key, self.value)?;
         if self.erasure.of(&reason).is_some() {
-            return Ok(Fate::Goes);
+            return Ok(ErasureAction::Goes);
         }
-        let leaf = self.reads.keys.global(Family::Leaf);
+        let leaf = self.reads.keys.global(Table::Leaf);
         let leaf = Key::read(&[leaf.as_bytes(), &self.key[self.skip()..]].concat());
         let stand_in = self.erasure.stand_in().to_string();
         let is_named = self.reads.raw(&leaf)?.is_some_and(|leaf| memmem::find(&leaf, stand_in.as_bytes()).is_some());
-        Ok(if is_named { Fate::Goes } else { Fate::Stays })
+        Ok(if is_named { ErasureAction::Goes } else { ErasureAction::Stays })
     }
 
     fn first_text<T: std::str::FromStr>(&self) -> Option<T> {

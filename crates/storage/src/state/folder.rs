@@ -104,24 +104,24 @@ impl Folder {
 }
 
 /// A database, with a guard that can delete its directory when it is dropped.
-pub(super) struct Copy {
+pub(super) struct Database {
     // Field order matters: the database must be closed before its directory is deleted.
     db: DB,
     removal: Removal,
 }
 
-impl Copy {
+impl Database {
     pub(super) fn new(db: DB, path: PathBuf) -> Self {
         Self { db, removal: Removal::new(path, false) }
     }
 
     /// Marks the directory for deletion when the last user of the database drops it.
-    pub(super) fn is_obsolete(&self) {
+    pub(super) fn mark_obsolete(&self) {
         self.removal.armed.store(true, Ordering::Release);
     }
 }
 
-impl Deref for Copy {
+impl Deref for Database {
     type Target = DB;
 
     fn deref(&self) -> &DB {

@@ -8,14 +8,14 @@ use portcullis_fault::{Failed, Fault, Faults, Point, Points};
 use rocksdb::{DB, IteratorMode, Options as RocksOptions, WriteBatch};
 
 use super::folder::{Folder, Removal};
-use super::keys::{Family, Keys};
+use super::keys::{Keys, Table};
 use super::open::Options;
 use super::reads::StoreError;
 use super::row;
-use super::snapshot::{Header, Piece, Row, sum_of};
+use super::snapshot::{Chunk, Header, Row, sum_of};
 use super::sum::Sum;
 use crate::codec::{self, DecodeError};
-use crate::journal;
+use crate::wal;
 
 /// The name of the row that identifies the snapshot being received.
 const MARK: &str = "incoming";
@@ -87,14 +87,14 @@ impl Inbox {
         let (path, keys) = (self.folder.incoming(), Keys { group: self.options.group });
         let mark = (sender, header.clone());
         // Start over if the partial database has corruption that would make RocksDB loop forever or drop records.
-        let same = if journal::flaws(&path)?.is_empty() { open(&path, &self.options, false).ok() } else { None };
+        let same = if wal::flaws(&path)?.is_empty() { open(&path, &self.options, false).ok() } else { None };
         let same = same.filter(|db| marked(db, keys).as_ref() == Some(&mark));
         let db = if let Some(db) = same {
             db
         } else {
             clear(&path)?;
             let db = open(&path, &self.options, true)?;
-            let key = keys.global(Family::Meta).text(MARK);
+            let key = keys.global(Table::Meta).text(MARK);
             db.put(key.as_bytes(), row::encode(header.revision(), &mark))?;
             db
         };
@@ -120,7 +120,7 @@ impl Incoming {
     }
 
     /// Writes a chunk. Blocks on disk I/O.
-    pub fn take(&mut self, piece: &Piece) -> Result<(), ReceiveError> {
+    pub fn take(&mut self, piece: &Chunk) -> Result<(), ReceiveError> {
         if crc32c::crc32c(&piece.rows) != piece.checksum {
             return Err(ReceiveError::Damaged);
         }
@@ -157,7 +157,7 @@ impl Incoming {
         if faults.has(Fault::SnapshotForgetsOutcomes) {
             forget_outcomes(&db)?;
         }
-        let meta = |name: &str| keys.global(Family::Meta).text(name);
+        let meta = |name: &str| keys.global(Table::Meta).text(name);
         let revision = header.revision();
         let mut batch = WriteBatch::default();
         batch.delete(meta(MARK).as_bytes());
@@ -179,7 +179,7 @@ impl Incoming {
 
 /// Deletes the idempotency records after the state hash has been verified, for the `SnapshotForgetsOutcomes` mutant.
 fn forget_outcomes(db: &DB) -> Result<(), rocksdb::Error> {
-    let is_outcome = |key: &[u8]| matches!(Family::of(key), Some(Family::Remembered | Family::RememberedByAge));
+    let is_outcome = |key: &[u8]| matches!(Table::of(key), Some(Table::Remembered | Table::RememberedByAge));
     for row in db.iterator(IteratorMode::Start) {
         let (key, _) = row?;
         if is_outcome(&key) {
@@ -195,17 +195,17 @@ fn open(path: &Path, options: &Options, create: bool) -> Result<DB, rocksdb::Err
     rocks.set_paranoid_checks(true);
     rocks.set_write_buffer_size(options.write_buffer_bytes);
     rocks.set_max_file_opening_threads(options.opening_threads.into());
-    journal::set_aside(&mut rocks, options.journal_bytes);
+    wal::limit_preallocation(&mut rocks, options.journal_bytes);
     DB::open(&rocks, path)
 }
 
 fn marked(db: &DB, keys: Keys) -> Option<(u64, Header)> {
-    let mark = db.get(keys.global(Family::Meta).text(MARK).as_bytes()).ok()??;
+    let mark = db.get(keys.global(Table::Meta).text(MARK).as_bytes()).ok()??;
     row::decode(&mark).ok()
 }
 
 fn last_key(db: &DB, keys: Keys) -> Result<Option<Vec<u8>>, ReceiveError> {
-    let meta = keys.global(Family::Meta);
+    let meta = keys.global(Table::Meta);
     for row in db.iterator(IteratorMode::End) {
         let (key, _) = row?;
         if !key.starts_with(meta.as_bytes()) {

@@ -11,13 +11,13 @@ use portcullis_model::{
     WebhookId,
 };
 
-use portcullis_machine::MemoryKey;
+use portcullis_machine::IdempotencyRecordKey;
 
 /// The table that a row belongs to. This is a key prefix, not a RocksDB column family. The numbers are stored on disk
 /// and must never be reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
-pub enum Family {
+pub enum Table {
     /// This replica's position and local metadata. These are the only rows that differ between nodes.
     Meta = 0x01,
     /// Tenants by id.
@@ -135,64 +135,64 @@ const REVISION_BYTES: usize = 8;
 /// The length of the suffix of a history key that holds the version's revision range.
 pub(super) const LIFETIME_BYTES: usize = 2 * REVISION_BYTES;
 
-const ALL: [Family; 54] = [
-    Family::Meta,
-    Family::Tenant,
-    Family::RetiredNode,
-    Family::Change,
-    Family::Cluster,
-    Family::StartDue,
-    Family::EndDue,
-    Family::AdmittedNode,
-    Family::TupleDue,
-    Family::NotBefore,
-    Family::LockDue,
-    Family::Role,
-    Family::RoleHeir,
-    Family::Grant,
-    Family::GrantBySubject,
-    Family::GrantByScope,
-    Family::GrantByRole,
-    Family::Lock,
-    Family::Tuple,
-    Family::TupleBySubject,
-    Family::Schema,
-    Family::Remembered,
-    Family::RememberedByAge,
-    Family::Totals,
-    Family::Quotas,
-    Family::History,
-    Family::RequestDue,
-    Family::Entitlement,
-    Family::EntitlementByWho,
-    Family::AccessRequest,
-    Family::OpenRequest,
-    Family::UseToJudge,
-    Family::Terms,
-    Family::GrantByGroup,
-    Family::LastHeld,
-    Family::Separation,
-    Family::ElevatedOnly,
-    Family::External,
-    Family::ExternalBySponsor,
-    Family::AccessReviewDue,
-    Family::AccessReview,
-    Family::OpenAccessReview,
-    Family::ReviewedGrant,
-    Family::Webhook,
-    Family::WebhookProgress,
-    Family::DeadLetter,
-    Family::RequestList,
-    Family::Leaf,
-    Family::TreeHash,
-    Family::Salt,
-    Family::Named,
-    Family::LeafReason,
-    Family::WitnessedHead,
-    Family::Risk,
+const ALL: [Table; 54] = [
+    Table::Meta,
+    Table::Tenant,
+    Table::RetiredNode,
+    Table::Change,
+    Table::Cluster,
+    Table::StartDue,
+    Table::EndDue,
+    Table::AdmittedNode,
+    Table::TupleDue,
+    Table::NotBefore,
+    Table::LockDue,
+    Table::Role,
+    Table::RoleHeir,
+    Table::Grant,
+    Table::GrantBySubject,
+    Table::GrantByScope,
+    Table::GrantByRole,
+    Table::Lock,
+    Table::Tuple,
+    Table::TupleBySubject,
+    Table::Schema,
+    Table::Remembered,
+    Table::RememberedByAge,
+    Table::Totals,
+    Table::Quotas,
+    Table::History,
+    Table::RequestDue,
+    Table::Entitlement,
+    Table::EntitlementByWho,
+    Table::AccessRequest,
+    Table::OpenRequest,
+    Table::UseToJudge,
+    Table::Terms,
+    Table::GrantByGroup,
+    Table::LastHeld,
+    Table::Separation,
+    Table::ElevatedOnly,
+    Table::External,
+    Table::ExternalBySponsor,
+    Table::AccessReviewDue,
+    Table::AccessReview,
+    Table::OpenAccessReview,
+    Table::ReviewedGrant,
+    Table::Webhook,
+    Table::WebhookProgress,
+    Table::DeadLetter,
+    Table::RequestList,
+    Table::Leaf,
+    Table::TreeHash,
+    Table::Salt,
+    Table::Named,
+    Table::LeafReason,
+    Table::WitnessedHead,
+    Table::Risk,
 ];
 
-impl Family {
+impl Table {
     /// Whether this table's rows are included in the state hash. The other tables are derived from hashed ones or are
     /// local to a replica. History is determined by the change records and the history floor.
     pub(super) fn is_hashed(self) -> bool {
@@ -296,7 +296,7 @@ pub struct Key(Vec<u8>);
 
 impl Key {
     /// Starts a key in a table of a tenant, or in a global table for `None`.
-    pub fn new(group: GroupId, tenant: Option<&TenantId>, family: Family) -> Self {
+    pub fn new(group: GroupId, tenant: Option<&TenantId>, family: Table) -> Self {
         let mut bytes = Vec::with_capacity(USUAL_BYTES);
         bytes.extend_from_slice(&group.0.to_be_bytes());
         bytes.extend_from_slice(tenant.map_or("", TenantId::as_str).as_bytes());
@@ -312,7 +312,7 @@ impl Key {
 
     /// Returns the prefix of every key of a tenant.
     pub fn tenant(group: GroupId, tenant: &TenantId) -> Self {
-        let mut key = Self::new(group, Some(tenant), Family::Meta);
+        let mut key = Self::new(group, Some(tenant), Table::Meta);
         key.0.pop();
         key
     }
@@ -414,160 +414,160 @@ pub struct Keys {
 
 impl Keys {
     /// Starts a key in a global table.
-    pub fn global(self, family: Family) -> Key {
+    pub fn global(self, family: Table) -> Key {
         Key::new(self.group, None, family)
     }
 
     /// Starts a key in a tenant's table.
-    pub fn of(self, tenant: &TenantId, family: Family) -> Key {
+    pub fn of(self, tenant: &TenantId, family: Table) -> Key {
         Key::new(self.group, Some(tenant), family)
     }
 
     pub(super) fn history_floor(self) -> Key {
-        self.global(Family::Cluster).text("history")
+        self.global(Table::Cluster).text("history")
     }
 
     pub(super) fn not_before(self, subject: &Object) -> Key {
-        self.global(Family::NotBefore).text(&subject.to_string())
+        self.global(Table::NotBefore).text(&subject.to_string())
     }
 
     pub(super) fn rights_reduced(self) -> Key {
-        self.global(Family::Cluster).text("rights")
+        self.global(Table::Cluster).text("rights")
     }
 
     pub(super) fn holdings_reduced(self, tenant: &TenantId) -> Key {
-        self.of(tenant, Family::Cluster).text("holdings")
+        self.of(tenant, Table::Cluster).text("holdings")
     }
 
     pub(super) fn leader_preference(self) -> Key {
-        self.global(Family::Cluster).text("leader-preference")
+        self.global(Table::Cluster).text("leader-preference")
     }
 
     pub(super) fn time_resets(self) -> Key {
-        self.global(Family::Cluster).text("time-resets")
+        self.global(Table::Cluster).text("time-resets")
     }
 
     pub(super) fn signing_keys(self) -> Key {
-        self.global(Family::Cluster).text("signing-keys")
+        self.global(Table::Cluster).text("signing-keys")
     }
 
     pub(super) fn witnessed_head(self, log: &str) -> Key {
-        self.global(Family::WitnessedHead).text(log)
+        self.global(Table::WitnessedHead).text(log)
     }
 
     pub(super) fn tenant(self, tenant: &TenantId) -> Key {
-        self.global(Family::Tenant).text(tenant.as_str())
+        self.global(Table::Tenant).text(tenant.as_str())
     }
 
     pub(super) fn retired(self, node: NodeId) -> Key {
-        self.global(Family::RetiredNode).number(node.0)
+        self.global(Table::RetiredNode).number(node.0)
     }
 
     pub(super) fn admitted(self, node: NodeId) -> Key {
-        self.global(Family::AdmittedNode).number(node.0)
+        self.global(Table::AdmittedNode).number(node.0)
     }
 
     pub(super) fn change(self, revision: Revision) -> Key {
-        self.global(Family::Change).number(revision.0)
+        self.global(Table::Change).number(revision.0)
     }
 
     /// The key of the number of leaves in the audit log.
     pub(super) fn tree_size(self) -> Key {
-        self.global(Family::Cluster).text("tree")
+        self.global(Table::Cluster).text("tree")
     }
 
     pub(super) fn leaf(self, index: u64) -> Key {
-        self.global(Family::Leaf).number(index)
+        self.global(Table::Leaf).number(index)
     }
 
     pub(super) fn salt_of(self, somebody: &Object) -> Key {
-        self.global(Family::Salt).object(somebody)
+        self.global(Table::Salt).object(somebody)
     }
 
     /// The key of the row that maps an audit log pseudonym to the real name.
     pub(super) fn named(self, stand_in: &str) -> Key {
-        self.global(Family::Named).text(stand_in)
+        self.global(Table::Named).text(stand_in)
     }
 
     pub(super) fn leaf_reason(self, index: u64) -> Key {
-        self.global(Family::LeafReason).number(index)
+        self.global(Table::LeafReason).number(index)
     }
 
     /// The key of the revision at which the last erasure completed. The erased data must not remain on disk.
     pub(super) fn erased(self) -> Key {
-        self.global(Family::Cluster).text("erased")
+        self.global(Table::Cluster).text("erased")
     }
 
     pub(super) fn tree_hash(self, place: u64) -> Key {
-        self.global(Family::TreeHash).number(place)
+        self.global(Table::TreeHash).number(place)
     }
 
     pub(super) fn role(self, tenant: &TenantId, role: &RoleId) -> Key {
-        self.of(tenant, Family::Role).text(role.as_str())
+        self.of(tenant, Table::Role).text(role.as_str())
     }
 
     pub(super) fn role_heirs(self, tenant: &TenantId, role: &RoleId) -> Key {
-        self.of(tenant, Family::RoleHeir).text(role.as_str())
+        self.of(tenant, Table::RoleHeir).text(role.as_str())
     }
 
     pub(super) fn grant(self, tenant: &TenantId, grant: &GrantId) -> Key {
-        self.of(tenant, Family::Grant).text(grant.as_str())
+        self.of(tenant, Table::Grant).text(grant.as_str())
     }
 
     pub(super) fn lock(self, tenant: &TenantId, lock: &LockId) -> Key {
-        self.of(tenant, Family::Lock).text(lock.as_str())
+        self.of(tenant, Table::Lock).text(lock.as_str())
     }
 
     pub(super) fn risk(self, tenant: &TenantId, subject: &Object) -> Key {
-        self.of(tenant, Family::Risk).object(subject)
+        self.of(tenant, Table::Risk).object(subject)
     }
 
     pub(super) fn lock_due(self, at: Timestamp, tenant: &TenantId, lock: &LockId) -> Key {
-        self.global(Family::LockDue).time(at).text(tenant.as_str()).text(lock.as_str())
+        self.global(Table::LockDue).time(at).text(tenant.as_str()).text(lock.as_str())
     }
 
     pub(super) fn grants_by_subject(self, tenant: &TenantId, subject: &Subject) -> Key {
-        self.of(tenant, Family::GrantBySubject).subject(subject)
+        self.of(tenant, Table::GrantBySubject).subject(subject)
     }
 
     pub(super) fn grants_by_scope(self, tenant: &TenantId, scope: &Object) -> Key {
-        self.of(tenant, Family::GrantByScope).object(scope)
+        self.of(tenant, Table::GrantByScope).object(scope)
     }
 
     pub(super) fn grants_by_role(self, tenant: &TenantId, role: &RoleId) -> Key {
-        self.of(tenant, Family::GrantByRole).text(role.as_str())
+        self.of(tenant, Table::GrantByRole).text(role.as_str())
     }
 
     pub(super) fn tuple(self, tenant: &TenantId, relationship: &Relationship) -> Key {
         let Relationship { resource, relation, subject } = relationship;
-        let key = self.of(tenant, Family::Tuple).text(resource.object_type.as_str()).text(resource.key.as_str());
+        let key = self.of(tenant, Table::Tuple).text(resource.object_type.as_str()).text(resource.key.as_str());
         key.text(relation.as_str()).subject(subject)
     }
 
     pub(super) fn tuple_by_subject(self, tenant: &TenantId, relationship: &Relationship) -> Key {
         let Relationship { resource, relation, subject } = relationship;
-        let key = self.of(tenant, Family::TupleBySubject).subject(subject);
+        let key = self.of(tenant, Table::TupleBySubject).subject(subject);
         key.text(relation.as_str()).object(resource)
     }
 
     pub(super) fn schema(self, tenant: &TenantId) -> Key {
-        self.of(tenant, Family::Schema)
+        self.of(tenant, Table::Schema)
     }
 
     pub(super) fn quotas(self, tenant: &TenantId) -> Key {
-        self.of(tenant, Family::Quotas)
+        self.of(tenant, Table::Quotas)
     }
 
     pub(super) fn webhook(self, tenant: &TenantId, webhook: &WebhookId) -> Key {
-        self.of(tenant, Family::Webhook).text(webhook.as_str())
+        self.of(tenant, Table::Webhook).text(webhook.as_str())
     }
 
     pub(super) fn webhook_progress(self, tenant: &TenantId, webhook: &WebhookId) -> Key {
-        self.of(tenant, Family::WebhookProgress).text(webhook.as_str())
+        self.of(tenant, Table::WebhookProgress).text(webhook.as_str())
     }
 
     pub(super) fn dead_letters(self, tenant: &TenantId, webhook: &WebhookId) -> Key {
-        self.of(tenant, Family::DeadLetter).text(webhook.as_str())
+        self.of(tenant, Table::DeadLetter).text(webhook.as_str())
     }
 
     pub(super) fn dead_letter(self, tenant: &TenantId, webhook: &WebhookId, place: EventPlace) -> Key {
@@ -575,16 +575,16 @@ impl Keys {
     }
 
     pub(super) fn tuple_due(self, at: Timestamp, tenant: &TenantId, relationship: &Relationship) -> Key {
-        self.global(Family::TupleDue).time(at).text(tenant.as_str()).text(&relationship.to_string())
+        self.global(Table::TupleDue).time(at).text(tenant.as_str()).text(&relationship.to_string())
     }
 
-    pub(super) fn remembered(self, memory: &MemoryKey) -> Key {
-        let key = self.of(&memory.tenant, Family::Remembered);
+    pub(super) fn remembered(self, memory: &IdempotencyRecordKey) -> Key {
+        let key = self.of(&memory.tenant, Table::Remembered);
         key.text(&memory.caller.to_string()).text(memory.key.as_str())
     }
 
-    pub(super) fn remembered_by_age(self, memory: &MemoryKey, revision: Revision) -> Key {
-        let key = self.of(&memory.tenant, Family::RememberedByAge).number(revision.0);
+    pub(super) fn remembered_by_age(self, memory: &IdempotencyRecordKey, revision: Revision) -> Key {
+        let key = self.of(&memory.tenant, Table::RememberedByAge).number(revision.0);
         key.text(&memory.caller.to_string()).text(memory.key.as_str())
     }
 
@@ -595,13 +595,13 @@ impl Keys {
 
     /// The history key prefix for all earlier versions of a tenant's row, or of all rows with the prefix `key`.
     pub(super) fn history_of(self, tenant: &TenantId, key: &Key) -> Key {
-        let mut history = self.of(tenant, Family::History);
+        let mut history = self.of(tenant, Table::History);
         let prefix_bytes = Key::tenant(self.group, tenant).as_bytes().len();
         history.0.extend_from_slice(&key.as_bytes()[prefix_bytes..]);
         history
     }
 
-    pub(super) fn due(self, family: Family, at: Timestamp, tenant: &TenantId, grant: &GrantId) -> Key {
+    pub(super) fn due(self, family: Table, at: Timestamp, tenant: &TenantId, grant: &GrantId) -> Key {
         self.global(family).time(at).text(tenant.as_str()).text(grant.as_str())
     }
 }

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use portcullis_machine::StoredSchema;
 use portcullis_model::{Grant, Lock, Role, Tenant, TenantId};
 
-use super::keys::{Family, Keys, texts};
+use super::keys::{Keys, Table, texts};
 use super::measure::measure;
 use super::open::Progress;
 use super::reads::{RawRow, Reads, StoreError, whole_tuple};
 use super::row;
 use super::store::compiled;
 use crate::codec::DecodeError;
-use crate::resident::{Resident, TenantIndex, Turnover, Usage};
+use crate::resident::{Resident, TenantIndex, Usage, UsageDelta};
 
 /// How many rows are loaded between two calls of [`Progress`].
 const PROGRESS_ROWS: u64 = 50_000;
@@ -29,7 +29,7 @@ pub(super) trait Rows {
     fn keys(&self) -> Keys;
 
     /// Returns the rows of a tenant's table, in order.
-    fn of(&self, tenant: &TenantId, family: Family) -> impl Iterator<Item = Result<RawRow, Self::Error>>;
+    fn of(&self, tenant: &TenantId, family: Table) -> impl Iterator<Item = Result<RawRow, Self::Error>>;
 }
 
 impl Rows for Reads {
@@ -39,7 +39,7 @@ impl Rows for Reads {
         self.keys
     }
 
-    fn of(&self, tenant: &TenantId, family: Family) -> impl Iterator<Item = Result<RawRow, StoreError>> {
+    fn of(&self, tenant: &TenantId, family: Table) -> impl Iterator<Item = Result<RawRow, StoreError>> {
         self.rows(&self.keys.of(tenant, family))
     }
 }
@@ -48,13 +48,13 @@ impl Rows for Reads {
 pub(super) fn everything(reads: &Reads, budget: u64, progress: Progress<'_>) -> Result<Resident, StoreError> {
     let mut loader =
         Loader { rows: reads, resident: Resident::default(), budget, count: 0, usage: Usage::default(), progress };
-    let tenants: Vec<RawRow> = reads.rows(&reads.keys.global(Family::Tenant)).collect::<Result<_, _>>()?;
+    let tenants: Vec<RawRow> = reads.rows(&reads.keys.global(Table::Tenant)).collect::<Result<_, _>>()?;
     for (key, value) in tenants {
         let tenant: Tenant = decode(&key, &value)?;
         loader.tenant(&tenant.id)?;
-        keep_to(&mut loader.resident, budget);
+        spill_to_budget(&mut loader.resident, budget);
     }
-    let prefix = reads.keys.global(Family::NotBefore);
+    let prefix = reads.keys.global(Table::NotBefore);
     for row in reads.rows(&prefix) {
         let (key, value) = row?;
         let subject = texts(&key, prefix.as_bytes().len()).first().and_then(|text| text.parse().ok());
@@ -82,7 +82,7 @@ pub(super) fn spilled<R: Rows>(rows: &R, tenant: &TenantId) -> Result<Resident, 
 }
 
 /// Spills tenants until the index fits in `budget` bytes. Returns the indexes that the spilled tenants had before.
-pub(super) fn keep_to(resident: &mut Resident, budget: u64) -> Vec<Arc<TenantIndex>> {
+pub(super) fn spill_to_budget(resident: &mut Resident, budget: u64) -> Vec<Arc<TenantIndex>> {
     let mut spilled = Vec::new();
     while resident.bytes_estimate() > budget {
         let Some((tenant, before)) = resident.spill_largest() else { break };
@@ -112,11 +112,11 @@ impl<'a, R: Rows> Loader<'a, R> {
 
     fn tenant(&mut self, tenant: &TenantId) -> Result<(), R::Error> {
         self.all_but_relationships(tenant)?;
-        let skip = self.rows.keys().of(tenant, Family::Tuple).as_bytes().len();
+        let skip = self.rows.keys().of(tenant, Table::Tuple).as_bytes().len();
         let mut is_spilled = false;
-        for row in self.rows.of(tenant, Family::Tuple) {
+        for row in self.rows.of(tenant, Table::Tuple) {
             let (key, value) = row?;
-            self.measure(Family::Tuple, &key, &value);
+            self.measure(Table::Tuple, &key, &value);
             self.count();
             // Spilled relationships still count toward the tenant's usage.
             if is_spilled {
@@ -124,46 +124,46 @@ impl<'a, R: Rows> Loader<'a, R> {
             }
             self.resident.put_tuple(tenant, &whole_tuple(&key, skip, &value)?);
             if self.count.is_multiple_of(ROWS_BETWEEN_LOOKS) {
-                keep_to(&mut self.resident, self.budget);
+                spill_to_budget(&mut self.resident, self.budget);
                 is_spilled = self.resident.tenant(tenant).is_some_and(|index| index.is_spilled());
             }
         }
-        self.resident.count(tenant, Turnover { gained: std::mem::take(&mut self.usage), lost: Usage::default() });
+        self.resident.count(tenant, UsageDelta { gained: std::mem::take(&mut self.usage), lost: Usage::default() });
         Ok(())
     }
 
     fn all_but_relationships(&mut self, tenant: &TenantId) -> Result<(), R::Error> {
         self.resident.put_tenant(tenant);
-        for row in self.rows.of(tenant, Family::Schema) {
+        for row in self.rows.of(tenant, Table::Schema) {
             let (key, value) = row?;
-            self.measure(Family::Schema, &key, &value);
+            self.measure(Table::Schema, &key, &value);
             self.resident.put_schema(tenant, &compiled(&decode::<StoredSchema>(&key, &value)?));
         }
-        for row in self.rows.of(tenant, Family::Quotas) {
+        for row in self.rows.of(tenant, Table::Quotas) {
             let (key, value) = row?;
             self.resident.put_quotas(tenant, &decode(&key, &value)?);
         }
-        for row in self.rows.of(tenant, Family::Webhook) {
+        for row in self.rows.of(tenant, Table::Webhook) {
             let (key, value) = row?;
             self.resident.put_webhook(tenant, &decode(&key, &value)?);
         }
         self.roles(tenant)?;
-        for row in self.rows.of(tenant, Family::Grant) {
+        for row in self.rows.of(tenant, Table::Grant) {
             let (key, value) = row?;
             let grant: Grant = decode(&key, &value)?;
             if grant.state.is_live() {
-                self.measure(Family::Grant, &key, &value);
+                self.measure(Table::Grant, &key, &value);
                 self.resident.put_grant(tenant, &grant);
             }
             self.count();
         }
-        for row in self.rows.of(tenant, Family::Lock) {
+        for row in self.rows.of(tenant, Table::Lock) {
             let (key, value) = row?;
             self.resident.put_lock(tenant, &decode::<Lock>(&key, &value)?);
         }
-        for row in self.rows.of(tenant, Family::Risk) {
+        for row in self.rows.of(tenant, Table::Risk) {
             let (key, value) = row?;
-            self.measure(Family::Risk, &key, &value);
+            self.measure(Table::Risk, &key, &value);
             self.resident.put_risk(tenant, &decode(&key, &value)?);
             self.count();
         }
@@ -173,10 +173,10 @@ impl<'a, R: Rows> Loader<'a, R> {
     /// Loads roles in dependency order, each after the roles that it inherits.
     fn roles(&mut self, tenant: &TenantId) -> Result<(), R::Error> {
         let mut waiting = Vec::new();
-        for row in self.rows.of(tenant, Family::Role) {
+        for row in self.rows.of(tenant, Table::Role) {
             let (key, value) = row?;
             let role: Role = decode(&key, &value)?;
-            self.measure(Family::Role, &key, &value);
+            self.measure(Table::Role, &key, &value);
             waiting.push(role);
         }
         let mut loaded = BTreeSet::new();
@@ -196,7 +196,7 @@ impl<'a, R: Rows> Loader<'a, R> {
         Ok(())
     }
 
-    fn measure(&mut self, family: Family, key: &[u8], value: &[u8]) {
+    fn measure(&mut self, family: Table, key: &[u8], value: &[u8]) {
         self.usage = self.usage.plus(measure(family, key, value));
     }
 

@@ -8,7 +8,7 @@ use portcullis_machine::Change;
 use portcullis_model::{Revision, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::keys::Family;
+use super::keys::Table;
 use super::reader::Reader;
 use super::reads::{Reads, StoreError};
 use super::row;
@@ -80,7 +80,7 @@ impl Reader {
 
 /// Returns the first change after a revision.
 fn next(reads: &Reads, after: Revision, upto: Revision) -> Result<Option<Change>, StoreError> {
-    let mut rows = reads.rows_after(&reads.keys.global(Family::Change), Some(&after.0.to_be_bytes()));
+    let mut rows = reads.rows_after(&reads.keys.global(Table::Change), Some(&after.0.to_be_bytes()));
     let Some(row) = rows.next() else { return Ok(None) };
     let (key, value) = row?;
     let change: Change = row::decode(&value).map_err(|source| StoreError::Damaged { key: key.to_vec(), source })?;

@@ -11,8 +11,8 @@ use portcullis_fault::{Faults, Points};
 use portcullis_model::{GroupId, Revision};
 use rocksdb::{BlockBasedOptions, Cache, DB, DBCompressionType, DataBlockIndexType, Options as RocksOptions};
 
-use super::folder::{Copy, Folder};
-use super::keys::{Family, Keys};
+use super::folder::{Database, Folder};
+use super::keys::{Keys, Table};
 use super::load;
 use super::reader::View;
 use super::reads::{Reads, StoreError};
@@ -20,9 +20,9 @@ use super::requests;
 use super::store::{Shared, Store};
 use super::sum::Sum;
 use crate::OPENING_THREADS;
-use crate::journal::{self, Flaw};
 use crate::log::LogId;
 use crate::resident::Resident;
+use crate::wal::{self, CorruptRecord};
 
 /// The size of the block cache.
 const BLOCK_CACHE_BYTES: usize = 64 * 1_024 * 1_024;
@@ -171,25 +171,25 @@ impl Loaded {
     /// Opens a database and loads the in-memory index.
     pub(super) fn open(path: &Path, options: &Options, progress: Progress<'_>) -> Result<Self, OpenError> {
         let damaged = cut_damaged_wals(path).map_err(|source| OpenError::Folder { path: path.to_owned(), source })?;
-        if let Some(Flaw { path, at }) = damaged {
+        if let Some(CorruptRecord { path, at }) = damaged {
             return Err(OpenError::Damaged { path, at });
         }
         let db = DB::open(&rocks_options(options), path)
             .map_err(|source| OpenError::RocksDb { path: path.to_owned(), source })?;
-        let copy = Copy::new(db, path.to_owned());
+        let copy = Database::new(db, path.to_owned());
         let reads = Reads::stored(Arc::new(copy), Keys { group: options.group });
         Self::load(reads, options.memory_budget_bytes, progress)
             .map_err(|source| OpenError::Store { path: path.to_owned(), source })
     }
 
     fn load(reads: Reads, budget: u64, progress: Progress<'_>) -> Result<Self, StoreError> {
-        let meta = |name: &str| reads.keys.global(Family::Meta).text(name);
+        let meta = |name: &str| reads.keys.global(Table::Meta).text(name);
         let applied: Option<(u64, u64)> = reads.get(&meta("applied"))?;
         let applied = applied.map(|(term, index)| LogId { term, index });
         let membership: Option<Vec<u8>> = reads.get(&meta("membership"))?;
         let sum: Option<[u8; 32]> = reads.get(&meta("sum"))?;
         let sum = sum.map(Sum::from_bytes).unwrap_or_default();
-        requests::bring_up(&reads, applied)?;
+        requests::rebuild_if_stale(&reads, applied)?;
         let resident = load::everything(&reads, budget, progress)?;
         Ok(Self { reads, resident, applied, membership, sum })
     }
@@ -203,8 +203,8 @@ impl Loaded {
 /// Truncates each write-ahead log inside its first corrupt record, and returns any corruption found in other files. The
 /// state is not synced, so corruption after the last flush is expected after a power loss, and the truncated data is
 /// replayed from the Raft log.
-fn cut_damaged_wals(path: &Path) -> io::Result<Option<Flaw>> {
-    for flaw in journal::flaws(path)? {
+fn cut_damaged_wals(path: &Path) -> io::Result<Option<CorruptRecord>> {
+    for flaw in wal::flaws(path)? {
         if !flaw.is_in_wal() {
             return Ok(Some(flaw));
         }
@@ -221,7 +221,7 @@ fn rocks_options(options: &Options) -> RocksOptions {
     rocks.set_paranoid_checks(true);
     rocks.set_write_buffer_size(options.write_buffer_bytes);
     rocks.set_max_file_opening_threads(options.opening_threads.into());
-    journal::set_aside(&mut rocks, options.journal_bytes);
+    wal::limit_preallocation(&mut rocks, options.journal_bytes);
     // Freshly flushed files are compacted soon, so they are compressed only then.
     let fresh = DBCompressionType::None;
     rocks.set_compression_per_level(&[fresh, DBCompressionType::Lz4]);

@@ -8,19 +8,19 @@ use portcullis_lease::Configuration;
 use portcullis_machine::command::{DueEnd, DueLock, DueRelationship, DueStart};
 use portcullis_machine::elevation::DueRequest;
 use portcullis_machine::elevation::access_review::CompleteReview;
-use portcullis_machine::{Change, Effect, MemoryKey, Read, Remembered, State};
+use portcullis_machine::{Change, Effect, IdempotencyRecordKey, Read, Remembered, State};
 use portcullis_model::{
     ClusterId, Grant, GrantId, GrantState, Lock, LockId, NodeId, Region, Relationship, Revision, TenantId, Timestamp,
     Trust,
 };
 
-use super::compaction::{self, Ripe};
-use super::keys::Family;
-use super::past::Past;
+use super::compaction::{self, CompactionRange};
+use super::db_snapshot::DbSnapshot;
+use super::historical::HistoricalReader;
+use super::keys::Table;
 use super::reads::{RawRow, Reads, StoreError};
 use super::row;
 use super::spilled::{Earlier, Spilled, Stored};
-use super::still::Still;
 use super::store::{Shared, update};
 use super::sum::Sum;
 use crate::codec::DecodeError;
@@ -34,7 +34,7 @@ pub struct View {
     /// The last entry that it includes.
     pub revision: Revision,
     /// The matching database snapshot. Present only if a tenant is spilled.
-    pub(super) still: Option<Arc<Still>>,
+    pub(super) still: Option<Arc<DbSnapshot>>,
     /// The relationships changed since `revision`, if the database snapshot is newer.
     pub(super) earlier: Option<Earlier>,
 }
@@ -48,7 +48,7 @@ impl View {
 
     /// Creates the latest view. Must be called right after its rows were written.
     pub(super) fn published(resident: Resident, revision: Revision, reads: &Reads) -> Self {
-        let still = (resident.spilled() > 0).then(|| Arc::new(Still::now(Arc::clone(&reads.db), reads.keys)));
+        let still = (resident.spilled() > 0).then(|| Arc::new(DbSnapshot::now(Arc::clone(&reads.db), reads.keys)));
         Self { resident, revision, still, earlier: None }
     }
 
@@ -145,7 +145,7 @@ impl Reader {
             return Ok(Some(kept));
         }
         let mut resident = kept.resident.clone();
-        let records = reads.keys.global(Family::Change);
+        let records = reads.keys.global(Table::Change);
         let last = reads.keys.change(revision);
         for row in reads.rows_after(&records, Some(&kept.revision.0.to_be_bytes())) {
             let (key, value) = row?;
@@ -206,13 +206,13 @@ impl Reader {
     }
 
     /// Returns how far past `after` history can be compacted in one step, up to a change made at or before `by`.
-    pub fn ripe(&self, after: Revision, by: Timestamp) -> Result<Option<Ripe>, StoreError> {
+    pub fn ripe(&self, after: Revision, by: Timestamp) -> Result<Option<CompactionRange>, StoreError> {
         compaction::ripe(&self.reads(), after, by)
     }
 
     /// Returns a reader for the state at a published revision.
-    pub fn past(&self, revision: Revision) -> Past {
-        Past { reads: self.shared.reads.load_full(), revision }
+    pub fn past(&self, revision: Revision) -> HistoricalReader {
+        HistoricalReader { reads: self.shared.reads.load_full(), revision }
     }
 
     /// Whether a relationship is stored.
@@ -221,14 +221,14 @@ impl Reader {
     }
 
     /// Returns the idempotency record for a key.
-    pub fn remembered(&self, key: &MemoryKey) -> Read<Option<Remembered>> {
+    pub fn remembered(&self, key: &IdempotencyRecordKey) -> Read<Option<Remembered>> {
         self.reads().remembered(key)
     }
 
     /// Returns the nodes that have been admitted and not retired.
     pub fn members(&self) -> Read<BTreeSet<NodeId>> {
         let reads = self.reads();
-        let prefix = reads.keys.global(Family::AdmittedNode);
+        let prefix = reads.keys.global(Table::AdmittedNode);
         let skip = prefix.as_bytes().len();
         let mut members = BTreeSet::new();
         for row in reads.rows(&prefix) {
@@ -251,7 +251,7 @@ impl Reader {
     /// due at or before `start_by`; the end of a lock gives access, as a start does. Grant ends and relationship
     /// expirations are due at or before `end_by`.
     pub fn due(&self, start_by: Timestamp, end_by: Timestamp, most: usize) -> Result<Due, StoreError> {
-        let starts = self.due_grants(Family::StartDue, start_by, most)?;
+        let starts = self.due_grants(Table::StartDue, start_by, most)?;
         let starts = starts.into_iter().filter(|(_, grant)| grant.state == GrantState::Scheduled);
         let start = |(tenant, grant): (TenantId, Grant)| DueStart {
             tenant,
@@ -261,7 +261,7 @@ impl Reader {
             role: grant.role,
             scope: grant.scope,
         };
-        let ends = self.due_grants(Family::EndDue, end_by, most)?;
+        let ends = self.due_grants(Table::EndDue, end_by, most)?;
         let end = |(tenant, grant): (TenantId, Grant)| DueEnd { tenant, id: grant.id, version: grant.modified };
         let (relationships, locks) = (self.due_relationships(end_by, most)?, self.due_locks(start_by, most)?);
         let requests = self.due_requests(start_by, most)?;
@@ -272,7 +272,7 @@ impl Reader {
 
     fn due_locks(&self, by: Timestamp, most: usize) -> Result<Vec<DueLock>, StoreError> {
         let reads = self.reads();
-        reads.due(Family::LockDue, by, most, |tenant, id: LockId| {
+        reads.due(Table::LockDue, by, most, |tenant, id: LockId| {
             // The ID may have been reused by another lock.
             let lock: Option<Lock> = reads.get(&reads.keys.lock(&tenant, &id))?;
             let lock = lock.filter(|lock| lock.end.is_some_and(|end| end <= by));
@@ -282,14 +282,14 @@ impl Reader {
 
     fn due_relationships(&self, by: Timestamp, most: usize) -> Result<Vec<DueRelationship>, StoreError> {
         let reads = self.reads();
-        reads.due(Family::TupleDue, by, most, |tenant, relationship: Relationship| {
+        reads.due(Table::TupleDue, by, most, |tenant, relationship: Relationship| {
             let qualifier = reads.qualifier_of(&tenant, &relationship)?;
             let expires = qualifier.and_then(|qualifier| qualifier.expires).filter(|expires| *expires <= by);
             Ok(expires.map(|expires| DueRelationship { tenant, relationship, expires }))
         })
     }
 
-    fn due_grants(&self, family: Family, by: Timestamp, most: usize) -> Result<Vec<(TenantId, Grant)>, StoreError> {
+    fn due_grants(&self, family: Table, by: Timestamp, most: usize) -> Result<Vec<(TenantId, Grant)>, StoreError> {
         let reads = self.reads();
         reads.due(family, by, most, |tenant, id: GrantId| {
             let grant: Option<Grant> = reads.get(&reads.keys.grant(&tenant, &id))?;

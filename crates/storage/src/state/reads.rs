@@ -2,15 +2,15 @@
 //!
 //! The apply path reads pending writes overlaid on RocksDB. Other readers see only RocksDB.
 
-use super::folder::Copy;
-use super::hot::Hot;
-use super::keys::{Family, Key, Keys, texts};
+use super::folder::Database;
+use super::keys::{Key, Keys, Table, texts};
 use super::oldest::Oldest;
 use super::pending::{Known, Pending, merged};
 use super::row;
+use super::row_cache::RowCache;
 use super::schemas::Schemas;
 use crate::codec::DecodeError;
-use crate::resident::{Resident, Turnover};
+use crate::resident::{Resident, UsageDelta};
 use portcullis_machine::{StoredSchema, Unreadable};
 use portcullis_model::{
     Grant, GrantFilter, GrantId, Lock, Qualifier, Relationship, SubjectFilter, TenantId, Timestamp, Tuple, TupleFilter,
@@ -62,26 +62,26 @@ impl From<StoreError> for Unreadable {
 
 /// The latest rows of a group.
 pub(super) struct Reads {
-    pub(super) db: Arc<Copy>,
+    pub(super) db: Arc<Database>,
     pub(super) keys: Keys,
     /// Pending writes and caches. Only the owner of the store has them.
-    pub(super) ahead: Option<Ahead>,
+    pub(super) ahead: Option<WriterState>,
 }
 
 /// The store owner's pending writes and caches, on top of RocksDB.
 #[derive(Default)]
-pub(super) struct Ahead {
+pub(super) struct WriterState {
     pub(super) pending: Pending,
     /// The in-memory index as of the last change, if it is maintained.
     pub(super) resident: Option<Resident>,
-    pub(super) hot: Hot,
+    pub(super) hot: RowCache,
     pub(super) oldest: Oldest,
     pub(super) schemas: Schemas,
     /// Each tenant's usage change from the current change.
-    pub(super) turnovers: BTreeMap<TenantId, Turnover>,
+    pub(super) turnovers: BTreeMap<TenantId, UsageDelta>,
 }
 
-impl Ahead {
+impl WriterState {
     /// Looks up a relationship's qualifier as it was before the current change.
     fn qualifier_of(&self, tenant: &TenantId, relationship: &Relationship) -> Known<Qualifier> {
         let index = self.resident.as_ref().and_then(|resident| resident.tenant(tenant));
@@ -97,18 +97,18 @@ pub(super) type RawRow = (Box<[u8]>, Box<[u8]>);
 
 impl Reads {
     /// Creates a reader of the rows in RocksDB.
-    pub(super) fn stored(db: Arc<Copy>, keys: Keys) -> Self {
+    pub(super) fn stored(db: Arc<Database>, keys: Keys) -> Self {
         Self { db, keys, ahead: None }
     }
 
     /// Creates the owner's reader of the same rows, which also holds pending writes.
     pub(super) fn owned(&self, resident: Option<Resident>) -> Self {
-        let ahead = Ahead { resident, ..Ahead::default() };
+        let ahead = WriterState { resident, ..WriterState::default() };
         Self { db: Arc::clone(&self.db), keys: self.keys, ahead: Some(ahead) }
     }
 
     pub(super) fn raw(&self, key: &Key) -> Result<Option<Cow<'_, [u8]>>, StoreError> {
-        let Some(Ahead { pending, hot, .. }) = &self.ahead else {
+        let Some(WriterState { pending, hot, .. }) = &self.ahead else {
             return Ok(self.db.get(key.as_bytes())?.map(Cow::Owned));
         };
         match pending.get(key) {
@@ -167,13 +167,13 @@ impl Reads {
 
     /// Returns a tenant's locks, ordered by ID.
     pub(super) fn locks_of(&self, tenant: &TenantId) -> Result<Vec<Lock>, StoreError> {
-        super::past::decoded(self.rows(&self.keys.of(tenant, Family::Lock)))
+        super::historical::decoded(self.rows(&self.keys.of(tenant, Table::Lock)))
     }
 
     /// Returns the start and end times of a tenant's live grants.
-    pub(super) fn dues_of(&self, tenant: &TenantId) -> Result<Vec<(Family, Timestamp, GrantId)>, StoreError> {
+    pub(super) fn dues_of(&self, tenant: &TenantId) -> Result<Vec<(Table, Timestamp, GrantId)>, StoreError> {
         let mut dues = Vec::new();
-        for id in self.last_texts::<GrantId>(&self.keys.of(tenant, Family::GrantByRole)) {
+        for id in self.last_texts::<GrantId>(&self.keys.of(tenant, Table::GrantByRole)) {
             let key = self.keys.grant(tenant, &id?);
             let grant: Option<Grant> = self.get(&key)?;
             let grant = grant.ok_or_else(|| StoreError::damaged(&key, DecodeError::Empty))?;
@@ -193,7 +193,7 @@ impl Reads {
             GrantFilter { subject: Some(subject), .. } => self.keys.grants_by_subject(tenant, subject),
             GrantFilter { scope: Some(scope), .. } => self.keys.grants_by_scope(tenant, scope),
             GrantFilter { role: Some(role), .. } => self.keys.grants_by_role(tenant, role),
-            GrantFilter { subject: None, scope: None, role: None } => self.keys.of(tenant, Family::GrantByRole),
+            GrantFilter { subject: None, scope: None, role: None } => self.keys.of(tenant, Table::GrantByRole),
         };
         let mut grants = Vec::new();
         for id in self.last_texts::<GrantId>(&prefix) {
@@ -218,7 +218,7 @@ impl Reads {
         most: usize,
         is_wanted: &dyn Fn(&Tuple) -> bool,
     ) -> Result<Vec<Tuple>, StoreError> {
-        let (all, of_subject) = (self.keys.of(tenant, Family::Tuple), self.keys.of(tenant, Family::TupleBySubject));
+        let (all, of_subject) = (self.keys.of(tenant, Table::Tuple), self.keys.of(tenant, Table::TupleBySubject));
         let whole = filter.subject.as_ref().and_then(SubjectFilter::whole);
         let (prefix, by_subject) = match filter {
             TupleFilter { resource_type: Some(resource_type), resource_key: Some(key), .. } => {
@@ -234,7 +234,7 @@ impl Reads {
             }
             TupleFilter { .. } => (all, false),
         };
-        let skip = self.keys.of(tenant, Family::Tuple).as_bytes().len();
+        let skip = self.keys.of(tenant, Table::Tuple).as_bytes().len();
         let mut tuples = Vec::new();
         for row in self.rows(&prefix) {
             let (key, value) = row?;
@@ -298,7 +298,7 @@ impl Reads {
             // Without a schema no relationship can expire, so the scan is unnecessary.
             return Ok(Vec::new());
         }
-        let prefix = self.keys.of(tenant, Family::Tuple);
+        let prefix = self.keys.of(tenant, Table::Tuple);
         let skip = prefix.as_bytes().len();
         let mut dues = Vec::new();
         for row in self.rows(&prefix) {
@@ -317,9 +317,9 @@ impl Reads {
 }
 
 /// Returns the start and end times of a grant, whether or not they have passed.
-pub(super) fn dues_of(grant: &Grant) -> impl Iterator<Item = (Family, Timestamp, GrantId)> {
+pub(super) fn dues_of(grant: &Grant) -> impl Iterator<Item = (Table, Timestamp, GrantId)> {
     let due = |family, at: Option<Timestamp>| at.map(|at| (family, at, grant.id.clone()));
-    due(Family::StartDue, grant.window.start).into_iter().chain(due(Family::EndDue, grant.window.end))
+    due(Table::StartDue, grant.window.start).into_iter().chain(due(Table::EndDue, grant.window.end))
 }
 
 /// Parses a relationship from the strings of its key.

@@ -14,9 +14,9 @@ use portcullis_model::{
 };
 use rocksdb::WriteBatch;
 
-use super::keys::{Family, Key, Keys};
-use super::past::decode;
-use super::present::Present;
+use super::historical::decode;
+use super::keys::{Key, Keys, Table};
+use super::latest::LatestReader;
 use super::reader::Page;
 use super::reads::{Reads, StoreError};
 use super::row;
@@ -48,7 +48,7 @@ pub(super) enum List<'a> {
 impl Keys {
     /// Returns the key prefix of an index. A request ID follows it.
     pub(super) fn requests(self, tenant: &TenantId, list: List<'_>) -> Key {
-        let key = self.of(tenant, Family::RequestList);
+        let key = self.of(tenant, Table::RequestList);
         match list {
             List::Of(person) => key.text("of").subject(person),
             List::OpenOf(person) => key.text("open-of").subject(person),
@@ -82,7 +82,7 @@ impl Keys {
     }
 }
 
-impl Present {
+impl LatestReader {
     /// Lists a tenant's requests that match `filter` and satisfy `is_wanted`, ordered by ID. If only open requests that
     /// await certain reviewers can match, passing those as `reviewers` avoids scanning the others.
     pub fn access_requests(
@@ -106,7 +106,7 @@ impl Present {
             (RequestFilter { entitlement: Some(id), open: true, .. }, None) => vec![list(List::OpenBy(id))],
             (RequestFilter { entitlement: None, open: true, .. }, None) => vec![keys.open_requests(tenant)],
             (RequestFilter { open: false, .. }, None) => {
-                let all = keys.of(tenant, Family::AccessRequest);
+                let all = keys.of(tenant, Table::AccessRequest);
                 return self.page(&all, after, most, |key, row| Ok(Some(decode(key, row)?).filter(wanted)));
             }
         };
@@ -120,13 +120,13 @@ pub(super) fn mark(index: u64) -> (u32, u64) {
 }
 
 /// Rebuilds the indexes, unless they are current as of the last applied entry.
-pub(super) fn bring_up(reads: &Reads, applied: Option<LogId>) -> Result<(), StoreError> {
+pub(super) fn rebuild_if_stale(reads: &Reads, applied: Option<LogId>) -> Result<(), StoreError> {
     let Some(LogId { index, .. }) = applied else { return Ok(()) };
-    let (key, mark) = (reads.keys.global(Family::Meta).text(MARK), mark(index));
+    let (key, mark) = (reads.keys.global(Table::Meta).text(MARK), mark(index));
     if reads.get(&key)? == Some(mark) {
         return Ok(());
     }
-    for row in reads.rows(&reads.keys.global(Family::Tenant)) {
+    for row in reads.rows(&reads.keys.global(Table::Tenant)) {
         let (key, row) = row?;
         list_all(reads, &decode::<Tenant>(&key, &row)?.id)?;
     }
@@ -136,11 +136,11 @@ pub(super) fn bring_up(reads: &Reads, applied: Option<LogId>) -> Result<(), Stor
 
 fn list_all(reads: &Reads, tenant: &TenantId) -> Result<(), StoreError> {
     let (keys, mut batch) = (reads.keys, WriteBatch::default());
-    let outdated = keys.of(tenant, Family::RequestList);
+    let outdated = keys.of(tenant, Table::RequestList);
     if reads.rows(&outdated).next().is_some() {
         batch.delete_range(outdated.as_bytes(), &outdated.end_of_prefix());
     }
-    for row in reads.rows(&keys.of(tenant, Family::AccessRequest)) {
+    for row in reads.rows(&keys.of(tenant, Table::AccessRequest)) {
         let (key, row) = row?;
         let request: AccessRequest = decode(&key, &row)?;
         let entitlement = reads.get(&keys.entitlement(tenant, &request.entitlement))?;

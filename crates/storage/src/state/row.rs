@@ -12,7 +12,7 @@ const REVISION_BYTES: usize = 8;
 pub(super) fn encode<T: Serialize>(revision: Revision, value: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(codec::USUAL_BYTES);
     bytes.extend_from_slice(&revision.0.to_be_bytes());
-    codec::encode_behind(&mut bytes, value);
+    codec::encode_into(&mut bytes, value);
     bytes
 }
 

@@ -5,7 +5,7 @@
 //! interrupted transfer resumes where the receiver stopped. The receiver writes the rows to a separate database, and
 //! accepts it only if all rows together have the announced state hash.
 //!
-//! Replica-local rows ([`Family::Meta`]) are not sent. The [`Header`] carries their information.
+//! Replica-local rows ([`Table::Meta`]) are not sent. The [`Header`] carries their information.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use rocksdb::{DB, Direction, IteratorMode, Options as RocksOptions, ReadOptions}
 use serde::{Deserialize, Serialize};
 
 use super::folder::Removal;
-use super::keys::{Family, Key, Keys};
+use super::keys::{Key, Keys, Table};
 use super::open::Options;
 use super::reads::StoreError;
 use super::sum::Sum;
@@ -49,7 +49,7 @@ impl Header {
 
 /// A chunk of snapshot rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Piece {
+pub struct Chunk {
     /// The key after which the rows begin, or `None` for the first chunk.
     pub after: Option<Vec<u8>>,
     /// The rows, as [`codec`] writes a list of pairs.
@@ -62,7 +62,7 @@ pub struct Piece {
 
 pub(super) type Row = (Vec<u8>, Vec<u8>);
 
-impl Piece {
+impl Chunk {
     fn new(after: Option<Vec<u8>>, rows: &[Row], last: bool) -> Self {
         let rows = codec::encode(&rows);
         Self { after, checksum: crc32c::crc32c(&rows), rows, last }
@@ -99,14 +99,14 @@ impl Snapshot {
     }
 
     /// Returns the chunk that begins after a key. Blocks on disk I/O.
-    pub fn piece(&self, after: Option<Vec<u8>>) -> Result<Piece, StoreError> {
+    pub fn piece(&self, after: Option<Vec<u8>>) -> Result<Chunk, StoreError> {
         let Frozen { db, keys, .. } = &*self.frozen;
         let group = Key::group(keys.group);
         let first = after.as_ref().map_or_else(|| group.as_bytes().to_vec(), |after| [after, &[0][..]].concat());
         let mut options = ReadOptions::default();
         options.set_verify_checksums(true);
         options.set_iterate_upper_bound(group.end_of_prefix());
-        let meta = keys.global(Family::Meta);
+        let meta = keys.global(Table::Meta);
         let (mut rows, mut bytes): (Vec<Row>, usize) = (Vec::new(), 0);
         for row in db.iterator_opt(IteratorMode::From(&first, Direction::Forward), options) {
             let (key, value) = row?;
@@ -115,11 +115,11 @@ impl Snapshot {
             }
             bytes += key.len() + value.len();
             if bytes > PIECE_BYTES && !rows.is_empty() {
-                return Ok(Piece::new(after, &rows, false));
+                return Ok(Chunk::new(after, &rows, false));
             }
             rows.push((key.into_vec(), value.into_vec()));
         }
-        Ok(Piece::new(after, &rows, true))
+        Ok(Chunk::new(after, &rows, true))
     }
 }
 
@@ -131,7 +131,7 @@ pub(super) fn sum_of(db: &DB, keys: Keys) -> Result<Sum, StoreError> {
     let from = Key::group(keys.group);
     for row in db.iterator_opt(IteratorMode::From(from.as_bytes(), Direction::Forward), options) {
         let (key, value) = row?;
-        if Family::of(&key).is_some_and(Family::is_hashed) {
+        if Table::of(&key).is_some_and(Table::is_hashed) {
             sum = sum.plus(Sum::of_row(&key, &value));
         }
     }

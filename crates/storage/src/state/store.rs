@@ -109,7 +109,7 @@ fn push_bounded<T>(queue: &std::sync::Mutex<VecDeque<T>>, item: T, most: usize) 
 impl Shared {
     /// Switches readers to a new database, and discards the old one's hashes and versions, which belong to other
     /// entries.
-    fn start_anew(&self, reads: Reads, view: Arc<View>, sum: Sum) {
+    fn switch_database(&self, reads: Reads, view: Arc<View>, sum: Sum) {
         let mut hashes = self.hashes.lock().expect("INVARIANT: nothing panics while holding the hashes");
         let mut versions = self.versions.lock().expect("INVARIANT: nothing panics while holding the versions");
         *hashes = VecDeque::from([(view.revision, sum)]);
@@ -173,12 +173,12 @@ impl Store {
     /// memory is freed.
     pub(super) fn spill(&mut self) {
         let budget = self.options.memory_budget_bytes;
-        let spilled = load::keep_to(self.resident_mut(), budget);
+        let spilled = load::spill_to_budget(self.resident_mut(), budget);
         if !spilled.is_empty() {
             let mut versions =
                 self.shared.versions.lock().expect("INVARIANT: nothing panics while holding the versions");
             let versions = std::mem::take(&mut *versions);
-            let_go(spilled, versions);
+            free_in_background(spilled, versions);
         }
     }
 
@@ -266,13 +266,13 @@ impl Store {
         self.options.points.pass(Point::SnapshotInstallSwitched);
         let view = Arc::new(loaded.view());
         let old = std::mem::replace(&mut self.reads, loaded.reads.owned(Some(loaded.resident)));
-        old.db.is_obsolete();
+        old.db.mark_obsolete();
         self.generation = generation;
         self.changes = 0;
         self.applied = loaded.applied;
         self.membership = loaded.membership;
         self.sum = loaded.sum;
-        self.shared.start_anew(loaded.reads, view, self.sum);
+        self.shared.switch_database(loaded.reads, view, self.sum);
         self.options.points.pass(Point::SnapshotInstallShown);
         Ok(())
     }
@@ -335,7 +335,7 @@ impl Store {
 
 /// Frees spilled indexes once they have no readers. Freeing may take seconds, which must not stall apply or a reader,
 /// so it runs on a dedicated thread.
-fn let_go(spilled: Vec<Arc<TenantIndex>>, versions: VecDeque<Arc<View>>) {
+fn free_in_background(spilled: Vec<Arc<TenantIndex>>, versions: VecDeque<Arc<View>>) {
     let free = move || {
         drop(versions);
         for index in spilled {

@@ -3,6 +3,7 @@
 mod batches;
 mod changes;
 mod commands;
+mod differential;
 mod doubts;
 mod erasures;
 mod evidence;
@@ -13,7 +14,6 @@ mod moments;
 mod releases;
 mod requests;
 mod scripts;
-mod sides;
 mod snapshots;
 mod tenants;
 
@@ -29,11 +29,11 @@ use portcullis_model::{
 };
 use tempfile::TempDir;
 
-use super::keys::{Family, Keys};
+use super::keys::{Keys, Table};
 use super::snapshot::sum_of;
 use super::{Key, Options, Store, Stored, Sum, View};
 use crate::log::LogId;
-use crate::resident::{Numbered, TenantDoubts};
+use crate::resident::{IndexedSnapshot, TenantOverlay};
 
 const NOW: Timestamp = Timestamp(1_800_000_000_000);
 const ERROR_MS: u64 = 250;
@@ -168,7 +168,7 @@ fn replace(store: &mut Store, make: impl FnOnce() -> Store) {
 
 /// Returns all rows of a store except the replica-local ones, in order.
 fn rows(store: &Store) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let meta = KEYS.global(Family::Meta);
+    let meta = KEYS.global(Table::Meta);
     let group = Key::group(GroupId::FIRST);
     let all = store.reads.rows(&group).map(|row| row.unwrap());
     all.filter(|(key, _)| !key.starts_with(meta.as_bytes())).map(|(key, value)| (key.into(), value.into())).collect()
@@ -212,19 +212,19 @@ fn answers(view: &View) -> Vec<(String, Bounds)> {
 /// Runs a check on a resident or spilled tenant, with an optional pending-write overlay.
 fn judge(
     stored: Stored<'_>,
-    doubts: Option<&TenantDoubts>,
+    doubts: Option<&TenantOverlay>,
     query: Query<'_>,
     clock: Option<Clock>,
 ) -> Result<Outcome, eval::Error> {
     let budget = Budget::new(&in_time);
     match (stored, doubts) {
         (Stored::Resident(index), None) => check(index, query, clock, &budget),
-        (Stored::Resident(index), Some(doubts)) => check(&index.doubted_by(doubts), query, clock, &budget),
+        (Stored::Resident(index), Some(doubts)) => check(&index.with_overlay(doubts), query, clock, &budget),
         (Stored::Spilled(spilled), doubts) => {
             let reading = spilled.read(doubts);
             let outcome = match doubts {
                 None => check(&reading, query, clock, &budget),
-                Some(doubts) => check(&reading.doubted_by(doubts), query, clock, &budget),
+                Some(doubts) => check(&reading.with_overlay(doubts), query, clock, &budget),
             };
             assert!(reading.failure().is_none(), "the rows cannot be read");
             outcome

@@ -2,29 +2,32 @@
 
 use super::*;
 use crate::history::samples::{event, lost, of_events, ok, refused};
-use crate::history::{Came, Deed as _};
+use crate::history::{EventOutcome, Request as _};
 use crate::workload::elevation::Ending;
 
 const KEY: u64 = 1;
 
-fn call(deed: Deed, invoked_us: u64, came: Came) -> Event {
-    assert!(deed.writes() || !matches!(came, Came::Unknown { .. }), "a read without a response is recorded as failed");
+fn call(deed: Deed, invoked_us: u64, came: EventOutcome) -> Event {
+    assert!(
+        deed.writes() || !matches!(came, EventOutcome::Unknown { .. }),
+        "a read without a response is recorded as failed"
+    );
     event(&deed, invoked_us, invoked_us + 5, came)
 }
 
-fn stands(standing: Standing) -> Came {
+fn stands(standing: RequestState) -> EventOutcome {
     ok(Answer::Stands(standing), 3)
 }
 
-fn ask(approvals: u8, came: Came) -> Event {
+fn ask(approvals: u8, came: EventOutcome) -> Event {
     call(Deed::Ask { key: KEY, approvals, start_us: 0 }, 0, came)
 }
 
-fn review(reviewer: u8, agrees: bool, invoked_us: u64, came: Came) -> Event {
+fn review(reviewer: u8, agrees: bool, invoked_us: u64, came: EventOutcome) -> Event {
     call(Deed::Review { key: KEY, reviewer, agrees }, invoked_us, came)
 }
 
-fn stand(invoked_us: u64, standing: Standing) -> Event {
+fn stand(invoked_us: u64, standing: RequestState) -> Event {
     call(Deed::Stand { key: KEY }, invoked_us, stands(standing))
 }
 
@@ -40,21 +43,21 @@ fn list(invoked_us: u64, held: &[Held]) -> Event {
     call(Deed::List { key: KEY }, invoked_us, ok(Answer::Grants(held.to_vec()), 4))
 }
 
-fn renew(invoked_us: u64, came: Came) -> Event {
+fn renew(invoked_us: u64, came: EventOutcome) -> Event {
     call(Deed::Renew { key: KEY }, invoked_us, came)
 }
 
-fn end(how: Ending, invoked_us: u64, came: Came) -> Event {
+fn end(how: Ending, invoked_us: u64, came: EventOutcome) -> Event {
     call(Deed::End { key: KEY, how }, invoked_us, came)
 }
 
-fn done() -> Came {
+fn done() -> EventOutcome {
     ok(Answer::Done, 5)
 }
 
 /// Returns a request that one reviewer approves between times 10 and 15.
 fn agreed() -> Vec<Event> {
-    vec![ask(1, stands(Standing::Pending)), review(1, true, 10, stands(Standing::Approved))]
+    vec![ask(1, stands(RequestState::Pending)), review(1, true, 10, stands(RequestState::Approved))]
 }
 
 fn found(events: impl IntoIterator<Item = Event>) -> Vec<Rule> {
@@ -69,26 +72,26 @@ fn after_agreement(events: impl IntoIterator<Item = Event>) -> Vec<Rule> {
 fn an_approved_grant_is_active_until_it_ends() {
     let relinquished = end(Ending::Relinquish, 50, done());
     let sound = [look(3, false), look(12, true), list(20, &[held(false, 900)]), look(48, true), relinquished];
-    let after = [look(60, false), list(70, &[held(true, 900)]), stand(80, Standing::Approved)];
+    let after = [look(60, false), list(70, &[held(true, 900)]), stand(80, RequestState::Approved)];
     assert_eq!(after_agreement(sound.into_iter().chain(after)), []);
 }
 
 #[test]
 fn a_request_has_one_decision_on_all_nodes() {
-    assert_eq!(after_agreement([stand(20, Standing::Denied)]), [Rule::DecidedTwice]);
-    assert_eq!(after_agreement([stand(20, Standing::Pending)]), [Rule::DecidedTwice], "it became pending again");
-    assert_eq!(after_agreement([stand(12, Standing::Pending)]), [], "the read may have come first");
-    let withdrawn = call(Deed::Withdraw { key: KEY }, 10, stands(Standing::Withdrawn));
-    let open = || ask(1, stands(Standing::Pending));
-    assert_eq!(found([open(), withdrawn.clone(), stand(20, Standing::Withdrawn)]), []);
-    assert_eq!(found([open(), withdrawn.clone(), stand(20, Standing::Expired)]), [Rule::DecidedTwice]);
+    assert_eq!(after_agreement([stand(20, RequestState::Denied)]), [Rule::DecidedTwice]);
+    assert_eq!(after_agreement([stand(20, RequestState::Pending)]), [Rule::DecidedTwice], "it became pending again");
+    assert_eq!(after_agreement([stand(12, RequestState::Pending)]), [], "the read may have come first");
+    let withdrawn = call(Deed::Withdraw { key: KEY }, 10, stands(RequestState::Withdrawn));
+    let open = || ask(1, stands(RequestState::Pending));
+    assert_eq!(found([open(), withdrawn.clone(), stand(20, RequestState::Withdrawn)]), []);
+    assert_eq!(found([open(), withdrawn.clone(), stand(20, RequestState::Expired)]), [Rule::DecidedTwice]);
     let approved = review(1, true, 10, lost());
     assert_eq!(found([open(), approved, withdrawn, look(20, true)]), [Rule::DecidedTwice], "access was granted anyway");
 }
 
 #[test]
 fn access_without_enough_approvals_is_detected() {
-    let two = || ask(2, stands(Standing::Pending));
+    let two = || ask(2, stands(RequestState::Pending));
     let yes = |reviewer, invoked_us, came| review(reviewer, true, invoked_us, came);
     assert_eq!(found([two(), yes(1, 10, lost()), yes(2, 11, lost()), look(12, true)]), [], "both may have approved");
     assert_eq!(found([two(), yes(1, 10, lost()), look(12, true)]), [Rule::NotAgreed]);
@@ -141,7 +144,7 @@ fn an_allow_at_or_after_the_end_time_is_detected() {
 
 #[test]
 fn an_allow_before_the_start_time_is_detected() {
-    let later = || call(Deed::Ask { key: KEY, approvals: 0, start_us: 100 }, 0, stands(Standing::Approved));
+    let later = || call(Deed::Ask { key: KEY, approvals: 0, start_us: 100 }, 0, stands(RequestState::Approved));
     assert_eq!(found([later(), look(95, true)]), [], "it may have been decided at the start time");
     assert_eq!(found([later(), look(94, true)]), [Rule::BeforeStart]);
 }
@@ -173,5 +176,8 @@ fn a_run_with_too_little_coverage_is_inconclusive() {
     assert_eq!(lacks(agreed().into_iter().chain(ended).collect()), 3, "it was approved and ended");
     let ran_out = [look(20, true), list(30, &[held(false, 100)]), look(101, false)];
     assert_eq!(lacks(agreed().into_iter().chain(ran_out).collect()), 3, "it was approved and expired");
-    assert_eq!(lacks(vec![ask(1, stands(Standing::Pending)), review(3, false, 10, stands(Standing::Denied))]), 4);
+    assert_eq!(
+        lacks(vec![ask(1, stands(RequestState::Pending)), review(3, false, 10, stands(RequestState::Denied))]),
+        4
+    );
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 
-use super::{Cutter, Namespaces, host, within};
+use super::{Namespaces, PacketFilter, host, within};
 use crate::cluster::shell;
 
 /// The loss percentage used by the probe.
@@ -35,10 +35,10 @@ impl Namespaces {
             return Ok(());
         }
         match self.cutter {
-            Cutter::Nft => {
+            PacketFilter::Nft => {
                 shell::run_with(&format!("ip netns exec {} nft -f -", self.bridge()), &script(losses))?;
             }
-            Cutter::Iptables => {
+            PacketFilter::Iptables => {
                 for (node, rule) in rules(&self.losses, losses) {
                     shell::run(&format!("ip netns exec {} {rule}", self.name(node)))?;
                 }

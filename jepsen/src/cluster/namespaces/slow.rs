@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 
 use super::{Namespaces, host, within};
-use crate::cluster::switch::Slowness;
+use crate::cluster::switch::Impairment;
 
 /// The delay and duplication used by the probe.
-const PROBE: Slowness = Slowness { delay_ms: 200, jitter_ms: 0, overtake_percent: 0, twice_percent: 100 };
+const PROBE: Impairment = Impairment { delay_ms: 200, jitter_ms: 0, overtake_percent: 0, twice_percent: 100 };
 /// The receive timeout for a probe packet.
 const PROBE_WAIT: Duration = Duration::from_millis(600);
 /// The probe's port.
@@ -18,7 +18,7 @@ const PROBE_PORT: u16 = 8603;
 
 impl Namespaces {
     /// Applies these impairments to exactly these directed links, given as (sender, receiver), using this random seed.
-    pub(in crate::cluster) fn slow(&self, ways: BTreeMap<(u64, u64), Slowness>, seed: u64) -> anyhow::Result<()> {
+    pub(in crate::cluster) fn slow(&self, ways: BTreeMap<(u64, u64), Impairment>, seed: u64) -> anyhow::Result<()> {
         self.switch
             .as_ref()
             .context("nodes are connected by veth pairs, not by the user-space switch")?

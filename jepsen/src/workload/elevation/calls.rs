@@ -4,8 +4,8 @@ use std::time::SystemTime;
 
 use portcullis_client::{Client, Error, v1};
 
-use super::{Answer, Deed, Ending, Held, LASTS, Standing, VAULT, entitlement_id, id, reviewer, user};
-use crate::history::Came;
+use super::{Answer, Deed, Ending, Held, LASTS, RequestState, VAULT, entitlement_id, id, reviewer, user};
+use crate::history::EventOutcome;
 use crate::messages::{may_view, revision};
 use crate::outcome;
 use crate::recorder::Recorder;
@@ -14,7 +14,7 @@ use crate::recorder::Recorder;
 type Position = Option<v1::Position>;
 
 /// Calls a node and returns the outcome.
-pub(super) async fn call(recorder: &Recorder, client: &Client, deed: Deed) -> Came {
+pub(super) async fn call(recorder: &Recorder, client: &Client, deed: Deed) -> EventOutcome {
     match deed {
         Deed::Ask { key, approvals, start_us } => {
             let start = (start_us > 0).then(|| recorder.wall(start_us));
@@ -102,13 +102,13 @@ fn acting(client: &Client, who: &str) -> Client {
 fn stands(request: Option<v1::AccessRequest>, position: Position) -> (Answer, u64) {
     use v1::access_request::State;
     let standing = match request.unwrap_or_default().state() {
-        State::Unspecified => Standing::Unsaid,
-        State::Pending => Standing::Pending,
-        State::Approved => Standing::Approved,
-        State::Denied => Standing::Denied,
-        State::Expired => Standing::Expired,
-        State::Withdrawn => Standing::Withdrawn,
-        State::Cancelled => Standing::Cancelled,
+        State::Unspecified => RequestState::Unsaid,
+        State::Pending => RequestState::Pending,
+        State::Approved => RequestState::Approved,
+        State::Denied => RequestState::Denied,
+        State::Expired => RequestState::Expired,
+        State::Withdrawn => RequestState::Withdrawn,
+        State::Cancelled => RequestState::Cancelled,
     };
     (Answer::Stands(standing), revision(position))
 }

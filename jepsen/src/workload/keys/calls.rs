@@ -3,8 +3,8 @@
 
 use portcullis_client::{Client, Error, v1};
 
-use super::{Answer, Deed, Errand, KEPT_OUT, SERVICE, SYSTEM};
-use crate::history::Came;
+use super::{Answer, CallKind, Deed, KEPT_OUT, SERVICE, SYSTEM};
+use crate::history::EventOutcome;
 use crate::messages::{Touch, grant, may_view, revision, updates};
 use crate::outcome;
 
@@ -54,15 +54,15 @@ pub(super) async fn change(client: &Client, id: &str, deed: Deed) -> Result<Opti
 
 /// Calls as a service account and returns whether the call was accepted. A rejection is recorded as a response, except
 /// for a write, where it is a definite failure.
-pub(super) async fn run(own: &Client, key: u64, errand: Errand) -> Came {
+pub(super) async fn run(own: &Client, key: u64, errand: CallKind) -> EventOutcome {
     match errand {
-        Errand::Name => told(own.who_am_i(v1::WhoAmIRequest::default()).await.map(|_| 0)),
-        Errand::Check => {
+        CallKind::Name => told(own.who_am_i(v1::WhoAmIRequest::default()).await.map(|_| 0)),
+        CallKind::Check => {
             let item = Some(may_view("user:somebody", "document:something"));
             let answered = own.check(v1::CheckRequest { item, ..<_>::default() }).await;
             told(answered.map(|answered| revision(answered.evaluation.unwrap_or_default().position)))
         }
-        Errand::Write => {
+        CallKind::Write => {
             let member = format!("group:g{key}#member@user:somebody");
             let written = own.write_relationships(updates([(Touch, member)])).await;
             outcome::written(written.map(|written| (Answer::LetIn, revision(written.position))))
@@ -70,7 +70,7 @@ pub(super) async fn run(own: &Client, key: u64, errand: Errand) -> Came {
     }
 }
 
-fn told(answered: Result<u64, Error>) -> Came {
+fn told(answered: Result<u64, Error>) -> EventOutcome {
     outcome::read(match answered {
         Ok(revision) => Ok((Answer::LetIn, revision)),
         Err(error) if KEPT_OUT.contains(&error.reason()) => Ok((Answer::KeptOut(error.reason().to_owned()), 0)),

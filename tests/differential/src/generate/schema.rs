@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
 use crate::condition::Condition;
-use crate::world::{Allowed, Caveat, Definition, Expression, Mode, Permission, Relation, Schema, Which};
+use crate::fixture::{Allowed, Caveat, Definition, Expression, Mode, Permission, Relation, Schema, Which};
 
 const TYPES: &[&str] = &["team", "group", "acme/folder", "document"];
 const RELATIONS: &[&str] = &["owner", "viewer", "parent", "member", "banned"];

@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
 use crate::condition;
-use crate::world::{Allowed, Schema, Which, object_of};
+use crate::fixture::{Allowed, Schema, Which, object_of};
 
 /// The object ids used for every type.
 pub(crate) const IDS: &[&str] = &["one", "two", "three"];

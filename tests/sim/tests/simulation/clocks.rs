@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use portcullis_sim::check::check;
-use portcullis_sim::clocks::Stood;
+use portcullis_sim::clocks::PauseKind;
 use portcullis_sim::fault::Fault;
-use portcullis_sim::history::{Asked, By, Outcome};
+use portcullis_sim::history::{By, Operation, Outcome};
 
 use crate::{KEY, follower, granted, never_allows};
 
@@ -15,7 +15,7 @@ use crate::{KEY, follower, granted, never_allows};
 fn revoked_behind(run: &mut portcullis_sim::run::Run, holder: u64) -> Result<()> {
     run.begin(Fault::Isolate(holder));
     let other = run.world.shape.nodes().find(|node| *node != holder).expect("INVARIANT: there are others");
-    let revoked = run.ask(other, KEY, Asked::Revoke)?;
+    let revoked = run.ask(other, KEY, Operation::Revoke)?;
     assert_eq!(revoked.outcome, Outcome::Done);
     assert!(revoked.returned > Some(revoked.invoked + Duration::from_millis(1_500)), "{revoked}");
     Ok(())
@@ -39,14 +39,14 @@ fn a_clock_that_goes_backwards_ends_the_lease_at_once() -> Result<()> {
     let holder = follower(&run);
     run.begin(Fault::Isolate(holder));
     run.begin(Fault::JumpBack(holder, 50));
-    let answer = run.ask(holder, KEY, Asked::Check)?;
+    let answer = run.ask(holder, KEY, Operation::Check)?;
     assert_eq!(answer.outcome, Outcome::Unknown, "its lease would have lasted: {answer}");
     Ok(())
 }
 
 #[test]
 fn a_resumed_process_does_not_serve_under_its_old_lease() -> Result<()> {
-    for stood in [Stood::Process, Stood::Machine] {
+    for stood in [PauseKind::Process, PauseKind::Machine] {
         let mut run = granted(5)?;
         let holder = follower(&run);
         run.begin(Fault::Suspend(holder, stood));
@@ -65,7 +65,7 @@ fn a_clock_slower_than_the_drift_bound_causes_a_detected_violation() -> Result<(
     let holder = follower(&run);
     run.begin(Fault::Rate(holder, -500_000));
     revoked_behind(&mut run, holder)?;
-    let answer = run.ask(holder, KEY, Asked::Check)?;
+    let answer = run.ask(holder, KEY, Operation::Check)?;
     assert_eq!(answer.outcome, Outcome::Allow(By::Lease));
     let (violations, _) = check(&run.world.history());
     assert_eq!(violations[0].what, "an allow after the revocation returned");

@@ -9,7 +9,7 @@ mod slow_links;
 mod succession;
 
 use anyhow::Result;
-use portcullis_sim::history::{Asked, Key, Outcome};
+use portcullis_sim::history::{Key, Operation, Outcome};
 use portcullis_sim::nemesis::leader;
 use portcullis_sim::run::Run;
 use portcullis_sim::world::Shape;
@@ -21,9 +21,9 @@ const KEY: Key = Key(1);
 fn granted(seed: u64) -> Result<Run> {
     let mut run = Run::new(seed, Shape::plain())?;
     run.form()?;
-    assert_eq!(run.ask(1, KEY, Asked::Grant)?.outcome, Outcome::Done);
+    assert_eq!(run.ask(1, KEY, Operation::Grant)?.outcome, Outcome::Done);
     for node in 1..=3 {
-        let answer = run.ask(node, KEY, Asked::Check)?;
+        let answer = run.ask(node, KEY, Operation::Check)?;
         assert!(matches!(answer.outcome, Outcome::Allow(_)), "{answer}");
     }
     Ok(run)
@@ -39,7 +39,7 @@ fn follower(run: &Run) -> u64 {
 fn write(run: &mut Run, node: u64, count: usize) -> Result<()> {
     for _ in 0..count {
         let key = run.world.new_grant();
-        assert_eq!(run.ask(node, key, Asked::Grant)?.outcome, Outcome::Done);
+        assert_eq!(run.ask(node, key, Operation::Grant)?.outcome, Outcome::Done);
     }
     Ok(())
 }
@@ -48,7 +48,7 @@ fn write(run: &mut Run, node: u64, count: usize) -> Result<()> {
 fn never_allows(run: &mut Run, node: u64, seconds: u64) -> Result<()> {
     let end = run.sim.elapsed() + std::time::Duration::from_secs(seconds);
     while run.sim.elapsed() < end {
-        let answer = run.ask(node, KEY, Asked::Check)?;
+        let answer = run.ask(node, KEY, Operation::Check)?;
         assert!(!matches!(answer.outcome, Outcome::Allow(_)), "{answer}");
     }
     assert_eq!(portcullis_sim::check::check(&run.world.history()).0, []);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use portcullis_sim::fault::Fault;
-use portcullis_sim::history::{Asked, Outcome};
+use portcullis_sim::history::{Operation, Outcome};
 use portcullis_sim::run::Run;
 use portcullis_sim::world::Shape;
 
@@ -57,7 +57,7 @@ fn a_lagging_node_is_sent_a_snapshot_and_serves_checks_from_it() -> Result<()> {
     run.begin(Fault::Isolate(node));
     write(&mut run, other, 60)?;
     let revoked = run.world.new_grant();
-    for asked in [Asked::Grant, Asked::Revoke] {
+    for asked in [Operation::Grant, Operation::Revoke] {
         assert_eq!(run.ask(other, revoked, asked)?.outcome, Outcome::Done);
     }
     assert_eq!(run.world.hosts[&node].snapshots(), 0);
@@ -66,7 +66,7 @@ fn a_lagging_node_is_sent_a_snapshot_and_serves_checks_from_it() -> Result<()> {
     run.until("a lease", Duration::from_secs(20), |world| {
         world.hosts[&node].node().is_some_and(|node| node.lease().epoch.is_some())
     })?;
-    let answer = run.ask(node, revoked, Asked::Check)?;
+    let answer = run.ask(node, revoked, Operation::Check)?;
     assert!(matches!(answer.outcome, Outcome::Deny(_)), "{answer}");
     run.agree()?;
     Ok(())

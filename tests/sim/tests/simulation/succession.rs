@@ -5,12 +5,12 @@ use std::time::Duration;
 use anyhow::Result;
 use portcullis_fault::Point;
 use portcullis_model::NodeId;
+use portcullis_sim::failpoints::FailpointAction;
 use portcullis_sim::fault::Fault;
-use portcullis_sim::history::{Asked, Outcome};
+use portcullis_sim::history::{Operation, Outcome};
 use portcullis_sim::host::Order;
 use portcullis_sim::nemesis::leader;
 use portcullis_sim::run::Run;
-use portcullis_sim::trap::Deed;
 use portcullis_sim::world::{Shape, World};
 
 use crate::{KEY, never_allows, write};
@@ -43,7 +43,7 @@ fn a_new_leader_sends_the_snapshot_that_its_majority_needs() -> Result<()> {
 
     // The learner's lease keeps a committed revocation from becoming visible.
     run.begin(Fault::Crash(4));
-    run.world.hosts[&1].order(Order::Ask(KEY, Asked::Revoke));
+    run.world.hosts[&1].order(Order::Ask(KEY, Operation::Revoke));
     run.pass(Duration::from_millis(300))?;
     run.begin(Fault::Crash(1));
     run.end(Fault::Crash(3));
@@ -73,7 +73,7 @@ fn a_leader_is_removed_by_one_request() -> Result<()> {
 #[test]
 fn a_voter_whose_removal_was_interrupted_can_lead() -> Result<()> {
     let mut run = formed(42, Shape::plain())?;
-    let dies = Fault::At(1, Point::MembershipBeforeRemoval, Deed::Die, 0);
+    let dies = Fault::At(1, Point::MembershipBeforeRemoval, FailpointAction::Die, 0);
     run.begin(dies);
     run.world.remove(3);
     run.world.hosts[&1].order(Order::Remove(3));
@@ -82,11 +82,11 @@ fn a_voter_whose_removal_was_interrupted_can_lead() -> Result<()> {
     run.until("its id to be retired", PATIENCE, |world| is_retired(world))?;
     run.begin(Fault::Split(1, 2));
     let key = run.world.new_grant();
-    run.world.hosts[&1].order(Order::Ask(key, Asked::Grant));
+    run.world.hosts[&1].order(Order::Ask(key, Operation::Grant));
     run.until("the leader to die", PATIENCE, |world| world.hosts[&1].trap.is_dead())?;
     run.until("node 3 to lead", PATIENCE, |world| leader(world) == Some(3))?;
     write(&mut run, 2, 1)?;
-    assert!(matches!(run.ask(2, key, Asked::Check)?.outcome, Outcome::Allow(_)));
+    assert!(matches!(run.ask(2, key, Operation::Check)?.outcome, Outcome::Allow(_)));
     Ok(())
 }
 

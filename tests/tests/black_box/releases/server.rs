@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-use crate::shell::Ran;
+use crate::shell::CommandOutput;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -43,12 +43,12 @@ impl Server {
         Ok(server)
     }
 
-    pub(super) async fn run(&self, args: &[impl AsRef<str>]) -> anyhow::Result<Ran> {
+    pub(super) async fn run(&self, args: &[impl AsRef<str>]) -> anyhow::Result<CommandOutput> {
         let mut command = portcullis(&self.folder)?;
         command.args(["--endpoint", &self.endpoint]).args(args.iter().map(AsRef::as_ref));
         let output = tokio::time::timeout(TIMEOUT, command.output()).await??;
         let (stdout, stderr) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
-        Ok(Ran { status: output.status.code(), stdout, stderr })
+        Ok(CommandOutput { status: output.status.code(), stdout, stderr })
     }
 
     pub(super) async fn until_succeeds(&mut self, args: &[impl AsRef<str>]) -> anyhow::Result<()> {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{decided, open};
 use crate::command::{Context, Decided, Stop, revoke};
-use crate::{Effect, Footprint, Outcome, State, Touch, administrators, rights};
+use crate::{Effect, Outcome, State, Touch, WriteSet, administrators, rights};
 
 /// Ends a review before it is due.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,13 +41,13 @@ pub struct CompleteReview {
 
 impl EndReview {
     /// Completion covers all grants, because the undecided ones are known only at apply time.
-    pub(in crate::elevation) fn footprint(&self, tenant: &TenantId) -> Footprint {
+    pub(in crate::elevation) fn footprint(&self, tenant: &TenantId) -> WriteSet {
         match self.how {
-            ReviewEnd::Complete => Footprint {
+            ReviewEnd::Complete => WriteSet {
                 may_add: Vec::new(),
                 may_remove: vec![Touch::Grants(tenant.clone(), GrantFilter::default())],
             },
-            ReviewEnd::Cancel => Footprint::default(),
+            ReviewEnd::Cancel => WriteSet::default(),
         }
     }
 
@@ -63,9 +63,9 @@ impl EndReview {
 }
 
 impl CompleteReview {
-    pub(in crate::elevation) fn footprint(&self, _tenant: &TenantId) -> Footprint {
+    pub(in crate::elevation) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
         let touch = Touch::Grants(self.tenant.clone(), self.filter.clone());
-        Footprint { may_add: Vec::new(), may_remove: vec![touch] }
+        WriteSet { may_add: Vec::new(), may_remove: vec![touch] }
     }
 
     pub(in crate::elevation) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {

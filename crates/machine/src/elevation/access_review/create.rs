@@ -10,7 +10,7 @@ use super::{Refusal, decided, effect, refused};
 use crate::command::{Context, Decided, Stop, check_subject};
 use crate::elevation::Put;
 use crate::elevation::entitle::check_is_relation;
-use crate::{Footprint, State};
+use crate::{State, WriteSet};
 
 /// Creates an access review, in which reviewers decide which current grants to keep.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,8 +39,8 @@ pub enum Due {
 impl CreateReview {
     /// Empty, because no access changes.
     #[expect(clippy::unused_self, reason = "every step has a footprint")]
-    pub(in crate::elevation) fn footprint(&self, _: &TenantId) -> Footprint {
-        Footprint::default()
+    pub(in crate::elevation) fn footprint(&self, _: &TenantId) -> WriteSet {
+        WriteSet::default()
     }
 
     pub(in crate::elevation) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {

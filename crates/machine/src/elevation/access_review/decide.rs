@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Refusal, decided, effect, open, refused};
 use crate::command::{Context, Decided, Stop, revoke};
 use crate::elevation::{Memberships, Put, locked};
-use crate::{Footprint, State, Touch};
+use crate::{State, Touch, WriteSet};
 
 /// Certifies or revokes grants in an access review. Revocations take effect in the same commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,18 +22,18 @@ pub struct DecideReview {
 }
 
 /// A party to a decision, with its group memberships if it can have any.
-struct Side {
+struct Party {
     who: Subject,
     groups: Option<Memberships>,
 }
 
 impl DecideReview {
-    pub(in crate::elevation) fn footprint(&self, tenant: &TenantId) -> Footprint {
+    pub(in crate::elevation) fn footprint(&self, tenant: &TenantId) -> WriteSet {
         match self.fate {
-            Fate::Keep => Footprint::default(),
+            Fate::Keep => WriteSet::default(),
             Fate::Revoke => {
                 let touch = |id: &GrantId| Touch::Grant(tenant.clone(), id.clone());
-                Footprint { may_add: Vec::new(), may_remove: self.grants.iter().map(touch).collect() }
+                WriteSet { may_add: Vec::new(), may_remove: self.grants.iter().map(touch).collect() }
             }
         }
     }
@@ -48,7 +48,7 @@ impl DecideReview {
         let (mut effects, mut live) = (Vec::new(), Vec::new());
         for id in &self.grants {
             let (item, grant) = self.undecided(context, id)?;
-            if let Some(Side { who, .. }) = sides.iter().find(|side| side.has(&grant)) {
+            if let Some(Party { who, .. }) = sides.iter().find(|side| side.has(&grant)) {
                 return Err(refused(Refusal::OwnGrant { who: who.clone(), grant: grant.id }));
             }
             // Only a certified grant can be decided again.
@@ -71,15 +71,15 @@ impl DecideReview {
 
     /// Returns the parties: the person deciding, who must currently be a reviewer, and any caller acting on their
     /// behalf.
-    fn sides<S: State>(context: &Context<'_, S>, review: &AccessReview) -> Result<Vec<Side>, Stop> {
+    fn sides<S: State>(context: &Context<'_, S>, review: &AccessReview) -> Result<Vec<Party>, Stop> {
         let Actor { caller, .. } = context.actor;
-        let person = Side::of(context, context.actor.person())?;
+        let person = Party::of(context, context.actor.person())?;
         locked::check_person(context, &person.who)?;
         if !person.groups.as_ref().is_some_and(|groups| groups.is_among(&review.reviewers)) {
             return Err(refused(Refusal::NotReviewer { who: person.who, review: review.id.clone() }));
         }
         let calls_for_another = person.who != *caller;
-        let caller = calls_for_another.then(|| Side::of(context, caller)).transpose()?;
+        let caller = calls_for_another.then(|| Party::of(context, caller)).transpose()?;
         Ok(std::iter::once(person).chain(caller).collect())
     }
 
@@ -105,7 +105,7 @@ impl DecideReview {
     }
 }
 
-impl Side {
+impl Party {
     fn of<S: State>(context: &Context<'_, S>, who: &Subject) -> Result<Self, Stop> {
         let Context { state, tenant, clock, .. } = context;
         let groups = match who {

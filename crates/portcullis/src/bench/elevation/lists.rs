@@ -4,14 +4,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use portcullis_client::{Client, v1};
 
-use super::office::Office;
+use super::dataset::RequestDataset;
 use crate::bench::drive::Call;
 
 /// The stride between consecutive requests. It is prime, so that no request is skipped.
 const STEP: u64 = 7_919;
 
 /// Returns all list calls with their names. Each call uses a subject that has results.
-pub(super) fn all(office: Office) -> [(&'static str, Call); 4] {
+pub(super) fn all(office: RequestDataset) -> [(&'static str, Call); 4] {
     let pending = v1::access_request::State::Pending.into();
     let mine = v1::ListAccessRequestsRequest { mine: true, state: pending, ..v1::ListAccessRequestsRequest::default() };
     let waiting = v1::ListAccessRequestsRequest { to_review: true, ..v1::ListAccessRequestsRequest::default() };
@@ -24,7 +24,7 @@ pub(super) fn all(office: Office) -> [(&'static str, Call); 4] {
 }
 
 /// Picks a request that is not adjacent to the previous one.
-fn nth_of(nth: u64, office: Office) -> u32 {
+fn nth_of(nth: u64, office: RequestDataset) -> u32 {
     let place = nth.wrapping_mul(STEP) % u64::from(office.requests);
     u32::try_from(place).expect("INVARIANT: less than the number of requests")
 }
@@ -58,7 +58,7 @@ fn held(page_token: &Mutex<String>) -> MutexGuard<'_, String> {
     page_token.lock().expect("INVARIANT: nothing panics while holding the cursor")
 }
 
-fn askable(office: Office) -> Call {
+fn askable(office: RequestDataset) -> Call {
     Arc::new(move |client: Client, nth: u64| {
         let who = office.requester(nth_of(nth, office));
         Box::pin(async move {

@@ -8,7 +8,7 @@ use portcullis_client::{Client, v1};
 use portcullis_wire::wire_duration;
 use serde::Serialize;
 
-use super::office::{AT_ONCE, ROLE, SHARED};
+use super::dataset::{AT_ONCE, ROLE, SHARED};
 use crate::bench::{WARM_UP, calls, drive};
 
 /// The duration of each grant, short enough that grants do not accumulate across runs.

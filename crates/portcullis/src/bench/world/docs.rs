@@ -1,7 +1,7 @@
 //! Documents in a folder tree, shared with nested groups.
 
-use super::dice::Dice;
-use super::{Ask, Parts};
+use super::rng::SeededRng;
+use super::{ExpectedCheck, Parts};
 
 /// The base dataset, which other sizes scale: its relationships, groups, folders and documents.
 const SIZE: u32 = 153_000;
@@ -44,7 +44,7 @@ impl Docs {
             |of: u32| u32::try_from(u64::from(of) * u64::from(size) / u64::from(SIZE)).unwrap_or(u32::MAX).max(2);
         let groups = part(GROUPS);
         let mut members: Vec<u32> = (0..groups * MEMBERS).collect();
-        let mut dice = Dice(PLACES);
+        let mut dice = SeededRng(PLACES);
         for last in (1..members.len()).rev() {
             let most = u32::try_from(last + 1).expect("INVARIANT: users are counted in 32 bits");
             members.swap(last, dice.below(most) as usize);
@@ -95,8 +95,8 @@ impl Docs {
     }
 
     /// Returns the nth check. Every second one is allowed, mostly through a group on an ancestor folder.
-    pub(super) fn question(&self, nth: u32) -> Ask {
-        let mut dice = Dice(QUESTIONS << 40 | u64::from(nth) << 8);
+    pub(super) fn question(&self, nth: u32) -> ExpectedCheck {
+        let mut dice = SeededRng(QUESTIONS << 40 | u64::from(nth) << 8);
         let allowed = nth.is_multiple_of(2);
         loop {
             let document = dice.below(self.documents);
@@ -106,14 +106,18 @@ impl Docs {
                 (false, _) => dice.below(self.users()),
             };
             if self.is_allowed(user, document) == allowed {
-                return Ask { subject: format!("user:u{user}"), resource: format!("document:d{document}"), allowed };
+                return ExpectedCheck {
+                    subject: format!("user:u{user}"),
+                    resource: format!("document:d{document}"),
+                    allowed,
+                };
             }
         }
     }
 
     /// Picks a member of the group that the document's nearest shared folder is shared with, or of one of its
     /// subgroups.
-    fn member_above(&self, document: u32, dice: &mut Dice) -> u32 {
+    fn member_above(&self, document: u32, dice: &mut SeededRng) -> u32 {
         let shared = self.shared_above(document).next().expect("INVARIANT: the topmost folder is shared");
         let within = |group: &u32| outer(*group) == Some(shared);
         let inner = (0..4).map(|_| dice.below(self.groups)).find(within);
@@ -139,19 +143,19 @@ impl Docs {
     }
 
     fn shared_with(&self, folder: u32) -> u32 {
-        Dice::nth(GROUP_OF_FOLDER, folder, self.groups)
+        SeededRng::nth(GROUP_OF_FOLDER, folder, self.groups)
     }
 
     fn folder_of(&self, document: u32) -> u32 {
-        Dice::nth(FOLDER_OF, document, self.folders)
+        SeededRng::nth(FOLDER_OF, document, self.folders)
     }
 
     fn viewer(&self, document: u32) -> u32 {
-        Dice::nth(VIEWER_OF, document, self.users())
+        SeededRng::nth(VIEWER_OF, document, self.users())
     }
 
     fn banned(&self, document: u32) -> Option<u32> {
-        document.is_multiple_of(BANNED).then(|| Dice::nth(BANNED_OF, document, self.users()))
+        document.is_multiple_of(BANNED).then(|| SeededRng::nth(BANNED_OF, document, self.users()))
     }
 }
 
@@ -162,5 +166,5 @@ fn above(folder: u32) -> u32 {
 
 /// Returns a group's parent group, if any.
 fn outer(group: u32) -> Option<u32> {
-    (!group.is_multiple_of(OUTERMOST)).then(|| Dice::nth(GROUP_OF_GROUP, group, group))
+    (!group.is_multiple_of(OUTERMOST)).then(|| SeededRng::nth(GROUP_OF_GROUP, group, group))
 }

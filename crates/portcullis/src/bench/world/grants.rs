@@ -1,6 +1,6 @@
 //! Documents in a folder tree, with grants instead of a schema.
 
-use super::{Ask, Parts};
+use super::{ExpectedCheck, Parts};
 
 /// The base dataset, which other sizes scale: its total of relationships and grants, and its documents.
 const SIZE: u32 = 14_700;
@@ -64,7 +64,7 @@ impl Grants {
     }
 
     /// Returns the nth check. About half are allowed; checks for random users may also be allowed by chance.
-    pub(super) fn question(self, nth: u32) -> Ask {
+    pub(super) fn question(self, nth: u32) -> ExpectedCheck {
         // A stride coprime with most sizes spreads the checks over the whole dataset.
         let document = nth.wrapping_mul(7_919) % self.documents;
         let subject = match nth % 10 {
@@ -72,7 +72,7 @@ impl Grants {
             4 => self.viewer(document),
             _ => format!("user:u{}", nth.wrapping_mul(104_729) % self.users()),
         };
-        Ask { subject, resource: format!("document:d{document}"), allowed: nth % 10 < 5 }
+        ExpectedCheck { subject, resource: format!("document:d{document}"), allowed: nth % 10 < 5 }
     }
 
     fn viewer(self, document: u32) -> String {

@@ -5,7 +5,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use indicatif::ProgressBar;
 use portcullis_client::{Client, Error, Kind, v1};
 
-use super::{World, touch};
+use super::{Dataset, touch};
 
 /// Updates per write.
 const UPDATES: usize = 1_000;
@@ -16,7 +16,7 @@ const GRANTS: usize = 64;
 /// A marker role that is created last, so that a partly loaded dataset is never measured.
 const LOADED: &str = "loaded";
 
-impl World {
+impl Dataset {
     /// Loads the dataset into a dedicated tenant, unless it exists, and returns the tenant.
     pub(in crate::bench) async fn load(&self, client: &Client) -> anyhow::Result<String> {
         let tenant = format!("bench-{:?}-{}", self.shape, self.size).to_lowercase();

@@ -1,6 +1,6 @@
 //! Datasets that each stress one feature: direct viewers, long folder chains, or many groups with one large group.
 
-use super::{Ask, Parts};
+use super::{ExpectedCheck, Parts};
 
 /// Folders per chain.
 const LEVELS: u32 = 30;
@@ -35,12 +35,12 @@ impl Flat {
         Parts::from([("users", self.users()), ("documents", self.documents)])
     }
 
-    pub(super) fn question(self, nth: u32) -> Ask {
+    pub(super) fn question(self, nth: u32) -> ExpectedCheck {
         // A stride coprime with most sizes spreads the checks over the whole dataset.
         let (document, allowed) = (nth.wrapping_mul(7_919) % self.documents, nth.is_multiple_of(2));
         let viewer = self.viewer(document);
         let user = if allowed { viewer } else { (viewer + 1) % self.users() };
-        Ask { subject: format!("user:u{user}"), resource: format!("document:d{document}"), allowed }
+        ExpectedCheck { subject: format!("user:u{user}"), resource: format!("document:d{document}"), allowed }
     }
 }
 
@@ -68,10 +68,10 @@ impl Deep {
         Parts::from([("users", self.chains), ("folders", self.chains * LEVELS), ("documents", self.chains)])
     }
 
-    pub(super) fn question(self, nth: u32) -> Ask {
+    pub(super) fn question(self, nth: u32) -> ExpectedCheck {
         let (chain, allowed) = (nth.wrapping_mul(7_919) % self.chains, nth.is_multiple_of(2));
         let user = if allowed { chain } else { (chain + 1) % self.chains };
-        Ask { subject: format!("user:u{user}"), resource: format!("document:d{chain}"), allowed }
+        ExpectedCheck { subject: format!("user:u{user}"), resource: format!("document:d{chain}"), allowed }
     }
 }
 
@@ -103,13 +103,13 @@ impl Wide {
         Parts::from([("users", users), ("groups", self.documents * (GROUPS + 1)), ("documents", self.documents)])
     }
 
-    pub(super) fn question(self, nth: u32) -> Ask {
+    pub(super) fn question(self, nth: u32) -> ExpectedCheck {
         let (document, allowed) = (nth / 2 % self.documents, nth.is_multiple_of(2));
         let user = if allowed {
             format!("user:u{document}-{}", nth.wrapping_mul(7_919) % MEMBERS)
         } else {
             format!("user:v{document}-{GROUPS}")
         };
-        Ask { subject: user, resource: format!("document:d{document}"), allowed }
+        ExpectedCheck { subject: user, resource: format!("document:d{document}"), allowed }
     }
 }

@@ -9,7 +9,7 @@ use portcullis_model::{Object, PermissionName, Relationship, Subject};
 use super::*;
 
 /// Counts relationships by resource type, relation and subject type.
-fn kinds(world: &World) -> BTreeMap<String, usize> {
+fn kinds(world: &Dataset) -> BTreeMap<String, usize> {
     let mut kinds = BTreeMap::new();
     for relationship in world.relationships() {
         let (resource, rest) = relationship.split_once(':').unwrap();
@@ -24,7 +24,7 @@ fn kinds(world: &World) -> BTreeMap<String, usize> {
 
 #[test]
 fn docs_matches_the_dataset_used_for_other_systems() {
-    let world = World::new(Shape::Docs, 153_000);
+    let world = Dataset::new(Shape::Docs, 153_000);
     let parts = [("users", 20_000), ("groups", 1_000), ("folders", 5_000), ("documents", 60_000)];
     assert_eq!(world.parts(), parts.into());
     let expected = [
@@ -53,14 +53,14 @@ fn sizes_are_close_to_the_requested_size() {
         (Shape::Wide, 48_000),
         (Shape::Grants, 14_700),
     ] {
-        let world = World::new(shape, size);
+        let world = Dataset::new(shape, size);
         let all = world.relationships().count() + world.grants().count();
         let size = size as usize;
         assert!(all > size * 9 / 10 && all < size * 11 / 10, "{shape:?} of {size} has {all}");
     }
-    let deepest = World::new(Shape::Deep, 310);
+    let deepest = Dataset::new(Shape::Deep, 310);
     assert_eq!(deepest.parts(), [("users", 10), ("folders", 300), ("documents", 10)].into());
-    let wide = World::new(Shape::Wide, 1);
+    let wide = Dataset::new(Shape::Wide, 1);
     assert_eq!(wide.parts(), [("users", 11_000), ("groups", 1_001), ("documents", 1)].into());
     assert_eq!(kinds(&wide)["group#member@user"], 11_000);
     assert_eq!(kinds(&wide)["document#viewer@group#member"], 1_000);
@@ -69,7 +69,7 @@ fn sizes_are_close_to_the_requested_size() {
 #[test]
 fn half_of_the_checks_are_allowed() {
     for (shape, size) in [(Shape::Docs, 2_000), (Shape::Flat, 1_000), (Shape::Deep, 700), (Shape::Wide, 1)] {
-        let world = World::new(shape, size);
+        let world = Dataset::new(shape, size);
         let mut memory = Memory::default();
         memory.put(&Fact::Schema(portcullis_schema::compile(SCHEMA).unwrap()));
         let tuples = world.relationships().map(|text| text.parse::<Relationship>().unwrap());

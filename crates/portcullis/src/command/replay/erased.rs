@@ -11,15 +11,16 @@ use portcullis_audit::Leaf;
 use portcullis_client::v1;
 use portcullis_model::Object;
 
-use super::{Came, Made, Replay, Why};
+use super::{LoggedDecision, Replay, ReplayResult, SkipReason};
 
 /// A pseudonym that belongs to no subject.
 const UNKNOWN_KEY: &str = "~0000000000000000000000000000000000000000";
 
 impl Replay {
     /// Marks the differences that an erasure explains as erased.
-    pub(super) async fn mark_erased(&self, results: &mut [(Made, Came)]) -> anyhow::Result<()> {
-        let mut differing: Vec<_> = results.iter_mut().filter(|(_, came)| matches!(came, Came::Differs(_))).collect();
+    pub(super) async fn mark_erased(&self, results: &mut [(LoggedDecision, ReplayResult)]) -> anyhow::Result<()> {
+        let mut differing: Vec<_> =
+            results.iter_mut().filter(|(_, came)| matches!(came, ReplayResult::Differs(_))).collect();
         let Some(first) = differing.iter().map(|(made, _)| made.recorded.revision).min() else { return Ok(()) };
         let erasures = match self.erasures_since(first).await {
             Ok(erasures) => erasures,
@@ -29,9 +30,9 @@ impl Replay {
             }
         };
         for (made, came) in &mut differing {
-            let Came::Differs(now) = &*came else { continue };
+            let ReplayResult::Differs(now) = &*came else { continue };
             if self.is_erased(made, now, &erasures).await? {
-                *came = Came::Unasked(Why::Erased);
+                *came = ReplayResult::Unasked(SkipReason::Erased);
             }
         }
         Ok(())
@@ -54,7 +55,12 @@ impl Replay {
         Ok(erasures)
     }
 
-    async fn is_erased(&self, made: &Made, now: &str, erasures: &BTreeMap<Object, u64>) -> anyhow::Result<bool> {
+    async fn is_erased(
+        &self,
+        made: &LoggedDecision,
+        now: &str,
+        erasures: &BTreeMap<Object, u64>,
+    ) -> anyhow::Result<bool> {
         let names = [&made.recorded.subject, &made.recorded.resource];
         for name in names.into_iter().filter_map(|name| name.split('#').next()?.parse::<Object>().ok()) {
             let later = erasures.iter().filter(|(pseudonym, revision)| {
@@ -65,11 +71,12 @@ impl Replay {
                 continue;
             }
             let unknown = format!("{}:{UNKNOWN_KEY}", name.object_type).parse()?;
-            if !matches!(self.ask_renamed(made, &name, &unknown).await?, Some(Came::Differs(answer)) if answer == now) {
+            if !matches!(self.ask_renamed(made, &name, &unknown).await?, Some(ReplayResult::Differs(answer)) if answer == now)
+            {
                 continue;
             }
             for pseudonym in later {
-                if matches!(self.ask_renamed(made, &name, pseudonym).await?, Some(Came::Same)) {
+                if matches!(self.ask_renamed(made, &name, pseudonym).await?, Some(ReplayResult::Same)) {
                     return Ok(true);
                 }
             }
@@ -78,7 +85,12 @@ impl Replay {
     }
 
     /// Replays a decision with one name replaced.
-    async fn ask_renamed(&self, made: &Made, from: &Object, to: &Object) -> anyhow::Result<Option<Came>> {
+    async fn ask_renamed(
+        &self,
+        made: &LoggedDecision,
+        from: &Object,
+        to: &Object,
+    ) -> anyhow::Result<Option<ReplayResult>> {
         let mut recorded = made.recorded.clone();
         for text in [&mut recorded.subject, &mut recorded.resource] {
             if let Some(rest) = text.strip_prefix(&from.to_string())
@@ -87,7 +99,7 @@ impl Replay {
                 *text = format!("{to}{rest}");
             }
         }
-        let renamed = Made { number: made.number, time: made.time.clone(), recorded };
+        let renamed = LoggedDecision { number: made.number, time: made.time.clone(), recorded };
         Ok(self.ask(made.recorded.moment(), vec![renamed]).await?.pop().map(|(_, came)| came))
     }
 }

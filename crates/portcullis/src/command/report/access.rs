@@ -11,7 +11,7 @@ use portcullis_schema::Schema;
 
 use super::super::lookup::with_missing;
 use super::super::who::{name, path, subjects};
-use super::then::Then;
+use super::snapshot::TenantSnapshot;
 use crate::args::Output;
 use crate::output;
 
@@ -21,7 +21,7 @@ const UNNAMED: &str = "anything_else";
 const EVERYTHING: &str = "*";
 
 /// Prints a subject's permissions on each object.
-pub(super) async fn of_subject(then: &Then<'_>, output: Output, subject: &Subject) -> anyhow::Result<()> {
+pub(super) async fn of_subject(then: &TenantSnapshot<'_>, output: Output, subject: &Subject) -> anyhow::Result<()> {
     let mut rows = Vec::new();
     for (object_type, permissions) in permissions(then.schema().await?.as_ref(), &then.roles().await?) {
         for permission in permissions {
@@ -45,7 +45,7 @@ pub(super) async fn of_subject(then: &Then<'_>, output: Output, subject: &Subjec
 }
 
 /// Prints each subject's permissions on an object, with the path that grants them.
-pub(super) async fn to_resource(then: &Then<'_>, output: Output, resource: &Object) -> anyhow::Result<()> {
+pub(super) async fn to_resource(then: &TenantSnapshot<'_>, output: Output, resource: &Object) -> anyhow::Result<()> {
     let of_types = permissions(then.schema().await?.as_ref(), &then.roles().await?);
     let mut rows = Vec::new();
     for permission in of_types.get(resource.object_type.as_str()).into_iter().flatten() {

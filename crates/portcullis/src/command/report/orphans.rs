@@ -7,7 +7,7 @@ use portcullis_client::{Error, v1};
 use portcullis_model::{Object, Subject};
 use portcullis_schema::Schema;
 
-use super::then::Then;
+use super::snapshot::TenantSnapshot;
 use crate::args::Output;
 use crate::output;
 
@@ -28,7 +28,7 @@ struct Holdings {
 }
 
 /// Prints the orphaned records.
-pub(super) async fn run(then: &Then<'_>, output: Output) -> anyhow::Result<()> {
+pub(super) async fn run(then: &TenantSnapshot<'_>, output: Output) -> anyhow::Result<()> {
     let schema = then.schema().await?;
     let mut holdings = Holdings {
         roles: then.roles().await?.into_iter().map(|role| role.id).collect(),
@@ -38,7 +38,7 @@ pub(super) async fn run(then: &Then<'_>, output: Output) -> anyhow::Result<()> {
         ..Holdings::default()
     };
     let groups = holdings.groups(schema.as_ref());
-    holdings.deserted = those(groups, async |group| is_deserted(then, schema.as_ref(), group).await).await?;
+    holdings.deserted = those(groups, async |group| is_empty_group(then, schema.as_ref(), group).await).await?;
     let objects = holdings.objects(schema.is_some());
     holdings.unnamed = those(objects, async |object| is_unnamed(then, object).await).await?;
     output::rows(output, &["kind", "id", "problem"], &holdings.orphans());
@@ -55,7 +55,7 @@ async fn those<T: ToString>(
 }
 
 /// Returns whether a group and all its nested groups have no members.
-async fn is_deserted(then: &Then<'_>, schema: Option<&Schema>, group: &Subject) -> Result<bool, Error> {
+async fn is_empty_group(then: &TenantSnapshot<'_>, schema: Option<&Schema>, group: &Subject) -> Result<bool, Error> {
     let (mut seen, mut waiting) = (BTreeSet::from([group.clone()]), vec![group.clone()]);
     while let Some(group) = waiting.pop() {
         let Subject::Userset { object, relation } = &group else { return Ok(false) };
@@ -81,7 +81,7 @@ async fn is_deserted(then: &Then<'_>, schema: Option<&Schema>, group: &Subject) 
     Ok(true)
 }
 
-async fn is_unnamed(then: &Then<'_>, object: &Object) -> Result<bool, Error> {
+async fn is_unnamed(then: &TenantSnapshot<'_>, object: &Object) -> Result<bool, Error> {
     let (object_type, id) = (object.object_type.to_string(), object.key.to_string());
     let as_subject = v1::SubjectFilter { subject_type: object_type.clone(), subject_id: id.clone(), relation: None };
     let as_subject = v1::RelationshipFilter { subject_filter: Some(as_subject), ..v1::RelationshipFilter::default() };

@@ -9,7 +9,7 @@ use portcullis_client::{Client, v1};
 use portcullis_model::{TenantId, Timestamp};
 use portcullis_wire::timestamp;
 
-use super::then::{Then, all};
+use super::snapshot::{TenantSnapshot, all};
 use crate::args::{AsOf, Output};
 use crate::output;
 
@@ -25,7 +25,7 @@ pub(super) async fn run(client: &Client, output: Output, (tenant, period): (&str
         });
         keys_unused(&keys.await?, since)
     } else {
-        let then = Then::at(client, &AsOf::default()).await?;
+        let then = TenantSnapshot::at(client, &AsOf::default()).await?;
         let (roles, grants) = (then.roles().await?, then.grants().await?);
         let (entitlements, requests) = (then.entitlements().await?, then.requests().await?);
         let mut rows = roles_unused(&roles, &grants, &entitlements);

@@ -109,7 +109,7 @@ impl Folder {
     }
 
     /// Clears a false alarm.
-    pub(super) fn calm(&self) -> anyhow::Result<()> {
+    pub(super) fn clear_alarm(&self) -> anyhow::Result<()> {
         Ok(fs::remove_file(self.alarm_path())?)
     }
 

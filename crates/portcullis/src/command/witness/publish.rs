@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Args;
-use portcullis_audit::witness::{Alarm, Shown};
+use portcullis_audit::witness::{Alarm, ReportedHead};
 use portcullis_audit::{PublicKey, tree};
 use portcullis_client::{Client, Credential, Error, Kind, Options, Trust, v1};
 use portcullis_model::{NameError, WebhookUrl};
@@ -42,7 +42,7 @@ enum Target {
 }
 
 /// A publish target and its progress.
-pub(super) struct Keeper {
+pub(super) struct Publisher {
     /// The target's address, as given.
     pub(super) name: String,
     /// The size of the last head that it accepted.
@@ -79,7 +79,7 @@ impl From<Error> for Refused {
 }
 
 impl Flags {
-    pub(super) fn keepers(&self, global: &Global, sender: &Sender) -> anyhow::Result<Vec<Keeper>> {
+    pub(super) fn keepers(&self, global: &Global, sender: &Sender) -> anyhow::Result<Vec<Publisher>> {
         let keeper = |target: &Target| {
             let (name, by) = match target {
                 Target::Url(url) => (url.to_string(), By::Url(url.clone(), sender.clone())),
@@ -87,7 +87,7 @@ impl Flags {
                     (format!("{CLUSTER}{}", nodes.join(",")), By::Cluster(self.client(nodes, global)?))
                 }
             };
-            Ok(Keeper { name, taken: None, by })
+            Ok(Publisher { name, taken: None, by })
         };
         self.publish.iter().map(keeper).collect()
     }
@@ -104,9 +104,9 @@ impl Flags {
     }
 }
 
-impl Keeper {
+impl Publisher {
     /// Publishes the last head. `node` is a client of the node that returned it.
-    pub(super) async fn keep(&self, last: &Shown, keys: &[PublicKey], node: &Client) -> Result<(), Refused> {
+    pub(super) async fn keep(&self, last: &ReportedHead, keys: &[PublicKey], node: &Client) -> Result<(), Refused> {
         let by = match &self.by {
             By::Url(url, sender) => {
                 let sent = sender.publish(url, last.checkpoint.clone()).await;
@@ -144,7 +144,7 @@ impl Keeper {
     /// Builds a request with the node's newest head and a consistency proof from the size that the target has stored.
     async fn proved(
         &self,
-        last: &Shown,
+        last: &ReportedHead,
         kept: &v1::WitnessedHead,
         node: &Client,
     ) -> Result<v1::WitnessHeadRequest, Refused> {

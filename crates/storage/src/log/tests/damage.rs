@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::dice::Dice;
+use crate::rng::TestRng;
 
 /// Files with at most this many bits are tested exhaustively.
 const EXHAUSTIVE_BITS: usize = 3_000;
@@ -57,7 +57,7 @@ fn original() -> Original {
 }
 
 /// Selects the bits to flip in a file of the given size.
-fn places(bytes: usize, is_read: bool, dice: &mut Dice) -> Vec<usize> {
+fn places(bytes: usize, is_read: bool, dice: &mut TestRng) -> Vec<usize> {
     let bits = bytes * 8;
     if is_read && bits <= EXHAUSTIVE_BITS {
         return (0..bits).collect();
@@ -127,7 +127,7 @@ fn kind(within: &Path) -> Option<&'static str> {
 #[test]
 fn a_flipped_bit_is_harmless_or_an_error() {
     let original = original();
-    let mut dice = Dice(SEED);
+    let mut dice = TestRng(SEED);
     let mut all: BTreeMap<&str, Outcomes> = BTreeMap::new();
     for path in files(original.folder.path()) {
         let within = path.strip_prefix(original.folder.path()).unwrap().to_owned();
@@ -163,9 +163,9 @@ fn a_flipped_bit_is_harmless_or_an_error() {
 }
 
 /// Selects bits in both slots and in the unused padding.
-fn slots(dice: &mut Dice) -> Vec<usize> {
+fn slots(dice: &mut TestRng) -> Vec<usize> {
     let slot_bits = 48 * 8;
-    let within = |start: usize, dice: &mut Dice| start * 8 + dice.below(slot_bits);
+    let within = |start: usize, dice: &mut TestRng| start * 8 + dice.below(slot_bits);
     (0..120).map(|nth| within(nth % 2 * 4_096, dice)).chain([1_000 * 8, 8_000 * 8]).collect()
 }
 

@@ -1,7 +1,7 @@
 //! Model-based test that compares the log with a plain list under random operations.
 
 use super::*;
-use crate::dice::{self, Dice};
+use crate::rng::{self, TestRng};
 
 /// The number of operation sequences, each with its own seed.
 const SEEDS: u64 = 6;
@@ -46,11 +46,11 @@ enum Operation {
 }
 
 impl Operation {
-    fn draw(dice: &mut Dice, model: &mut Model) -> Self {
+    fn draw(dice: &mut TestRng, model: &mut Model) -> Self {
         let (next, entries_kept) = (model.next(), model.kept.entries.len());
         // An index from slightly before the first entry to slightly after the last.
         let count = u64::try_from(entries_kept).unwrap();
-        let near = |dice: &mut Dice| (next + 2).saturating_sub(u64::try_from(dice.below(entries_kept + 5)).unwrap());
+        let near = |dice: &mut TestRng| (next + 2).saturating_sub(u64::try_from(dice.below(entries_kept + 5)).unwrap());
         match dice.below(12) {
             0..5 => {
                 model.term += u64::try_from(dice.below(8) / 7).unwrap();
@@ -104,7 +104,7 @@ impl Operation {
     }
 }
 
-fn compare(log: &Log, model: &Model, dice: &mut Dice) {
+fn compare(log: &Log, model: &Model, dice: &mut TestRng) {
     assert_eq!(Kept::of(log).unwrap(), model.kept);
     let end = usize::try_from(model.next()).unwrap() + 4;
     for _ in 0..3 {
@@ -119,7 +119,7 @@ fn options(points: Points) -> Options {
 }
 
 /// Runs a node from start to stop. It either shuts down cleanly or crashes during the last operation.
-fn life(path: &Path, model: &mut Model, dice: &mut Dice, incarnation: &mut u64) {
+fn life(path: &Path, model: &mut Model, dice: &mut TestRng, incarnation: &mut u64) {
     let log = Log::open(path, &options(Points::default()), OWNER).unwrap();
     assert!(log.incarnation() > *incarnation);
     *incarnation = log.incarnation();
@@ -150,9 +150,9 @@ fn life(path: &Path, model: &mut Model, dice: &mut Dice, incarnation: &mut u64) 
 /// Set `LOG_SEED` to run other sequences.
 #[test]
 fn log_matches_the_model() {
-    for seed in dice::seeds("LOG_SEED", SEEDS) {
+    for seed in rng::seeds("LOG_SEED", SEEDS) {
         println!("replay with LOG_SEED={seed}");
-        let (folder, mut dice) = (folder(), Dice(seed));
+        let (folder, mut dice) = (folder(), TestRng(seed));
         let (mut model, mut incarnation) = (Model { term: 1, ..Model::default() }, 0);
         for _ in 0..LIVES {
             life(folder.path(), &mut model, &mut dice, &mut incarnation);

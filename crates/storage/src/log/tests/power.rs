@@ -129,7 +129,7 @@ fn a_log_that_lost_a_vote_is_refused() {
 fn trailing_garbage_never_hides_acknowledged_data() {
     let history = History::make();
     let moment = &history.moments[3];
-    let mut dice = crate::dice::Dice(1);
+    let mut dice = crate::rng::TestRng(1);
     let (mut opened, mut refused) = (0, 0);
     for bytes in [1_usize, 3, 7, 11, 64, 500, 4_096] {
         for zeros in [true, false] {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use crate::dice::{self, Dice};
+use crate::rng::{self, TestRng};
 
 const SEEDS: u64 = 8;
 const TURNS: usize = 6_000;
@@ -20,7 +20,7 @@ struct Plain {
     rows: BTreeMap<(bool, NodeKey), BTreeMap<NodeKey, bool>>,
 }
 
-impl Dice {
+impl TestRng {
     fn node(&mut self, objects: usize) -> NodeKey {
         let object = self.below(objects);
         let relation = RelationKey(RELATIONS_OF_NODES[self.below(8).saturating_sub(3)]);
@@ -28,7 +28,7 @@ impl Dice {
     }
 }
 
-fn turn(links: &mut Links, plain: &mut Plain, dice: &mut Dice) {
+fn turn(links: &mut Links, plain: &mut Plain, dice: &mut TestRng) {
     if plain.types.len() < 2 || plain.types.len() < OBJECTS_MAX && dice.below(40) == 0 {
         let object_type = TypeKey([0, 7, u32::MAX - 1][dice.below(3)]);
         assert_eq!(links.add(object_type).0 as usize, plain.types.len());
@@ -86,9 +86,9 @@ fn compare(links: &Links, plain: &Plain) {
 #[test]
 fn lists_match_plain_maps_and_old_versions_are_immutable() {
     let mut forms = (0, 0);
-    for seed in dice::seeds("LINKS_SEED", SEEDS) {
+    for seed in rng::seeds("LINKS_SEED", SEEDS) {
         println!("replay with LINKS_SEED={seed}");
-        let (mut dice, mut links, mut plain) = (Dice(seed), Links::default(), Plain::default());
+        let (mut dice, mut links, mut plain) = (TestRng(seed), Links::default(), Plain::default());
         let mut kept = Vec::new();
         for nth in 1..=TURNS {
             turn(&mut links, &mut plain, &mut dice);

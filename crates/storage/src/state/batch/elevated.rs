@@ -9,7 +9,7 @@ use portcullis_model::{
 };
 
 use super::Batch;
-use crate::state::keys::{Family, Key};
+use crate::state::keys::{Key, Table};
 use crate::state::reads::StoreError;
 use crate::state::requests::List;
 
@@ -19,29 +19,29 @@ impl Batch<'_> {
             Put::Entitlement(entitlement) => self.change_entitlement(tenant, &entitlement.id, Some(entitlement)),
             Put::NoEntitlement(id) => self.change_entitlement(tenant, id, None),
             Put::Separation(set) => {
-                self.put(Some(tenant), Family::Separation, self.keys.separation(tenant, &set.id), set)
+                self.put(Some(tenant), Table::Separation, self.keys.separation(tenant, &set.id), set)
             }
-            Put::NoSeparation(id) => self.delete(tenant, Family::Separation, self.keys.separation(tenant, id)),
+            Put::NoSeparation(id) => self.delete(tenant, Table::Separation, self.keys.separation(tenant, id)),
             Put::ElevatedOnly(role) => {
-                self.put(Some(tenant), Family::ElevatedOnly, self.keys.elevated_only(tenant, role), &())
+                self.put(Some(tenant), Table::ElevatedOnly, self.keys.elevated_only(tenant, role), &())
             }
             Put::External(external) => {
                 self.forget_sponsor(tenant, &external.subject)?;
                 self.index(self.keys.sponsored(tenant, &external.sponsor).object(&external.subject), true);
                 let key = self.keys.external(tenant, &external.subject);
-                self.put(Some(tenant), Family::External, key, external)
+                self.put(Some(tenant), Table::External, key, external)
             }
             Put::NoExternal(subject) => {
                 self.forget_sponsor(tenant, subject)?;
-                self.delete(tenant, Family::External, self.keys.external(tenant, subject))
+                self.delete(tenant, Table::External, self.keys.external(tenant, subject))
             }
             Put::NotElevatedOnly(role) => {
-                self.delete(tenant, Family::ElevatedOnly, self.keys.elevated_only(tenant, role))
+                self.delete(tenant, Table::ElevatedOnly, self.keys.elevated_only(tenant, role))
             }
             Put::AccessReview(review) => self.put_access_review(tenant, review),
             Put::ReviewedGrant(item) => {
                 let key = self.keys.reviewed_grant(tenant, &item.review, &item.grant);
-                self.put(Some(tenant), Family::ReviewedGrant, key, item)
+                self.put(Some(tenant), Table::ReviewedGrant, key, item)
             }
             Put::Request(request) => self.put_request(tenant, request),
             Put::Terms(terms) => {
@@ -49,7 +49,7 @@ impl Batch<'_> {
                 if grant.is_some_and(|grant| grant.state.is_live()) {
                     self.index_groups(tenant, terms, true);
                 }
-                self.put(Some(tenant), Family::Terms, self.keys.terms(tenant, &terms.grant), terms)
+                self.put(Some(tenant), Table::Terms, self.keys.terms(tenant, &terms.grant), terms)
             }
         }
     }
@@ -104,8 +104,8 @@ impl Batch<'_> {
             }
         }
         match new {
-            Some(new) => self.put(Some(tenant), Family::Entitlement, key, new),
-            None => self.delete(tenant, Family::Entitlement, key),
+            Some(new) => self.put(Some(tenant), Table::Entitlement, key, new),
+            None => self.delete(tenant, Table::Entitlement, key),
         }
     }
 
@@ -116,7 +116,7 @@ impl Batch<'_> {
             self.index(keys.open_access_reviews(tenant).text(review.id.as_str()), is_new);
             self.index(keys.access_review_due(review.due, tenant, &review.id), is_new);
         }
-        self.put(Some(tenant), Family::AccessReview, keys.access_review(tenant, &review.id), review)
+        self.put(Some(tenant), Table::AccessReview, keys.access_review(tenant, &review.id), review)
     }
 
     fn put_request(&mut self, tenant: &TenantId, request: &AccessRequest) -> Result<(), StoreError> {
@@ -139,7 +139,7 @@ impl Batch<'_> {
         let entitlement: Option<Entitlement> = self.reads.get(&keys.entitlement(tenant, &request.entitlement))?;
         let lists = |request: &AccessRequest| keys.lists_of(tenant, request, entitlement.as_ref());
         self.move_between(&old.as_ref().map(lists).unwrap_or_default(), &lists(request));
-        self.put(Some(tenant), Family::AccessRequest, key, request)
+        self.put(Some(tenant), Table::AccessRequest, key, request)
     }
 
     /// Deletes the index keys that are only in `old` and writes those that are only in `new`.

@@ -4,14 +4,14 @@ use std::borrow::Cow;
 
 use portcullis_machine::command::EraseSubject;
 use portcullis_machine::erasure::Erasure;
-use portcullis_machine::{Change, Command, Effect, MemoryKey, Remembered};
+use portcullis_machine::{Change, Command, Effect, IdempotencyRecordKey, Remembered};
 use portcullis_model::{AccessRequest, Entitlement, Grant, Lock, Object, TenantId};
 
 use super::Batch;
 use crate::codec::DecodeError;
-use crate::state::erasure::Fate;
-use crate::state::keys::{Family, Key, texts};
-use crate::state::past::decode;
+use crate::state::erasure::ErasureAction;
+use crate::state::historical::decode;
+use crate::state::keys::{Key, Table, texts};
 use crate::state::reads::StoreError;
 
 impl Batch<'_> {
@@ -48,9 +48,9 @@ impl Batch<'_> {
         for key in rows.iter().map(|row| Key::read(row)).filter(|key| key.begins_with(&group)) {
             let Some(old) = self.reads.raw(&key)?.map(Cow::into_owned) else { continue };
             match self.reads.fate(&erasure, key.as_bytes(), &old)? {
-                Fate::Stays | Fate::InUse(_) => {}
-                Fate::Goes => self.remove(&key, &old)?,
-                Fate::Becomes(renamed, new) => self.rename((&key, &old), (renamed, new))?,
+                ErasureAction::Stays | ErasureAction::InUse(_) => {}
+                ErasureAction::Goes => self.remove(&key, &old)?,
+                ErasureAction::Becomes(renamed, new) => self.rename((&key, &old), (renamed, new))?,
             }
         }
         if last {
@@ -61,14 +61,14 @@ impl Batch<'_> {
                 }
             }
             let (key, revision) = (self.keys.erased(), self.revision);
-            self.put(None, Family::Cluster, key, &revision)?;
+            self.put(None, Table::Cluster, key, &revision)?;
         }
         Ok(())
     }
 
     fn remove(&mut self, key: &Key, old: &[u8]) -> Result<(), StoreError> {
         let (tenant, family) = self.owner(key)?;
-        if let (Family::Remembered, Some(tenant)) = (family, &tenant) {
+        if let (Table::Remembered, Some(tenant)) = (family, &tenant) {
             let remembered: Remembered = decode(key.as_bytes(), old)?;
             return self.forget(&self.memory(tenant, key)?, remembered.revision);
         }
@@ -92,15 +92,15 @@ impl Batch<'_> {
     fn follow(
         &mut self,
         tenant: &TenantId,
-        family: Family,
+        family: Table,
         key: &Key,
         (old, new): (&[u8], &[u8]),
     ) -> Result<(), StoreError> {
         let at = key.as_bytes();
-        if family == Family::Grant && decode::<Grant>(at, old)?.state.is_live() {
+        if family == Table::Grant && decode::<Grant>(at, old)?.state.is_live() {
             self.count(tenant, family, key, Some(old), Some(new));
         }
-        if family == Family::AccessRequest {
+        if family == Table::AccessRequest {
             let (old, new): (AccessRequest, AccessRequest) = (decode(at, old)?, decode(at, new)?);
             let entitlement = self.keys.entitlement(tenant, &old.entitlement);
             let entitlement: Option<Entitlement> = self.reads.get(&entitlement)?;
@@ -108,11 +108,11 @@ impl Batch<'_> {
             let (old, new) = (lists(&old), lists(&new));
             self.move_between(&old, &new);
         }
-        if family == Family::Remembered {
+        if family == Table::Remembered {
             let memory = self.memory(tenant, key)?;
             self.ahead().oldest.changes(&memory);
         }
-        if family == Family::Lock {
+        if family == Table::Lock {
             let lock: Lock = decode(at, new)?;
             if let Some(resident) = &mut self.ahead().resident {
                 resident.put_lock(tenant, &lock);
@@ -121,17 +121,17 @@ impl Batch<'_> {
         Ok(())
     }
 
-    fn memory(&self, tenant: &TenantId, key: &Key) -> Result<MemoryKey, StoreError> {
+    fn memory(&self, tenant: &TenantId, key: &Key) -> Result<IdempotencyRecordKey, StoreError> {
         let damaged = || StoreError::damaged(key, DecodeError::Empty);
-        let skip = self.keys.of(tenant, Family::Remembered).as_bytes().len();
+        let skip = self.keys.of(tenant, Table::Remembered).as_bytes().len();
         let [caller, name] = texts(key.as_bytes(), skip)[..] else { return Err(damaged()) };
         let (Ok(caller), Ok(name)) = (caller.parse(), name.parse()) else { return Err(damaged()) };
-        Ok(MemoryKey { tenant: tenant.clone(), caller, key: name })
+        Ok(IdempotencyRecordKey { tenant: tenant.clone(), caller, key: name })
     }
 
     /// Returns the tenant and table of a row.
-    fn owner(&self, key: &Key) -> Result<(Option<TenantId>, Family), StoreError> {
-        let family = Family::of(key.as_bytes()).ok_or_else(|| StoreError::damaged(key, DecodeError::Empty))?;
+    fn owner(&self, key: &Key) -> Result<(Option<TenantId>, Table), StoreError> {
+        let family = Table::of(key.as_bytes()).ok_or_else(|| StoreError::damaged(key, DecodeError::Empty))?;
         if key.begins_with(&self.keys.global(family)) {
             return Ok((None, family));
         }

@@ -15,12 +15,12 @@ use portcullis_model::{GrantId, Lock, Object, PermissionName, Qualifier, Role, R
 use portcullis_schema::{AllowedSubject, Schema};
 
 use super::Spilled;
+use super::interner::Interner;
 use super::kinds;
-use super::met::Met;
 use super::rows::{Iterators, Range};
 use crate::codec::DecodeError;
-use crate::resident::{Numbered, TenantDoubts, TenantIndex};
-use crate::state::keys::{Family, Key};
+use crate::resident::{IndexedSnapshot, TenantIndex, TenantOverlay};
+use crate::state::keys::{Key, Table};
 use crate::state::reads::{StoreError, qualifier};
 use crate::state::row;
 
@@ -37,7 +37,7 @@ pub struct Reading<'a> {
     /// The key prefixes of the by-resource and by-subject relationship tables.
     by_resource: Key,
     by_subject: Key,
-    met: Met<'a>,
+    met: Interner<'a>,
     qualifiers: FrozenVec<Box<Qualifier>>,
     iterators: Iterators<'a>,
     /// Cached schema lookups, by relation.
@@ -46,12 +46,12 @@ pub struct Reading<'a> {
 }
 
 impl<'a> Reading<'a> {
-    pub(super) fn new(of: Spilled<'a>, doubts: Option<&'a TenantDoubts>) -> Self {
+    pub(super) fn new(of: Spilled<'a>, doubts: Option<&'a TenantOverlay>) -> Self {
         let keys = of.still.keys;
         Self {
-            by_resource: keys.of(of.tenant, Family::Tuple),
-            by_subject: keys.of(of.tenant, Family::TupleBySubject),
-            met: Met::new(of.index, doubts),
+            by_resource: keys.of(of.tenant, Table::Tuple),
+            by_subject: keys.of(of.tenant, Table::TupleBySubject),
+            met: Interner::new(of.index, doubts),
             qualifiers: FrozenVec::new(),
             iterators: Iterators::new(of.still),
             allowed: RefCell::default(),
@@ -214,7 +214,7 @@ fn text(part: &[u8]) -> Option<&str> {
     str::from_utf8(part.strip_suffix(&[0])?).ok()
 }
 
-impl Numbered for Reading<'_> {
+impl IndexedSnapshot for Reading<'_> {
     fn index(&self) -> &TenantIndex {
         self.of.index
     }

@@ -4,20 +4,20 @@ use std::cell::RefCell;
 
 use rocksdb::{DB, DBRawIteratorWithThreadMode};
 
+use crate::state::db_snapshot::DbSnapshot;
 use crate::state::keys::Key;
 use crate::state::reads::StoreError;
-use crate::state::still::Still;
 
 type Iterator<'a> = DBRawIteratorWithThreadMode<'a, DB>;
 
 /// A database snapshot and a pool of idle iterators. Creating an iterator costs as much as a typical scan.
 pub(super) struct Iterators<'a> {
-    still: &'a Still,
+    still: &'a DbSnapshot,
     idle: RefCell<Vec<Iterator<'a>>>,
 }
 
 impl<'a> Iterators<'a> {
-    pub(super) fn new(still: &'a Still) -> Self {
+    pub(super) fn new(still: &'a DbSnapshot) -> Self {
         Self { still, idle: RefCell::default() }
     }
 

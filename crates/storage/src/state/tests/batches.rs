@@ -6,9 +6,9 @@ use portcullis_machine::memory::Memory;
 use portcullis_machine::{State, apply};
 
 use super::commands::*;
-use super::sides::compare;
+use super::differential::compare;
 use super::*;
-use crate::dice::{self, Dice};
+use crate::rng::{self, TestRng};
 
 const SEEDS: u64 = 3;
 const COMMANDS: u64 = 400;
@@ -24,9 +24,9 @@ struct Moment {
 /// Set `BATCH_SEED` to run other sequences.
 #[test]
 fn batch_boundaries_do_not_affect_the_state() {
-    for seed in dice::seeds("BATCH_SEED", SEEDS) {
+    for seed in rng::seeds("BATCH_SEED", SEEDS) {
         println!("replay with BATCH_SEED={seed}");
-        let mut dice = Dice(seed ^ 0xbad);
+        let mut dice = TestRng(seed ^ 0xbad);
         let mut commands = Commands::new(seed);
         // One store is written after each entry. The other is batched at random and occasionally crashes in mid-batch.
         let (mut memory, mut single, mut cut) = (Memory::default(), Bench::empty(), Bench::empty());
@@ -35,7 +35,7 @@ fn batch_boundaries_do_not_affect_the_state() {
             let due = single.store.reader().due(commands.now, commands.now.plus_ms(ERROR_MS), ALL).unwrap();
             let envelope = if index == 1 { initialise() } else { commands.next(&due) };
             let expected = apply(&memory, Revision(index), envelope.clone()).unwrap();
-            memory.carry_out(&expected.change);
+            memory.apply_change(&expected.change);
             assert_eq!(single.apply(envelope.clone()), expected);
             assert_eq!(cut.store.apply(at(index), envelope.clone()).unwrap(), expected);
             let (sum, answers) = (single.store.sum, answers(&single.store.reader().view()));

@@ -5,10 +5,10 @@ use portcullis_machine::command::CompactHistory;
 
 use super::commands::Commands;
 use super::*;
-use crate::state::{Inbox, Most, Reader, Records, Snapshot};
+use crate::state::{Inbox, ReadLimits, Reader, Records, Snapshot};
 
 /// No limit.
-const ALL: Most = Most { records: usize::MAX, bytes: usize::MAX };
+const ALL: ReadLimits = ReadLimits { records: usize::MAX, bytes: usize::MAX };
 
 /// Applies random commands interleaved with blank entries, and returns their change records.
 pub(super) fn fill(bench: &mut Bench, commands: &mut Commands, count: usize) -> Vec<Change> {
@@ -29,7 +29,7 @@ fn changes(records: Records) -> Vec<Change> {
 }
 
 /// Reads all changes after `after`, in bounded batches.
-fn in_pieces(reader: &Reader, mut after: Revision, upto: Revision, most: Most) -> Vec<Change> {
+fn in_pieces(reader: &Reader, mut after: Revision, upto: Revision, most: ReadLimits) -> Vec<Change> {
     let mut all = Vec::new();
     while after < upto {
         let piece = reader.changes(after, upto, most).unwrap();
@@ -54,7 +54,7 @@ fn between(made: &[Change], after: Revision, upto: Revision) -> Vec<Change> {
 
 #[test]
 fn records_are_read_in_order_once_and_without_a_gap() {
-    for seed in crate::dice::seeds("STATE_SEED", 3) {
+    for seed in crate::rng::seeds("STATE_SEED", 3) {
         println!("replay with STATE_SEED={seed}");
         let mut bench = Bench::new();
         let mut commands = Commands::new(seed);
@@ -66,7 +66,9 @@ fn records_are_read_in_order_once_and_without_a_gap() {
             let upto = Revision(after.0 + below(&mut commands, last - after.0 + 1).0);
             let expected = between(&made, after, upto);
             assert_eq!(changes(reader.changes(after, upto, ALL).unwrap()), expected, "{after:?} to {upto:?}");
-            for most in [Most { records: 1, ..ALL }, Most { records: 7, ..ALL }, Most { bytes: 2_000, ..ALL }] {
+            for most in
+                [ReadLimits { records: 1, ..ALL }, ReadLimits { records: 7, ..ALL }, ReadLimits { bytes: 2_000, ..ALL }]
+            {
                 assert_eq!(in_pieces(&reader, after, upto, most), expected, "{after:?} to {upto:?} by {most:?}");
             }
         }
@@ -102,7 +104,7 @@ fn snapshot_includes_every_change_record() {
     let snapshot = source.store.snapshot().unwrap();
     install(&mut target.store, &snapshot);
     assert_eq!(reader.view().revision, last);
-    assert_eq!(in_pieces(&reader, middle, last, Most { records: 9, ..ALL }), late);
+    assert_eq!(in_pieces(&reader, middle, last, ReadLimits { records: 9, ..ALL }), late);
     target.next = source.next;
     let later = fill(&mut target, &mut commands, 20);
     drop(reader);

@@ -13,13 +13,13 @@ use portcullis_machine::command::{
     RevokeGrants, RevokeJoinToken, SetRisk, SettleLeases, StartGrants, UpdateRole, WriteSchema,
 };
 use portcullis_machine::elevation::{Elevation, RoleContents, WriteRole};
-use portcullis_machine::{Idempotency, MemoryKey, Precondition, Target, VERSION_SUPPORTED};
+use portcullis_machine::{Idempotency, IdempotencyRecordKey, Precondition, Target, VERSION_SUPPORTED};
 use portcullis_model::{
     Authority, Fingerprint, GrantFilter, JoinTokenId, Quota, Relationship, RelationshipFilter, limit,
 };
 
 use super::*;
-use crate::dice::Dice;
+use crate::rng::TestRng;
 use crate::state::Due;
 
 pub(super) const TENANTS: [&str; 5] = ["default", "system", "t", "t1", "t10"];
@@ -48,7 +48,7 @@ pub(super) const KINDS: usize = 33;
 
 /// A source of commands.
 pub(super) struct Commands {
-    pub(super) dice: Dice,
+    pub(super) dice: TestRng,
     pub(super) deletes_tenants: bool,
     pub(super) now: Timestamp,
     /// How often each kind was drawn.
@@ -57,7 +57,7 @@ pub(super) struct Commands {
 
 impl Commands {
     pub(super) fn new(seed: u64) -> Self {
-        Self { dice: Dice(seed), deletes_tenants: true, now: NOW, drawn: [0; KINDS] }
+        Self { dice: TestRng(seed), deletes_tenants: true, now: NOW, drawn: [0; KINDS] }
     }
 
     /// Generates the next command. `due` holds the items that the leader found to be due.
@@ -373,8 +373,8 @@ pub(super) fn grant_filters() -> Vec<GrantFilter> {
 }
 
 /// Every idempotency record key that the commands can use in a tenant.
-pub(super) fn memory_keys(tenant: &TenantId) -> Vec<MemoryKey> {
-    let of = |caller: &str, key: &str| MemoryKey {
+pub(super) fn memory_keys(tenant: &TenantId) -> Vec<IdempotencyRecordKey> {
+    let of = |caller: &str, key: &str| IdempotencyRecordKey {
         tenant: tenant.clone(),
         caller: caller.parse().unwrap(),
         key: key.parse().unwrap(),

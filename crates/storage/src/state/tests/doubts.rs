@@ -1,11 +1,11 @@
 //! Tests the pending-write overlay: whichever pending commands become visible, decisions lie between the bounds.
 
-use portcullis_machine::Footprint;
+use portcullis_machine::WriteSet;
 
 use super::commands::*;
 use super::*;
-use crate::dice;
-use crate::resident::Doubts;
+use crate::resident::PendingOverlay;
+use crate::rng;
 use crate::state::Due;
 
 /// The number of command sequences, each with its own seed.
@@ -31,7 +31,7 @@ struct Counts {
 
 fn query_bounds(
     stored: Stored<'_>,
-    doubts: Option<&TenantDoubts>,
+    doubts: Option<&TenantOverlay>,
     (subject, permission, resource): Asked<'_>,
 ) -> Bounds {
     let query = Query { subject, permission, resource };
@@ -48,7 +48,7 @@ fn due(bench: &Bench, now: Timestamp) -> Due {
 #[test]
 fn decisions_of_every_pending_version_lie_between_the_bounds() {
     let mut counts = Counts::default();
-    for seed in dice::seeds("PORTCULLIS_DOUBTS_SEED", SEEDS) {
+    for seed in rng::seeds("PORTCULLIS_DOUBTS_SEED", SEEDS) {
         println!("seed {seed}");
         // Every other seed has no memory budget, so relationships are spilled.
         let budget = if seed.is_multiple_of(2) { u64::MAX } else { 0 };
@@ -60,7 +60,7 @@ fn decisions_of_every_pending_version_lie_between_the_bounds() {
                 bench.apply(envelope);
             }
             let base = bench.store.reader().view().clone();
-            let (mut footprints, mut shown): (Vec<Footprint>, Vec<_>) = (Vec::new(), vec![base.clone()]);
+            let (mut footprints, mut shown): (Vec<WriteSet>, Vec<_>) = (Vec::new(), vec![base.clone()]);
             for _ in 0..=commands.dice.below(PENDING_MAX) {
                 let envelope = commands.next(&due(&bench, commands.now));
                 footprints.push(envelope.command.footprint(&envelope.tenant));
@@ -82,10 +82,10 @@ fn decisions_of_every_pending_version_lie_between_the_bounds() {
 }
 
 /// Checks the bounds at a base version against the decisions of all later versions.
-fn compare(footprints: &[Footprint], base: &View, shown: &[std::sync::Arc<View>], counts: &mut Counts) {
+fn compare(footprints: &[WriteSet], base: &View, shown: &[std::sync::Arc<View>], counts: &mut Counts) {
     for name in TENANTS {
         let tenant = tenant(name);
-        let doubts = Doubts::new(&base.resident, &tenant, footprints.iter().map(Some));
+        let doubts = PendingOverlay::new(&base.resident, &tenant, footprints.iter().map(Some));
         let (Some(index), Some(stored)) = (base.resident.tenant(&tenant), base.tenant(&tenant)) else {
             let appears = shown.iter().any(|view| view.resident.tenant(&tenant).is_some());
             assert!(!appears || doubts.in_tenant().is_some(), "{name} was created without an overlay entry");

@@ -47,7 +47,7 @@ fn erase(bench: &mut Bench, subject: &Object) -> Vec<InUse> {
 
 #[test]
 fn erasure_does_not_change_live_data() {
-    for seed in crate::dice::seeds("STATE_SEED", 3) {
+    for seed in crate::rng::seeds("STATE_SEED", 3) {
         println!("replay with STATE_SEED={seed}");
         let mut bench = Bench::new();
         let mut commands = Commands::new(seed);
@@ -108,7 +108,7 @@ fn no_row_contains_the_erased_name() {
         // The reason for the erasure is kept, so only the full name is checked.
         assert!(!has(NAME), "{}", key.escape_ascii());
     }
-    assert_eq!(named(&bench), super::super::NamedIn::default());
+    assert_eq!(named(&bench), super::super::SubjectRows::default());
     assert_eq!(bench.store.sum, sum_of_all(&bench.store));
 
     // The existing audit leaves are unchanged, and other subjects' pseudonyms can still be opened.

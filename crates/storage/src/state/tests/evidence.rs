@@ -9,7 +9,7 @@ use super::*;
 
 #[test]
 fn every_change_has_a_matching_leaf_in_the_merkle_tree() {
-    for seed in crate::dice::seeds("STATE_SEED", 3) {
+    for seed in crate::rng::seeds("STATE_SEED", 3) {
         println!("replay with STATE_SEED={seed}");
         let mut bench = Bench::new();
         let mut commands = Commands::new(seed);

@@ -2,8 +2,8 @@
 
 use super::commands::*;
 use super::*;
-use crate::dice::{self, Dice};
-use crate::state::Foresight;
+use crate::rng::{self, TestRng};
+use crate::state::SpeculativeState;
 
 const SEEDS: u64 = 4;
 const COMMANDS: u64 = 400;
@@ -14,23 +14,23 @@ const ALL: usize = 1_000;
 #[test]
 fn speculative_outcomes_match_while_the_replica_catches_up() {
     let (mut refused, mut kept) = (0, 0);
-    for seed in dice::seeds("FORESIGHT_SEED", SEEDS) {
+    for seed in rng::seeds("FORESIGHT_SEED", SEEDS) {
         println!("replay with FORESIGHT_SEED={seed}");
-        let mut dice = Dice(seed ^ 0xf0e);
+        let mut dice = TestRng(seed ^ 0xf0e);
         let mut commands = Commands::new(seed);
         let folder = folder();
         let mut store = open(folder.path());
         store.apply(at(1), initialise()).unwrap();
         store.publish().unwrap();
         let mut waiting = std::collections::VecDeque::new();
-        let mut foresight = Foresight::begin(&store.reader()).unwrap();
+        let mut foresight = SpeculativeState::begin(&store.reader()).unwrap();
         let mut next = 2;
         while next < COMMANDS {
             for _ in 0..=dice.below(AHEAD_MAX) {
                 let due = store.reader().due(commands.now, commands.now.plus_ms(ERROR_MS), ALL).unwrap();
                 let envelope = commands.next(&due);
                 if foresight.at() + 1 != next || !foresight.is_ahead().unwrap() {
-                    foresight = Foresight::begin(&store.reader()).unwrap();
+                    foresight = SpeculativeState::begin(&store.reader()).unwrap();
                     for (index, envelope, _) in &waiting {
                         let envelope: &Envelope = envelope;
                         foresight.decide(*index, envelope.clone()).unwrap().unwrap();
@@ -65,7 +65,7 @@ fn already_applied_entry_has_no_speculative_outcome() {
     let mut store = open(folder.path());
     store.apply(at(1), initialise()).unwrap();
     store.publish().unwrap();
-    let mut foresight = Foresight::begin(&store.reader()).unwrap();
+    let mut foresight = SpeculativeState::begin(&store.reader()).unwrap();
     let create = || envelope(&TenantId::system(), Command::CreateTenant(CreateTenant { id: tenant("t") }));
     store.apply(at(2), create()).unwrap();
     store.publish().unwrap();

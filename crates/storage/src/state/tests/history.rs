@@ -7,20 +7,20 @@ use portcullis_model::{Grant, GrantFilter, Lock, Role, Tuple, TupleFilter};
 
 use super::commands::{Commands, GRANTS, LOCKS, ROLES, TENANTS};
 use super::*;
-use crate::state::{Due, Page, Past, PastError, Reader, Ripe, row};
+use crate::state::{CompactionRange, Due, HistoricalReader, HistoryError, Page, Reader, row};
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// Returns the current rows of the tables that keep history.
 fn kept(store: &Store) -> Rows {
     let all = rows(store).into_iter();
-    all.filter(|(key, _)| Family::of(key).is_some_and(Family::keeps_history)).collect()
+    all.filter(|(key, _)| Table::of(key).is_some_and(Table::keeps_history)).collect()
 }
 
 /// Parses a history key into the original key and the revisions that created and replaced the version.
 fn parse(key: &[u8]) -> (Vec<u8>, u64, u64) {
     let family = key[4..].iter().position(|byte| *byte == 0).unwrap() + 5;
-    assert_eq!(key[family], Family::History as u8);
+    assert_eq!(key[family], Table::History as u8);
     let (rest, deleted) = key.split_last_chunk::<8>().unwrap();
     let (rest, created) = rest.split_last_chunk::<8>().unwrap();
     let of = [&rest[..family], &rest[family + 1..]].concat();
@@ -28,7 +28,7 @@ fn parse(key: &[u8]) -> (Vec<u8>, u64, u64) {
 }
 
 fn history(store: &Store) -> Vec<(Vec<u8>, u64, u64, Vec<u8>)> {
-    let of_history = rows(store).into_iter().filter(|(key, _)| Family::of(key) == Some(Family::History));
+    let of_history = rows(store).into_iter().filter(|(key, _)| Table::of(key) == Some(Table::History));
     let parsed = of_history.map(|(key, value)| {
         let (of, created, deleted) = parse(&key);
         (of, created, deleted, value)
@@ -79,7 +79,7 @@ fn lists(reader: &Reader, name: &str) -> Lists {
     }
 }
 
-fn past_lists(past: &Past, name: &str) -> Lists {
+fn past_lists(past: &HistoricalReader, name: &str) -> Lists {
     let (tenant, grants, relationships) = (tenant(name), GrantFilter::default(), TupleFilter::default());
     let found = Lists {
         roles: all(|after| past.roles(&tenant, after, 1)),
@@ -104,7 +104,7 @@ fn past_lists(past: &Past, name: &str) -> Lists {
 /// Every retained revision can be reconstructed from the current rows and the history, and older ones are rejected.
 #[test]
 fn past_states_can_be_read_from_the_history() {
-    for seed in crate::dice::seeds("STATE_SEED", 3) {
+    for seed in crate::rng::seeds("STATE_SEED", 3) {
         println!("replay with STATE_SEED={seed}");
         let mut bench = Bench::new();
         let mut commands = Commands { deletes_tenants: false, ..Commands::new(seed) };
@@ -149,7 +149,7 @@ fn past_states_can_be_read_from_the_history() {
     }
 }
 
-fn compare_past(past: &Past, then: &Then) {
+fn compare_past(past: &HistoricalReader, then: &Then) {
     for (name, lists) in TENANTS.iter().zip(&then.lists) {
         assert_eq!(past_lists(past, name), *lists, "{name} at {}", past.revision);
         let tenant = tenant(name);
@@ -174,7 +174,7 @@ fn deleted_tenant_has_no_history() {
     let before = bench.done(create_tenant("t"));
     let written = bench.done(write(&t, vec![touch(member)]));
     bench.done(write(&t, vec![Update::Delete(member.parse().unwrap())]));
-    let all = |past: Past| past.relationships(&t, &TupleFilter::default(), None, 9).unwrap().items.len();
+    let all = |past: HistoricalReader| past.relationships(&t, &TupleFilter::default(), None, 9).unwrap().items.len();
     let reader = bench.store.reader();
     assert_eq!((all(reader.past(before)), all(reader.past(written))), (0, 1));
     assert_eq!(reader.past(Revision(before.0 - 1)).stamp(&t).unwrap(), None);
@@ -194,7 +194,7 @@ fn historical_view_respects_the_deadline() {
     let at = bench.done(write(&here, members(1_000)));
     let past = bench.store.reader().past(at);
     assert!(past.view(&here, false, &|| false).is_ok());
-    assert!(matches!(past.view(&here, false, &|| true), Err(PastError::Late)));
+    assert!(matches!(past.view(&here, false, &|| true), Err(HistoryError::Late)));
 }
 
 /// Compactable changes are found in bounded steps, each resuming where the previous one ended.
@@ -214,13 +214,13 @@ fn compactable_history_is_found_in_bounded_steps() {
     let reader = bench.store.reader();
     let ripe = |after: Revision, ms: i64| reader.ripe(after, Timestamp(NOW.0 + ms)).unwrap();
     assert_eq!(ripe(Revision(0), -1), None);
-    assert_eq!(ripe(Revision(0), 0), Some(Ripe { upto: Revision(1), replaces: false, more: false }));
-    assert_eq!(ripe(Revision(0), 1_999), Some(Ripe { upto: first, replaces: true, more: false }));
+    assert_eq!(ripe(Revision(0), 0), Some(CompactionRange { upto: Revision(1), replaces: false, more: false }));
+    assert_eq!(ripe(Revision(0), 1_999), Some(CompactionRange { upto: first, replaces: true, more: false }));
     assert_eq!(ripe(first, 1_999), None);
     let some = ripe(first, 2_000).unwrap();
-    assert_eq!(some, Ripe { upto: Revision(second.0 + 999), replaces: true, more: true });
+    assert_eq!(some, CompactionRange { upto: Revision(second.0 + 999), replaces: true, more: true });
     let rest = ripe(some.upto, 9_000).unwrap();
-    assert_eq!(rest, Ripe { upto: Revision(second.0 + 1_500), replaces: true, more: false });
+    assert_eq!(rest, CompactionRange { upto: Revision(second.0 + 1_500), replaces: true, more: false });
 }
 
 /// A row version that was never visible is not kept in the history.

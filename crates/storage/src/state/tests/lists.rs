@@ -160,8 +160,8 @@ fn ended_grants_are_no_longer_due() {
     bench.done(envelope(&here, Command::RevokeGrants(RevokeGrants { ids: [grant_id("g")].into() })));
     let due = bench.store.reader().due(far, far, 10).unwrap();
     assert!(due.starts.is_empty() && due.ends.is_empty());
-    let index = |family| rows(&bench.store).iter().filter(|(key, _)| Family::of(key) == Some(family)).count();
-    assert_eq!((index(Family::StartDue), index(Family::EndDue), index(Family::GrantByRole)), (0, 0, 0));
+    let index = |family| rows(&bench.store).iter().filter(|(key, _)| Table::of(key) == Some(family)).count();
+    assert_eq!((index(Table::StartDue), index(Table::EndDue), index(Table::GrantByRole)), (0, 0, 0));
 }
 
 fn member(n: u64) -> Update {

@@ -16,7 +16,7 @@ fn expected(made: &[(Revision, Timestamp)], time: Timestamp, upto: Revision) -> 
 
 #[test]
 fn time_maps_to_the_last_change_made_by_then() {
-    for seed in crate::dice::seeds("STATE_SEED", 3) {
+    for seed in crate::rng::seeds("STATE_SEED", 3) {
         println!("replay with STATE_SEED={seed}");
         let mut bench = Bench::new();
         let mut commands = Commands::new(seed);

@@ -7,10 +7,10 @@ use portcullis_machine::elevation::{Put, asked};
 use portcullis_model::{AccessRequest, Entitlement, EntitlementId, Policy, RequestFilter, RequestState, Tenant, limit};
 
 use super::lists::all_pages;
-use super::scripts::carry_out;
+use super::scripts::apply_change;
 use super::*;
-use crate::frozen::elevation as samples;
-use crate::state::past::decode;
+use crate::golden_tests::elevation as samples;
+use crate::state::historical::decode;
 use crate::state::reads::Reads;
 use crate::state::requests::{List, MARK, mark};
 use crate::state::row;
@@ -18,24 +18,24 @@ use crate::state::row;
 /// Asserts that every request has exactly the expected index rows.
 pub(super) fn assert_listed(reads: &Reads) {
     let keys = reads.keys;
-    for row in reads.rows(&keys.global(Family::Tenant)) {
+    for row in reads.rows(&keys.global(Table::Tenant)) {
         let (key, row) = row.unwrap();
         let tenant = decode::<Tenant>(&key, &row).unwrap().id;
-        let listed = reads.rows(&keys.of(&tenant, Family::AccessRequest)).flat_map(|row| {
+        let listed = reads.rows(&keys.of(&tenant, Table::AccessRequest)).flat_map(|row| {
             let (key, row) = row.unwrap();
             let request: AccessRequest = decode(&key, &row).unwrap();
             let entitlement = reads.get(&keys.entitlement(&tenant, &request.entitlement)).unwrap();
             keys.lists_of(&tenant, &request, entitlement.as_ref())
         });
         let expected: BTreeSet<Key> = listed.collect();
-        let found = reads.rows(&keys.of(&tenant, Family::RequestList));
+        let found = reads.rows(&keys.of(&tenant, Table::RequestList));
         let found: BTreeSet<Key> = found.map(|row| Key::read(&row.unwrap().0)).collect();
         assert_eq!(found, expected);
     }
 }
 
 fn put(bench: &mut Bench, put: Put) {
-    carry_out(bench, vec![Effect::Elevation { tenant: TenantId::default_tenant(), put }]);
+    apply_change(bench, vec![Effect::Elevation { tenant: TenantId::default_tenant(), put }]);
     assert_listed(&bench.store.reads);
     compare(&bench.store);
 }
@@ -135,7 +135,7 @@ fn page_is_filled_even_when_few_items_match() {
     let mut bench = filled();
     let here = TenantId::default_tenant();
     let many = (0..450).map(|nth| request(&format!("m{nth:03}"), "one", "user:m", RequestState::Pending));
-    carry_out(&mut bench, many.map(|put| Effect::Elevation { tenant: here.clone(), put }).collect());
+    apply_change(&mut bench, many.map(|put| Effect::Elevation { tenant: here.clone(), put }).collect());
     assert_listed(&bench.store.reads);
     let present = bench.store.reader().present().unwrap();
     let filter = RequestFilter { of: Some("user:m".parse().unwrap()), ..RequestFilter::default() };
@@ -162,7 +162,7 @@ fn entitlements_are_found_through_all_memberships() {
         let policy = Policy { who: subjects(who), ..samples::entitlement().policy };
         let one = Entitlement { id: id.parse().unwrap(), policy, ..samples::entitlement() };
         let put = Put::Entitlement(Box::new(one));
-        carry_out(&mut bench, vec![Effect::Elevation { tenant: here.clone(), put }]);
+        apply_change(&mut bench, vec![Effect::Elevation { tenant: here.clone(), put }]);
     }
     let (present, who) = (bench.store.reader().present().unwrap(), subjects("user:a group:g#member"));
     for most in 1..=5 {
@@ -176,11 +176,11 @@ fn entitlements_are_found_through_all_memberships() {
 fn stale_request_indexes_are_rebuilt() {
     let mut bench = filled();
     let expected = rows(&bench.store);
-    let key = KEYS.global(Family::Meta).text(MARK);
+    let key = KEYS.global(Table::Meta).text(MARK);
     for left in [None, Some(mark(1))] {
         let db = &bench.store.reads.db;
         for (nth, (row, _)) in expected.iter().enumerate() {
-            if nth % 2 == 0 && Family::of(row) == Some(Family::RequestList) {
+            if nth % 2 == 0 && Table::of(row) == Some(Table::RequestList) {
                 db.delete(row).unwrap();
             }
         }

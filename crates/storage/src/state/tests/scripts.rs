@@ -29,7 +29,7 @@ impl World {
     fn within(memory_budget_bytes: u64) -> Self {
         let mut bench = Bench::within(memory_budget_bytes);
         let id = TenantId::default_tenant();
-        carry_out(&mut bench, vec![Effect::PutTenant(Tenant { id, created: Revision(1) })]);
+        apply_change(&mut bench, vec![Effect::PutTenant(Tenant { id, created: Revision(1) })]);
         Self { bench, known: 0 }
     }
 
@@ -48,7 +48,7 @@ impl World {
             },
         });
         self.known = facts.len();
-        carry_out(&mut self.bench, effects.collect());
+        apply_change(&mut self.bench, effects.collect());
         let written = answers(&self.bench.store.reader().view());
         self.bench.reopen();
         let view = self.bench.store.reader().view().clone();
@@ -57,7 +57,7 @@ impl World {
     }
 }
 
-pub(super) fn carry_out(bench: &mut Bench, effects: Vec<Effect>) {
+pub(super) fn apply_change(bench: &mut Bench, effects: Vec<Effect>) {
     let revision = Revision(bench.next);
     let Envelope { tenant, actor, reason, salt, command, .. } = create_tenant("t");
     let (result, repeats) = (Ok(Outcome::Done), None);

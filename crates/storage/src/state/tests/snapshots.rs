@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::*;
 use crate::codec;
-use crate::state::{Header, Inbox, Piece, ReceiveError, Received, Snapshot};
+use crate::state::{Chunk, Header, Inbox, ReceiveError, Received, Snapshot};
 
 /// The node that sends.
 const SENDER: u64 = 1;
@@ -34,8 +34,8 @@ fn other() -> Bench {
     bench
 }
 
-fn pieces(snapshot: &Snapshot) -> Vec<Piece> {
-    let mut pieces: Vec<Piece> = Vec::new();
+fn pieces(snapshot: &Snapshot) -> Vec<Chunk> {
+    let mut pieces: Vec<Chunk> = Vec::new();
     loop {
         let after = pieces.last().map(|piece| {
             let rows: Vec<(Vec<u8>, Vec<u8>)> = codec::decode(&piece.rows).unwrap();
@@ -186,7 +186,7 @@ fn invalid_chunks_are_rejected_and_change_nothing() {
         damaged.rows[middle] ^= 1;
         assert!(matches!(incoming.take(&damaged), Err(ReceiveError::Damaged)));
         let rows = codec::encode(&"no rows");
-        let malformed = Piece { checksum: crc32c::crc32c(&rows), rows, ..piece.clone() };
+        let malformed = Chunk { checksum: crc32c::crc32c(&rows), rows, ..piece.clone() };
         assert!(matches!(incoming.take(&malformed), Err(ReceiveError::Malformed(_))));
         for other in pieces.iter().enumerate().filter(|(other, _)| *other != n).map(|(_, piece)| piece) {
             assert!(matches!(incoming.take(other), Err(ReceiveError::OutOfOrder)));
@@ -197,7 +197,7 @@ fn invalid_chunks_are_rejected_and_change_nothing() {
             let last = rows.len() - 1;
             rows.swap(0, last);
             let rows = codec::encode(&rows);
-            let turned = Piece { checksum: crc32c::crc32c(&rows), rows, ..piece.clone() };
+            let turned = Chunk { checksum: crc32c::crc32c(&rows), rows, ..piece.clone() };
             assert!(matches!(incoming.take(&turned), Err(ReceiveError::OutOfOrder)));
         }
         assert_eq!(incoming.after(), after.as_deref(), "a rejected chunk moved the cursor");

@@ -82,7 +82,7 @@ fn a_deleted_tenant_leaves_its_change_records_only() {
     }
     let families = |name: &str, bench: &Bench| {
         let rows = rows_of(&bench.store, name);
-        rows.iter().map(|(key, _)| Family::of(key).unwrap()).collect::<std::collections::BTreeSet<_>>().len()
+        rows.iter().map(|(key, _)| Table::of(key).unwrap()).collect::<std::collections::BTreeSet<_>>().len()
     };
     assert!(families("t1", &bench) >= 12, "the tenant lacks rows of some families");
     let before = (rows_of(&bench.store, "t"), rows_of(&bench.store, "t10"));
@@ -166,15 +166,9 @@ fn tenant_can_be_deleted_and_recreated_in_one_change() {
     assert_eq!(dues(&bench.store, "t1"), 5);
     bench.store.publish().unwrap();
     assert_eq!(sum_of_all(&bench.store), sum);
-    let families: Vec<Family> = rows_of(&bench.store, "t1").iter().map(|(key, _)| Family::of(key).unwrap()).collect();
-    let expected = [
-        Family::Role,
-        Family::Grant,
-        Family::GrantBySubject,
-        Family::GrantByScope,
-        Family::GrantByRole,
-        Family::Totals,
-    ];
+    let families: Vec<Table> = rows_of(&bench.store, "t1").iter().map(|(key, _)| Table::of(key).unwrap()).collect();
+    let expected =
+        [Table::Role, Table::Grant, Table::GrantBySubject, Table::GrantByScope, Table::GrantByRole, Table::Totals];
     assert_eq!(families, expected);
     assert_eq!(dues(&bench.store, "t1"), 1);
     let reads = &bench.store.reads;

@@ -1,0 +1,318 @@
+//! The published read state: the lease expiry and the View, each read with one atomic load.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, OnceLock};
+
+use arc_swap::ArcSwap;
+use portcullis_lease::read::{Mark, Marked, Published};
+use portcullis_lease::{Limit, Position, Reading};
+use portcullis_machine::{Touch, WriteSet};
+use portcullis_model::TenantId;
+use portcullis_storage::resident::PendingOverlay;
+use portcullis_storage::state;
+
+use super::pending::Pending;
+use crate::clock::Clock;
+
+/// The immutable input of a read: a state and the log entries after it.
+#[derive(Debug)]
+pub struct View {
+    /// The newest visible state.
+    pub state: Arc<state::View>,
+    pub(super) mark: Mark,
+    /// The contiguous tail of the log: all entries that the state does not include, and some that it does.
+    pub(super) entries: imbl::Vector<Arc<Pending>>,
+    /// The pending-write overlay for each tenant. Built lazily, so that writes do not pay for it when there are no
+    /// concurrent reads.
+    pub(super) doubts: Mutex<BTreeMap<TenantId, Arc<OnceLock<Arc<PendingOverlay>>>>>,
+}
+
+impl View {
+    /// Returns the View's position in the log.
+    pub fn mark(&self) -> &Mark {
+        &self.mark
+    }
+
+    /// Returns the number of entries after the state.
+    pub fn pending(&self) -> u64 {
+        self.mark.registered.index.saturating_sub(self.mark.base)
+    }
+
+    /// Returns the read watermark of a result computed from this View with its pending-write overlay.
+    pub fn counted(&self) -> ReadWatermark {
+        ReadWatermark::Registered(self.mark.registered)
+    }
+
+    /// Returns the read watermark of a result computed from this View's state alone.
+    pub fn counted_without_doubts(&self) -> ReadWatermark {
+        ReadWatermark::Applied(self.mark.base)
+    }
+
+    /// Whether an entry after the watermark `counted` may revoke access in a tenant. True if that cannot be ruled out.
+    /// An addition can turn an allow into a deny only under an exclusion or a lock.
+    pub fn may_revoke(&self, counted: ReadWatermark, tenant: &TenantId) -> bool {
+        let Some(behind) = self.behind(counted) else { return true };
+        let takes_away = |entry: &Arc<Pending>| {
+            entry.footprint_in(tenant).is_none_or(|footprint| {
+                footprint.may_remove.iter().any(|touch| touch.tenant() == tenant)
+                    || self.adds_against(footprint, tenant)
+            })
+        };
+        self.entries.iter().skip(behind).any(takes_away)
+    }
+
+    /// Whether an entry's additions may revoke access in a tenant, in its current state or as other entries may change
+    /// it.
+    fn adds_against(&self, footprint: &WriteSet, tenant: &TenantId) -> bool {
+        let mut added = footprint.may_add.iter().filter_map(|touch| match touch {
+            Touch::Relationship(of, relationship) if of == tenant => Some(relationship),
+            _ => None,
+        });
+        let Some(first) = added.next() else { return false };
+        let index = self.state.resident.tenant(tenant);
+        index.is_some_and(|index| index.takes_away(first) || added.any(|one| index.takes_away(one)))
+            || self
+                .entries
+                .iter()
+                .any(|entry| entry.footprint_in(tenant).is_none_or(|footprint| may_lock(footprint, tenant)))
+    }
+
+    /// Returns the offset in `entries` of the first entry after the watermark; `None` if some entries after it may no
+    /// longer be there.
+    fn behind(&self, counted: ReadWatermark) -> Option<usize> {
+        let index = match counted {
+            ReadWatermark::Registered(position) => position.index,
+            ReadWatermark::Applied(base) => base,
+        };
+        let Some(first) = self.entries.front().map(|entry| entry.position().index) else {
+            let knows_all = match counted {
+                ReadWatermark::Registered(position) => position == self.mark.registered,
+                ReadWatermark::Applied(base) => base >= self.mark.registered.index,
+            };
+            return knows_all.then_some(0);
+        };
+        let behind = usize::try_from((index + 1).checked_sub(first)?).ok()?;
+        match counted {
+            // Applied entries are never truncated.
+            ReadWatermark::Applied(_) => Some(behind),
+            // The entry may have been replaced, which can be ruled out only while it is still in `entries`. The
+            // watermark of a caller's cached authorization may be hours old.
+            ReadWatermark::Registered(position) => {
+                let known = self.entries.get(behind.checked_sub(1)?)?;
+                (known.position() == position).then_some(behind)
+            }
+        }
+    }
+
+    /// Returns a tenant's pending-write overlay: the rows affected by the entries after the state, which may or may not
+    /// already be visible on other nodes.
+    pub fn doubts(&self, tenant: &TenantId) -> Arc<PendingOverlay> {
+        let cell = {
+            let mut cells = self.doubts.lock().expect("INVARIANT: nothing panics while holding the doubts");
+            Arc::clone(cells.entry(tenant.clone()).or_default())
+        };
+        // Built outside the lock so that reads in other tenants do not wait.
+        Arc::clone(cell.get_or_init(|| {
+            let pending = self.entries.iter().filter(|entry| entry.position().index > self.mark.base);
+            Arc::new(PendingOverlay::new(&self.state.resident, tenant, pending.map(|entry| entry.footprint_in(tenant))))
+        }))
+    }
+}
+
+/// Whether the write set may add a lock in a tenant.
+fn may_lock(footprint: &WriteSet, tenant: &TenantId) -> bool {
+    footprint.may_remove.iter().any(|touch| matches!(touch, Touch::WholeLock { tenant: of, .. } if of == tenant))
+}
+
+/// A read watermark: the part of the log that a result takes into account.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadWatermark {
+    /// All entries up to this one, the pending ones by the bounds of their write sets.
+    Registered(Position),
+    /// The applied entries up to this index.
+    Applied(u64),
+}
+
+/// A View that a read has loaded.
+pub(super) struct Loaded(pub(super) Arc<View>);
+
+impl Marked for Loaded {
+    fn mark(&self) -> Mark {
+        self.0.mark
+    }
+}
+
+/// The published lease expiry and View, and the clock.
+pub(super) struct PublishedReadState {
+    expiry: ArcSwap<Option<Limit>>,
+    view: ArcSwap<View>,
+    clock: Arc<dyn Clock>,
+}
+
+impl PublishedReadState {
+    pub(super) fn new(view: View, clock: Arc<dyn Clock>) -> Self {
+        Self { expiry: ArcSwap::default(), view: ArcSwap::from_pointee(view), clock }
+    }
+
+    /// Returns the newest View, for reads that need no lease.
+    pub(super) fn newest(&self) -> Arc<View> {
+        self.view.load_full()
+    }
+
+    /// Publishes a View and an expiry; a `view` of `None` keeps the current one. Reads load the expiry first, so it is
+    /// stored last: a read that sees the new expiry cannot see an older View.
+    pub(super) fn show(&self, view: Option<View>, expiry: Option<Limit>) {
+        if let Some(view) = view {
+            self.view.store(Arc::new(view));
+        }
+        if **self.expiry.load() != expiry {
+            self.expiry.store(Arc::new(expiry));
+        }
+    }
+}
+
+impl Published for PublishedReadState {
+    type View = Loaded;
+
+    fn expiry(&self) -> Option<Limit> {
+        **self.expiry.load()
+    }
+
+    fn view(&self) -> Loaded {
+        Loaded(self.view.load_full())
+    }
+
+    fn now(&self) -> Reading {
+        self.clock.read()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use portcullis_machine::command::{CreateLock, CreateTenant, End, RevokeGrants, Update, WriteRelationships};
+    use portcullis_machine::{Command, Envelope, VERSION_SUPPORTED};
+    use portcullis_model::Revision;
+    use portcullis_storage::codec;
+
+    use super::*;
+    use crate::tests::wires::envelope;
+
+    const EPOCH: u64 = 2;
+
+    fn entry(index: u64, command: Command) -> Arc<Pending> {
+        Pending::new(Position::new(EPOCH, index), Some(codec::encode(&envelope(command)).into()))
+    }
+
+    fn adds() -> Command {
+        Command::CreateTenant(CreateTenant { id: "new".parse().unwrap() })
+    }
+
+    fn revokes() -> Command {
+        Command::RevokeGrants(RevokeGrants { ids: ["g".parse().unwrap()].into() })
+    }
+
+    /// A state that includes entry 6, and a log of entries 5 to 8.
+    fn view(entries: [Command; 4]) -> View {
+        let state = state::View::in_memory(<_>::default(), Revision(6));
+        View {
+            state: Arc::new(state),
+            mark: Mark { base: 6, visible: 6, registered: Position::new(EPOCH, 8) },
+            entries: (5..).zip(entries).map(|(index, command)| entry(index, command)).collect(),
+            doubts: Mutex::default(),
+        }
+    }
+
+    #[test]
+    fn only_entries_after_the_watermark_can_revoke_access() {
+        let (system, other) = (TenantId::system(), TenantId::default_tenant());
+        let view = view([revokes(), adds(), revokes(), adds()]);
+        let registered = |epoch, index| ReadWatermark::Registered(Position::new(epoch, index));
+        for (counted, expected) in [
+            (registered(EPOCH, 8), false),
+            (registered(EPOCH, 7), false),
+            (registered(EPOCH, 6), true),
+            (registered(EPOCH, 5), true),
+            (ReadWatermark::Applied(6), true),
+            (ReadWatermark::Applied(7), false),
+        ] {
+            assert_eq!(view.may_revoke(counted, &system), expected, "{counted:?}");
+            assert!(!view.may_revoke(counted, &other), "{counted:?}");
+        }
+        // Entry 7 has been replaced since the watermark was taken, and the entries before 5, including entry 4, are
+        // unknown.
+        for counted in [registered(EPOCH - 1, 7), registered(EPOCH, 4), registered(EPOCH, 3), ReadWatermark::Applied(3)]
+        {
+            assert!(view.may_revoke(counted, &other), "{counted:?}");
+        }
+        // The same when all entries are visible and none is retained.
+        let quiet = View { entries: <_>::default(), ..view };
+        for (counted, expected) in [
+            (registered(EPOCH, 8), false),
+            (registered(EPOCH - 1, 8), true),
+            (registered(EPOCH, 9), true),
+            (ReadWatermark::Applied(8), false),
+            (ReadWatermark::Applied(7), true),
+        ] {
+            assert_eq!(quiet.may_revoke(counted, &other), expected, "{counted:?}");
+        }
+    }
+
+    /// A user loses access by being added to a locked group.
+    #[test]
+    fn an_addition_can_revoke_access_under_a_lock_or_an_exclusion() {
+        let system = TenantId::system();
+        let joins = || {
+            let updates = vec![Update::Touch("group:eng#member@user:eve".parse().unwrap())];
+            Command::WriteRelationships(WriteRelationships { updates })
+        };
+        let locks = || {
+            let (id, target) = ("l".parse().unwrap(), "group:eng#member".parse().unwrap());
+            Command::CreateLock(CreateLock { id, target, end: End::Never })
+        };
+        let counted = ReadWatermark::Registered(Position::new(EPOCH, 7));
+        assert!(!view([adds(), adds(), adds(), joins()]).may_revoke(counted, &system));
+        assert!(view([adds(), adds(), locks(), joins()]).may_revoke(counted, &system));
+        assert!(!view([adds(), adds(), locks(), adds()]).may_revoke(counted, &system));
+        assert!(view([adds(), adds(), adds(), locks()]).may_revoke(counted, &system));
+        let mut resident = portcullis_storage::resident::Resident::default();
+        resident.put_tenant(&system);
+        let schema = "definition user {} definition document { relation viewer: user relation banned: user permission view = viewer - banned }";
+        resident.put_schema(&system, &portcullis_schema::compile(schema).unwrap());
+        for (relation, expected) in [("viewer", false), ("banned", true)] {
+            let updates = vec![Update::Touch(format!("document:plan#{relation}@user:eve").parse().unwrap())];
+            let view = view([adds(), adds(), adds(), Command::WriteRelationships(WriteRelationships { updates })]);
+            let view = View { state: Arc::new(state::View::in_memory(resident.clone(), Revision(6))), ..view };
+            assert_eq!(view.may_revoke(counted, &system), expected, "{relation}");
+        }
+    }
+
+    #[test]
+    fn an_entry_for_another_tenant_is_not_decoded() {
+        let (own, other): (TenantId, TenantId) = ("own".parse().unwrap(), "other".parse().unwrap());
+        let begun = |tenant: &TenantId| {
+            let envelope = Envelope { version: VERSION_SUPPORTED, tenant: tenant.clone(), ..envelope(revokes()) };
+            let mut bytes = codec::encode(&envelope);
+            bytes.truncate(12);
+            Pending::new(Position::new(EPOCH, 8), Some(bytes.into()))
+        };
+        // A corrupt entry is treated as unknown in the tenants that it may affect.
+        for (of, in_doubt) in [(&other, false), (&own, true), (&TenantId::system(), true)] {
+            let mut view = view([adds(), adds(), adds(), adds()]);
+            view.entries.set(3, begun(of));
+            let counted = ReadWatermark::Registered(Position::new(EPOCH, 7));
+            assert_eq!(view.may_revoke(counted, &own), in_doubt, "{of}");
+            assert_eq!(view.doubts(&own).is_everything(), in_doubt, "{of}");
+        }
+    }
+
+    #[test]
+    fn an_unknown_entry_may_revoke_anything() {
+        let tenant = TenantId::default_tenant();
+        let mut view = view([adds(), adds(), adds(), adds()]);
+        assert!(!view.doubts(&tenant).is_everything());
+        view.doubts = Mutex::default();
+        view.entries.set(3, Pending::unknown(Position::new(EPOCH, 8)));
+        assert!(view.doubts(&tenant).is_everything());
+        assert!(view.may_revoke(view.counted_without_doubts(), &tenant));
+    }
+}

@@ -1,0 +1,52 @@
+//! Sanitizes caller-supplied text for messages.
+
+use std::fmt;
+
+/// The maximum number of a caller's characters quoted in a message.
+const CHARACTERS_MAX: usize = 80;
+
+/// Caller-supplied text, truncated and escaped to printable ASCII, because messages reach logs and terminals and the
+/// caller is not authenticated yet.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Sanitized(Box<str>);
+
+impl Sanitized {
+    pub(crate) fn new(text: &str) -> Self {
+        let mut shown = String::new();
+        for (nth, letter) in text.chars().enumerate() {
+            if nth == CHARACTERS_MAX {
+                shown.push('…');
+                break;
+            }
+            match letter {
+                ' '..='~' => shown.push(letter),
+                _ => shown.extend(letter.escape_default()),
+            }
+        }
+        Self(shown.into())
+    }
+}
+
+impl fmt::Display for Sanitized {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl fmt::Debug for Sanitized {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "`{}`", self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_is_truncated_and_escaped() {
+        assert_eq!(Sanitized::new("a b").to_string(), "a b");
+        assert_eq!(Sanitized::new("a\u{1b}[2J\n\u{202e}").to_string(), r"a\u{1b}[2J\n\u{202e}");
+        assert_eq!(Sanitized::new(&"x".repeat(81)).to_string(), format!("{}…", "x".repeat(80)));
+    }
+}

@@ -1,0 +1,26 @@
+use portcullis_model::{NodeId, TenantId};
+use serde::{Deserialize, Serialize};
+
+use crate::command::{Context, Decided, Stop};
+use crate::{Effect, Outcome, Refusal, State, WriteSet};
+
+/// Permanently retires a node id, so that a node that was removed or lost its disk cannot rejoin under it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetireNode {
+    /// The id.
+    pub node: NodeId,
+}
+
+impl RetireNode {
+    #[expect(clippy::unused_self, reason = "every command has this method")]
+    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+        WriteSet::default()
+    }
+
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        if context.state.is_retired(self.node)? {
+            return Err(Refusal::NodeRetired(self.node).into());
+        }
+        Ok((Outcome::Done, vec![Effect::RetireNode(self.node)]))
+    }
+}

@@ -1,0 +1,43 @@
+use portcullis_model::{JoinToken, JoinTokenId, TenantId, Timestamp, limit};
+use serde::{Deserialize, Serialize};
+
+use crate::command::{Context, Decided, Stop};
+use crate::{Effect, Outcome, Refusal, State, WriteSet};
+
+/// Creates a single-use join token, and removes expired tokens.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CreateJoinToken {
+    /// Its id.
+    pub id: JoinTokenId,
+    /// SHA-256 of its secret.
+    pub proof: [u8; 32],
+    /// The expiry time.
+    pub expires: Timestamp,
+}
+
+impl CreateJoinToken {
+    #[expect(clippy::unused_self, reason = "every command has this method")]
+    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+        WriteSet::default()
+    }
+
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        let (now, expires) = (context.clock.reading, self.expires);
+        let latest = now.plus_ms(limit::JOIN_TOKEN_MS_MAX);
+        if expires <= now || expires > latest {
+            return Err(Refusal::JoinTokenExpiry { expires, now, latest }.into());
+        }
+        let mut trust = context.state.trust()?;
+        if trust.join_tokens.contains_key(&self.id) {
+            return Err(Refusal::JoinTokenExists(self.id.clone()).into());
+        }
+        // A used token is kept until it expires, to distinguish it from an unknown one.
+        trust.join_tokens.retain(|_, token| token.expires > now);
+        if trust.join_tokens.len() >= limit::JOIN_TOKENS_MAX {
+            return Err(Refusal::JoinTokensFull { most: limit::JOIN_TOKENS_MAX as u64 }.into());
+        }
+        let token = JoinToken { proof: self.proof, expires: self.expires, used_by: None };
+        trust.join_tokens.insert(self.id.clone(), token);
+        Ok((Outcome::Done, vec![Effect::Trust(Box::new(trust))]))
+    }
+}

@@ -1,0 +1,33 @@
+use portcullis_model::{Fingerprint, TenantId};
+use serde::{Deserialize, Serialize};
+
+use crate::command::{Context, Decided, Stop};
+use crate::{Effect, Outcome, Refusal, State, WriteSet};
+
+/// Removes a certificate authority from the trust bundle.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DropAuthority {
+    /// The authority to remove.
+    pub fingerprint: Fingerprint,
+}
+
+impl DropAuthority {
+    #[expect(clippy::unused_self, reason = "every command has this method")]
+    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+        WriteSet::default()
+    }
+
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        let mut trust = context.state.trust()?;
+        let is_meant = |authority: &portcullis_model::Authority| authority.fingerprint == self.fingerprint;
+        match trust.authorities.iter().position(is_meant) {
+            None => return Err(Refusal::AuthorityMissing(self.fingerprint).into()),
+            // The newest authority signs certificates, so it cannot be removed.
+            Some(nth) if nth + 1 == trust.authorities.len() => {
+                return Err(Refusal::AuthoritySigns(self.fingerprint).into());
+            }
+            Some(nth) => trust.authorities.remove(nth),
+        };
+        Ok((Outcome::Done, vec![Effect::Trust(Box::new(trust))]))
+    }
+}

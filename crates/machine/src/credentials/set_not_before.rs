@@ -1,0 +1,36 @@
+use portcullis_model::{Object, TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use crate::command::{Context, Decided, Stop};
+use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet};
+
+/// Invalidates a caller's certificates and tokens issued before a given time. Runs in the `system` tenant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetNotBefore {
+    /// The caller.
+    pub subject: Object,
+    /// The not-before time; `None` means the leader's current time.
+    pub time: Option<Timestamp>,
+}
+
+impl SetNotBefore {
+    /// Covers the whole tenant, so every concurrent caller waits until the command is visible, whatever the source of
+    /// its rights.
+    #[expect(clippy::unused_self, reason = "every command has this method")]
+    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+        WriteSet { may_add: Vec::new(), may_remove: vec![Touch::Tenant(tenant.clone())] }
+    }
+
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        let now = context.clock.latest();
+        let time = self.time.unwrap_or(now);
+        // A future time would also reject newly issued credentials.
+        if time > now {
+            return Err(Refusal::NotBeforeAhead { time, now }.into());
+        }
+        if context.state.not_before(&self.subject)? == Some(time) {
+            return Ok((Outcome::Done, Vec::new()));
+        }
+        Ok((Outcome::Done, vec![Effect::PutNotBefore { subject: self.subject.clone(), time }]))
+    }
+}

@@ -1,0 +1,28 @@
+use portcullis_model::{GrantFilter, TenantId, limit};
+use serde::{Deserialize, Serialize};
+
+use super::revoke_grants::revoke;
+use crate::command::{Context, Decided, Stop};
+use crate::{Refusal, State, Touch, WriteSet};
+
+/// Atomically revokes all live grants that match a filter.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevokeByFilter {
+    /// Selects the grants.
+    pub filter: GrantFilter,
+}
+
+impl RevokeByFilter {
+    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+        WriteSet { may_add: Vec::new(), may_remove: vec![Touch::Grants(tenant.clone(), self.filter.clone())] }
+    }
+
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        let most = limit::ENDED_BY_FILTER_MAX;
+        let live = context.state.live_grants(context.tenant, &self.filter, most + 1)?;
+        if live.len() > most {
+            return Err(Refusal::FilterTooWide { most: most as u64 }.into());
+        }
+        Ok(revoke(context, live))
+    }
+}

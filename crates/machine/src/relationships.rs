@@ -1,0 +1,9 @@
+//! Commands for relationships and schemas.
+
+pub(crate) mod delete_relationships;
+pub(crate) mod delete_tuples;
+pub(crate) mod expire_relationships;
+pub(crate) mod schemaless;
+pub(crate) mod typed;
+pub(crate) mod write_relationships;
+pub(crate) mod write_schema;

@@ -1,0 +1,38 @@
+use portcullis_model::{Relationship, TenantId, TupleFilter, limit};
+use serde::{Deserialize, Serialize};
+
+use crate::command::{Context, Decided, Stop};
+use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet};
+
+/// Deletes relationships that match a filter, up to a limit.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeleteTuples {
+    /// Selects the relationships.
+    pub filter: TupleFilter,
+    /// The maximum number to delete, capped at [`limit::ENDED_BY_FILTER_MAX`].
+    pub most: u64,
+    /// If more match: whether to delete the first `most` instead of refusing the command.
+    pub partly: bool,
+}
+
+impl DeleteTuples {
+    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+        WriteSet { may_add: Vec::new(), may_remove: vec![Touch::Relationships(tenant.clone(), self.filter.clone())] }
+    }
+
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        let most = usize::try_from(self.most).unwrap_or(usize::MAX).min(limit::ENDED_BY_FILTER_MAX);
+        let mut selected = context.state.relationships(context.tenant, &self.filter, most + 1)?;
+        let more = selected.len() > most;
+        if more && !self.partly {
+            return Err(Refusal::FilterTooWide { most: most as u64 }.into());
+        }
+        selected.truncate(most);
+        let delete = |relationship: &Relationship| Effect::DeleteRelationship {
+            tenant: context.tenant.clone(),
+            relationship: relationship.clone(),
+        };
+        let effects = selected.iter().map(delete).collect();
+        Ok((Outcome::Deleted { deleted: selected.len() as u64, more }, effects))
+    }
+}

@@ -1,0 +1,59 @@
+use std::collections::BTreeMap;
+
+use portcullis_model::{Lock, Relationship, TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use crate::command::{Context, Decided, Stop};
+use crate::{Effect, Outcome, State, Touch, WriteSet};
+
+/// Deletes relationships that may have expired. Proposed by the leader in the `system` tenant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpireRelationships {
+    /// The relationships to delete.
+    pub due: Vec<DueRelationship>,
+}
+
+/// A relationship that is due to expire.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DueRelationship {
+    /// The relationship's tenant.
+    pub tenant: TenantId,
+    /// The relationship.
+    pub relationship: Relationship,
+    /// The expiry as the leader read it. A relationship whose expiry has changed since is skipped.
+    pub expires: Timestamp,
+}
+
+impl ExpireRelationships {
+    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+        let touch = |due: &DueRelationship| Touch::Relationship(due.tenant.clone(), due.relationship.clone());
+        WriteSet { may_add: Vec::new(), may_remove: self.due.iter().map(touch).collect() }
+    }
+
+    /// Deletes the relationships in the order given, and reports how many were deleted.
+    ///
+    /// A relationship that grants access expires slightly early rather than late. One that may deny access is skipped
+    /// until it has certainly expired, because its expiry grants access.
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        let mut effects = Vec::new();
+        let mut locks: BTreeMap<&TenantId, Vec<Lock>> = BTreeMap::new();
+        for DueRelationship { tenant, relationship, expires } in &self.due {
+            let Relationship { resource, relation, .. } = relationship;
+            let schema = context.state.schema(tenant)?;
+            if !locks.contains_key(tenant) {
+                locks.insert(tenant, context.state.locks(tenant)?);
+            }
+            let takes_away = schema.is_some_and(|schema| schema.takes_away(&resource.object_type, relation.as_str()))
+                || locks[tenant].iter().any(|lock| lock.widens_by(relation));
+            if takes_away && context.clock.earliest() < *expires {
+                continue;
+            }
+            let qualifier = context.state.qualifier(tenant, relationship)?;
+            if qualifier.is_some_and(|qualifier| qualifier.expires == Some(*expires)) {
+                let (tenant, relationship) = (tenant.clone(), relationship.clone());
+                effects.push(Effect::DeleteRelationship { tenant, relationship });
+            }
+        }
+        Ok((Outcome::Relationships { created: 0, deleted: effects.len() as u64 }, effects))
+    }
+}

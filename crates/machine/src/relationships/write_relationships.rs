@@ -1,0 +1,163 @@
+use std::collections::HashMap;
+
+use foldhash::fast::FixedState;
+use portcullis_model::{Qualifier, Relationship, TenantId, Tuple, limit};
+use serde::{Deserialize, Serialize};
+
+use super::{schemaless, typed};
+use crate::command::{Context, Decided, Stop};
+use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet};
+
+/// Atomically creates, touches and deletes relationships.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriteRelationships {
+    /// The updates, applied in order.
+    pub updates: Vec<Update>,
+}
+
+/// One update of a relationship.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Update {
+    /// Creates the relationship, which must not exist.
+    Create(Relationship),
+    /// Creates or replaces the relationship, without a caveat or expiration.
+    Touch(Relationship),
+    /// Deletes the relationship if it exists.
+    Delete(Relationship),
+    /// Like `Create`, with the tuple's caveat and expiration.
+    CreateQualified(Box<Tuple>),
+    /// Like `Touch`, with the tuple's caveat and expiration.
+    TouchQualified(Box<Tuple>),
+    /// Creates it unless it exists. An existing relationship keeps its caveat and expiration.
+    CreateIfAbsent(Box<Tuple>),
+}
+
+impl Update {
+    /// Returns an update that creates the tuple, which must not exist.
+    pub fn create(tuple: Tuple) -> Self {
+        if tuple.qualifier.is_none() {
+            Self::Create(tuple.relationship)
+        } else {
+            Self::CreateQualified(Box::new(tuple))
+        }
+    }
+
+    /// Returns an update that creates or replaces the tuple.
+    pub fn touch(tuple: Tuple) -> Self {
+        if tuple.qualifier.is_none() { Self::Touch(tuple.relationship) } else { Self::TouchQualified(Box::new(tuple)) }
+    }
+
+    /// Returns the updated relationship.
+    pub fn relationship(&self) -> &Relationship {
+        match self {
+            Self::Create(relationship) | Self::Touch(relationship) | Self::Delete(relationship) => relationship,
+            Self::CreateQualified(tuple) | Self::TouchQualified(tuple) | Self::CreateIfAbsent(tuple) => {
+                &tuple.relationship
+            }
+        }
+    }
+
+    /// Returns the relationship's qualifier after the update, or `None` for a deletion.
+    fn qualifier_after(&self) -> Option<Qualifier> {
+        match self {
+            Self::Create(_) | Self::Touch(_) => Some(Qualifier::default()),
+            Self::CreateQualified(tuple) | Self::TouchQualified(tuple) | Self::CreateIfAbsent(tuple) => {
+                Some(tuple.qualifier.clone())
+            }
+            Self::Delete(_) => None,
+        }
+    }
+
+    fn must_be_new(&self) -> bool {
+        match self {
+            Self::Create(_) | Self::CreateQualified(_) => true,
+            Self::Touch(_) | Self::TouchQualified(_) | Self::Delete(_) | Self::CreateIfAbsent(_) => false,
+        }
+    }
+}
+
+impl WriteRelationships {
+    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+        let mut footprint = WriteSet::default();
+        for update in &self.updates {
+            let touch = Touch::Relationship(tenant.clone(), update.relationship().clone());
+            match update {
+                Update::Create(_) | Update::Touch(_) | Update::CreateQualified(_) | Update::CreateIfAbsent(_) => {
+                    footprint.may_add.push(touch)
+                }
+                // A new caveat or expiration can narrow an existing relationship.
+                Update::TouchQualified(_) => {
+                    footprint.may_add.push(touch.clone());
+                    footprint.may_remove.push(touch);
+                }
+                Update::Delete(_) => footprint.may_remove.push(touch),
+            }
+        }
+        footprint
+    }
+
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        if self.updates.len() > limit::UPDATES_MAX {
+            let (given, most) = (self.updates.len() as u64, limit::UPDATES_MAX as u64);
+            return Err(Refusal::TooMany { what: "updates".to_owned(), given, most }.into());
+        }
+        let schema = context.state.schema(context.tenant)?;
+        // Later updates of a write see earlier ones.
+        let mut known: HashMap<&Relationship, Option<Qualifier>, FixedState> = HashMap::default();
+        let (mut created, mut deleted) = (0, 0);
+        let mut effects = Vec::new();
+        for update in &self.updates {
+            let relationship = update.relationship();
+            let before = match known.get(relationship) {
+                Some(before) => before.clone(),
+                None => context.state.qualifier(context.tenant, relationship)?,
+            };
+            if update.must_be_new() && before.is_some() {
+                return Err(Refusal::RelationshipExists(Box::new(relationship.clone())).into());
+            }
+            if matches!(update, Update::CreateIfAbsent(_)) && before.is_some() {
+                continue;
+            }
+            let after = update.qualifier_after();
+            let tenant = context.tenant.clone();
+            match &after {
+                Some(qualifier) => {
+                    let tuple = Tuple { relationship: relationship.clone(), qualifier: qualifier.clone() };
+                    match &schema {
+                        Some(schema) => typed::check_tuple_in(context.edition(), schema, &tuple)?,
+                        None => schemaless::check_tuple(&tuple)?,
+                    }
+                    created += u64::from(before.is_none());
+                    if before != after {
+                        effects.push(Effect::put(tenant, tuple));
+                    }
+                }
+                None => {
+                    if before.is_some() {
+                        deleted += 1;
+                        effects.push(Effect::DeleteRelationship { tenant, relationship: relationship.clone() });
+                    }
+                }
+            }
+            known.insert(relationship, after);
+        }
+        Ok((Outcome::Relationships { created, deleted }, effects))
+    }
+
+    /// Refuses additions that may remove access.
+    pub(crate) fn check_only_adds<S: State>(&self, state: &S, tenant: &TenantId) -> Result<(), Stop> {
+        let (schema, locks) = (state.schema(tenant)?, state.locks(tenant)?);
+        for update in &self.updates {
+            let relationship = update.relationship();
+            let Relationship { resource, relation, .. } = relationship;
+            if schema.as_ref().is_some_and(|schema| schema.takes_away(&resource.object_type, relation.as_str())) {
+                let (object_type, relation) = (resource.object_type.clone(), relation.clone());
+                return Err(Refusal::MayTakeAway { object_type, relation }.into());
+            }
+            if locks.iter().any(|lock| lock.widens_by(relation)) {
+                return Err(Refusal::MayBeLocked(Box::new(relationship.clone())).into());
+            }
+        }
+        Ok(())
+    }
+}

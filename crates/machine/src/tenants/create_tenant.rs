@@ -1,0 +1,26 @@
+use portcullis_model::{Tenant, TenantId};
+use serde::{Deserialize, Serialize};
+
+use crate::command::{Context, Decided, Stop};
+use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet};
+
+/// Creates a tenant. Runs in the `system` tenant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CreateTenant {
+    /// Its id.
+    pub id: TenantId,
+}
+
+impl CreateTenant {
+    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+        WriteSet { may_add: vec![Touch::Tenant(self.id.clone())], may_remove: Vec::new() }
+    }
+
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        if context.state.tenant(&self.id)?.is_some() {
+            return Err(Refusal::TenantExists(self.id.clone()).into());
+        }
+        let tenant = Tenant { id: self.id.clone(), created: context.revision };
+        Ok((Outcome::Tenant(tenant.clone()), vec![Effect::PutTenant(tenant)]))
+    }
+}

@@ -1,0 +1,6 @@
+//! Commands for webhooks and their delivery progress.
+
+pub(crate) mod create_webhook;
+pub(crate) mod delete_webhook;
+pub(crate) mod note_deliveries;
+pub(crate) mod redeliver_events;

@@ -1,0 +1,268 @@
+//! Declared write sets: what a command may change, computed without reading any state.
+//!
+//! A reader must know which decisions a pending command may change. It cannot run the command, because the state that
+//! it will be applied to is not yet known. Each command therefore declares, from its own content, what it may add and
+//! remove. Declaring too much makes readers wait. Declaring too little would make them wrong, so `apply` asserts that
+//! the effects lie within the declared set.
+
+use portcullis_model::{
+    Grant, GrantFilter, GrantId, LockId, LockTarget, Object, Relationship, RoleId, Subject, TenantId, TupleFilter,
+};
+
+use crate::Effect;
+
+/// A command's declared write set. Locks are inverted: deleting a lock adds access, and creating one removes it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WriteSet {
+    /// What the command may add.
+    pub may_add: Vec<Touch>,
+    /// What the command may remove.
+    pub may_remove: Vec<Touch>,
+}
+
+/// An item, or a set of items, that a command may change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Touch {
+    /// A whole tenant.
+    Tenant(TenantId),
+    /// A role: every check that reads it.
+    Role(TenantId, RoleId),
+    /// A grant by its id alone.
+    Grant(TenantId, GrantId),
+    /// A grant with all the fields that checks read.
+    WholeGrant {
+        /// The tenant.
+        tenant: TenantId,
+        /// Its id.
+        id: GrantId,
+        /// Its subject.
+        subject: Subject,
+        /// Its role.
+        role: RoleId,
+        /// Its scope.
+        scope: Object,
+    },
+    /// Every grant that matches.
+    Grants(TenantId, GrantFilter),
+    /// A relationship.
+    Relationship(TenantId, Relationship),
+    /// Every relationship that matches.
+    Relationships(TenantId, TupleFilter),
+    /// The schema: every check of the tenant.
+    Schema(TenantId),
+    /// A lock by its id alone.
+    Lock(TenantId, LockId),
+    /// A lock with all the fields that checks read.
+    WholeLock {
+        /// The tenant.
+        tenant: TenantId,
+        /// Its id.
+        id: LockId,
+        /// The lock's target.
+        target: LockTarget,
+    },
+    /// A subject's risk score: every condition that reads it.
+    Risk(TenantId, Object),
+}
+
+impl Touch {
+    /// Returns the affected tenant.
+    pub fn tenant(&self) -> &TenantId {
+        match self {
+            Self::Tenant(tenant)
+            | Self::Role(tenant, _)
+            | Self::Grant(tenant, _)
+            | Self::WholeGrant { tenant, .. }
+            | Self::Grants(tenant, _)
+            | Self::Relationship(tenant, _)
+            | Self::Relationships(tenant, _)
+            | Self::Schema(tenant)
+            | Self::Lock(tenant, _)
+            | Self::Risk(tenant, _)
+            | Self::WholeLock { tenant, .. } => tenant,
+        }
+    }
+
+    fn covers_grant(&self, owner: &TenantId, grant: &Grant) -> bool {
+        match self {
+            Self::Tenant(tenant) => tenant == owner,
+            Self::Grant(tenant, id) => tenant == owner && *id == grant.id,
+            Self::WholeGrant { tenant, id, subject, role, scope } => {
+                tenant == owner
+                    && *id == grant.id
+                    && *subject == grant.subject
+                    && *role == grant.role
+                    && *scope == grant.scope
+            }
+            Self::Grants(tenant, filter) => tenant == owner && filter.matches(grant),
+            Self::Role(..)
+            | Self::Relationship(..)
+            | Self::Relationships(..)
+            | Self::Schema(_)
+            | Self::Lock(..)
+            | Self::Risk(..)
+            | Self::WholeLock { .. } => false,
+        }
+    }
+
+    fn covers_relationship(&self, owner: &TenantId, wanted: &Relationship) -> bool {
+        match self {
+            Self::Tenant(tenant) => tenant == owner,
+            Self::Relationship(tenant, relationship) => tenant == owner && relationship == wanted,
+            Self::Relationships(tenant, filter) => tenant == owner && filter.matches(wanted),
+            Self::Role(..)
+            | Self::Grant(..)
+            | Self::WholeGrant { .. }
+            | Self::Grants(..)
+            | Self::Schema(_)
+            | Self::Lock(..)
+            | Self::Risk(..)
+            | Self::WholeLock { .. } => false,
+        }
+    }
+
+    fn covers_role(&self, owner: &TenantId, wanted: &RoleId) -> bool {
+        match self {
+            Self::Tenant(tenant) => tenant == owner,
+            Self::Role(tenant, role) => tenant == owner && role == wanted,
+            Self::Grant(..)
+            | Self::WholeGrant { .. }
+            | Self::Grants(..)
+            | Self::Relationship(..)
+            | Self::Relationships(..)
+            | Self::Schema(_)
+            | Self::Lock(..)
+            | Self::Risk(..)
+            | Self::WholeLock { .. } => false,
+        }
+    }
+
+    fn covers_lock(&self, owner: &TenantId, wanted: &LockId, on: &LockTarget) -> bool {
+        match self {
+            Self::Tenant(tenant) => tenant == owner,
+            Self::Lock(tenant, id) => tenant == owner && id == wanted,
+            Self::WholeLock { tenant, id, target } => tenant == owner && id == wanted && target == on,
+            Self::Role(..)
+            | Self::Grant(..)
+            | Self::WholeGrant { .. }
+            | Self::Grants(..)
+            | Self::Relationship(..)
+            | Self::Relationships(..)
+            | Self::Risk(..)
+            | Self::Schema(_) => false,
+        }
+    }
+
+    fn covers_risk(&self, owner: &TenantId, of: &Object) -> bool {
+        match self {
+            Self::Tenant(tenant) => tenant == owner,
+            Self::Risk(tenant, subject) => tenant == owner && subject == of,
+            Self::Role(..)
+            | Self::Grant(..)
+            | Self::WholeGrant { .. }
+            | Self::Grants(..)
+            | Self::Relationship(..)
+            | Self::Relationships(..)
+            | Self::Lock(..)
+            | Self::WholeLock { .. }
+            | Self::Schema(_) => false,
+        }
+    }
+
+    fn covers_schema(&self, owner: &TenantId) -> bool {
+        matches!(self, Self::Schema(tenant) | Self::Tenant(tenant) if tenant == owner)
+    }
+
+    fn covers_tenant(&self, wanted: &TenantId) -> bool {
+        matches!(self, Self::Tenant(tenant) if tenant == wanted)
+    }
+}
+
+/// The declared items, with a cursor after the last match. Effects come in declaration order, and a command may have
+/// thousands.
+struct Declared<'a> {
+    touches: &'a [Touch],
+    next: usize,
+}
+
+impl Declared<'_> {
+    fn any(&mut self, covers: impl Fn(&Touch) -> bool) -> bool {
+        let (before, after) = self.touches.split_at(self.next);
+        let found = after.iter().chain(before).position(covers);
+        if let Some(found) = found {
+            self.next = (self.next + found + 1) % self.touches.len();
+        }
+        found.is_some()
+    }
+}
+
+impl WriteSet {
+    /// Returns whether an effect was declared. Effects that no decision depends on need no declaration.
+    pub fn covers(&self, effect: &Effect) -> bool {
+        self.first_not_covered(std::slice::from_ref(effect)).is_none()
+    }
+
+    /// Returns the first undeclared effect.
+    pub fn first_not_covered<'a>(&self, effects: &'a [Effect]) -> Option<&'a Effect> {
+        let mut adds = Declared { touches: &self.may_add, next: 0 };
+        let mut removes = Declared { touches: &self.may_remove, next: 0 };
+        effects.iter().find(|effect| !is_declared(effect, &mut adds, &mut removes))
+    }
+}
+
+fn is_declared<'a>(effect: &Effect, adds: &mut Declared<'a>, removes: &mut Declared<'a>) -> bool {
+    match effect {
+        Effect::PutTenant(tenant) => adds.any(|touch| touch.covers_tenant(&tenant.id)),
+        Effect::DropTenant(tenant) => removes.any(|touch| touch.covers_tenant(tenant)),
+        Effect::PutRole { tenant, role } => {
+            let is_new = role.created == role.modified;
+            adds.any(|touch| touch.covers_role(tenant, &role.id))
+                && (is_new || removes.any(|touch| touch.covers_role(tenant, &role.id)))
+        }
+        Effect::DeleteRole { tenant, role } => removes.any(|touch| touch.covers_role(tenant, role)),
+        Effect::PutGrant { tenant, grant } => {
+            let declared = if grant.state.gives() { adds } else { removes };
+            declared.any(|touch| touch.covers_grant(tenant, grant))
+        }
+        Effect::PutRelationship { tenant, relationship } => {
+            adds.any(|touch| touch.covers_relationship(tenant, relationship))
+        }
+        Effect::PutTuple { tenant, tuple } => adds.any(|touch| touch.covers_relationship(tenant, &tuple.relationship)),
+        Effect::PutSchema { tenant, .. } => {
+            adds.any(|touch| touch.covers_schema(tenant)) && removes.any(|touch| touch.covers_schema(tenant))
+        }
+        Effect::DeleteRelationship { tenant, relationship } => {
+            removes.any(|touch| touch.covers_relationship(tenant, relationship))
+        }
+        Effect::PutLock { tenant, lock } => removes.any(|touch| touch.covers_lock(tenant, &lock.id, &lock.target)),
+        Effect::DeleteLock { tenant, id, target } => adds.any(|touch| touch.covers_lock(tenant, id, target)),
+        Effect::PutRisk { tenant, risk } => changes_risk(tenant, &risk.subject, adds, removes),
+        Effect::DeleteRisk { tenant, subject } => changes_risk(tenant, subject, adds, removes),
+        Effect::Cluster(_)
+        | Effect::ActiveVersion(_)
+        | Effect::AdmitNode(_)
+        | Effect::RetireNode(_)
+        | Effect::Remember { .. }
+        | Effect::Forget { .. }
+        | Effect::Leases(_)
+        | Effect::HistoryFloor(_)
+        | Effect::EraseSubject { .. }
+        | Effect::Trust(_)
+        | Effect::SigningKeys(_)
+        | Effect::LeaderPreference(_)
+        | Effect::WitnessHead(_)
+        | Effect::RightsReduced(_)
+        | Effect::HoldingsReduced(..)
+        | Effect::PutQuotas { .. }
+        | Effect::PutNotBefore { .. }
+        | Effect::Elevation { .. }
+        | Effect::Webhook { .. }
+        | Effect::Alert { .. } => true,
+    }
+}
+
+/// Returns whether a risk score change was declared in both directions, since conditions may then add or remove access.
+fn changes_risk<'a>(tenant: &TenantId, subject: &Object, adds: &mut Declared<'a>, removes: &mut Declared<'a>) -> bool {
+    let covers = |declared: &mut Declared<'a>| declared.any(|touch| touch.covers_risk(tenant, subject));
+    covers(adds) && covers(removes)
+}

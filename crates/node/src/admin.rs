@@ -1,0 +1,8 @@
+//! Cluster administration: initialisation, membership, leadership transfer and recovery.
+
+pub(crate) mod address;
+pub(crate) mod administer;
+pub(crate) mod handover;
+pub(crate) mod identity;
+pub(crate) mod quorum;
+pub(crate) mod recovery;

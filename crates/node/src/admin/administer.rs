@@ -1,0 +1,441 @@
+//! Cluster initialisation and membership changes.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use portcullis_consensus::{Ack, MembershipError, NodeRole, Peer};
+use portcullis_fault::Point;
+use portcullis_machine::Refusal;
+use portcullis_machine::command::{AdmitByToken, End};
+use portcullis_model::{
+    Actor, Authority, BuiltInRole, ClusterId, GrantFilter, IdempotencyKey, NodeId, Object, Region, Right, Subject,
+    TenantId, Trust, Verified,
+};
+use portcullis_storage::codec;
+use tokio::time::Instant;
+
+use crate::internal::{Answer, Change, Message};
+use crate::node::Node;
+use crate::read::view::{Freshness, ViewError};
+use crate::write::propose::WriteError;
+use crate::write::write_request::{Action, WriteRequest};
+
+/// How long a change waits before it looks for a leader again.
+pub(crate) const LEADER_PAUSE: Duration = Duration::from_millis(50);
+
+/// How long a join waits for another membership change to finish.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Why a cluster change failed or has an unknown outcome.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AdministerError {
+    /// There is no cluster yet. A retry is safe, and helps once there is one.
+    #[error("this node belongs to no cluster yet: run `cluster init` on the first node")]
+    NotInitialised,
+    /// The cluster is already initialised.
+    #[error("the cluster is already initialised")]
+    Initialised,
+    /// The change is invalid in the current state.
+    #[error("{0}")]
+    Refused(String),
+    /// No leader was found in time.
+    #[error("no leader was found before the deadline: the cluster has lost its majority or is electing a leader")]
+    NoLeader,
+    /// There is no leader because this node belongs to no cluster.
+    #[error("{}", WriteError::NoCluster)]
+    NoCluster,
+    /// The change may or may not have been applied.
+    #[error("the outcome is unknown: see `cluster status`; {0}")]
+    Unknown(String),
+}
+
+/// A node that requests to join the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Newcomer {
+    /// Its id, never used before.
+    pub id: NodeId,
+    /// Its peer and client addresses.
+    pub addresses: (String, String),
+    /// Its region.
+    pub region: Option<Region>,
+    /// The newest command version that it supports.
+    pub command_version: u32,
+    /// The idempotency key for retries.
+    pub key: Option<IdempotencyKey>,
+    /// The join token proof, if nodes authenticate each other.
+    pub admission: Option<AdmitByToken>,
+}
+
+impl Node {
+    /// Records that this node is to join an existing cluster, so that it refuses to create one.
+    pub fn expect_join(&self) {
+        self.must_join.store(true, Ordering::Release);
+    }
+
+    /// Creates a single-node cluster with `admin` as its administrator. `founded` supplies the cluster id and the CA
+    /// that authenticates nodes. Calling this again adds the administrator if the cluster has none.
+    pub async fn initialise(
+        &self,
+        founded: Option<(ClusterId, Authority)>,
+        admin: Option<Object>,
+        deadline: Instant,
+    ) -> Result<ClusterId, AdministerError> {
+        let (identity, authority) = founded.unzip();
+        // A node that crashed between these steps resumes where it stopped.
+        let cluster = if let Some(cluster) = self.cluster() {
+            cluster
+        } else if self.must_join.load(Ordering::Acquire) {
+            return Err(AdministerError::Refused(
+                "this node was started with `--join` and waits to join that cluster: run `cluster init` on a node that was \
+                 started without `--join`"
+                    .to_owned(),
+            ));
+        } else {
+            let identity = identity.unwrap_or_else(|| ClusterId(self.entropy.bytes()));
+            self.adopt(identity).map_err(AdministerError::Refused)?
+        };
+        let peer = Peer {
+            peer: self.config.peer.clone(),
+            client: self.config.client.clone(),
+            region: self.config.region.clone(),
+        };
+        match self.group.initialise(peer).await {
+            Ok(()) | Err(MembershipError::Initialised) => {}
+            Err(error) => return Err(AdministerError::Refused(error.to_string())),
+        }
+        let initialised =
+            match self.write(self.internal_write_request(Action::Initialise(cluster, self.id())), deadline).await {
+                Ok(_) => {
+                    // There are no other members whose versions need checking.
+                    self.raise_version(std::iter::empty()).await;
+                    Ok(cluster)
+                }
+                Err(WriteError::Refused { .. }) => Err(AdministerError::Initialised),
+                Err(error) => return Err(not_written(error)),
+            };
+        if let Some(authority) = authority {
+            self.install_first(authority, deadline).await?;
+        }
+        match admin {
+            Some(admin) if !self.is_administered(deadline).await? => {
+                self.write(self.internal_write_request(administrator(admin)), deadline).await.map_err(not_written)?;
+                Ok(cluster)
+            }
+            Some(_) | None => initialised,
+        }
+    }
+
+    /// Returns whether the cluster has an administrator.
+    async fn is_administered(&self, deadline: Instant) -> Result<bool, AdministerError> {
+        let unknown = |error: ViewError| AdministerError::Unknown(error.to_string());
+        let source = self.source(Freshness::Linearizable, deadline).await.map_err(unknown)?;
+        let filter = GrantFilter {
+            subject: None,
+            role: Some(BuiltInRole::Admin.id()),
+            scope: Some(Right::scope(&TenantId::system())),
+        };
+        let grants = self.grants(&source, &TenantId::system(), (&filter, true), None, 1).map_err(unknown)?;
+        Ok(!grants.found.items.is_empty())
+    }
+
+    /// Installs the cluster's first CA, unless it already has one.
+    async fn install_first(&self, authority: Authority, deadline: Instant) -> Result<(), AdministerError> {
+        let trust = self.trust(deadline).await.map_err(|error| AdministerError::Unknown(error.to_string()))?;
+        if !trust.authorities.is_empty() {
+            return Ok(());
+        }
+        let draft = self.internal_write_request(Action::InstallAuthority(Box::new(authority)));
+        self.write(draft, deadline).await.map(|_| ()).map_err(not_written)
+    }
+
+    /// Returns the trusted CAs and join tokens, using a linearizable read.
+    pub async fn trust(&self, deadline: Instant) -> Result<Trust, ViewError> {
+        self.prove_fresh(deadline).await?;
+        self.trust_here()
+    }
+
+    /// Like [`Node::trust`], but reads the local state.
+    pub fn trust_here(&self) -> Result<Trust, ViewError> {
+        self.reader.trust().map_err(|error| ViewError::failed(&error))
+    }
+
+    /// Adds a joining node as a learner and returns the cluster id. Retries are safe with an idempotency key.
+    pub async fn join(&self, newcomer: Newcomer, deadline: Instant) -> Result<ClusterId, AdministerError> {
+        // Read the id from the state: the first node has it in its own file before the cluster can accept joins.
+        let cluster = self.reader.cluster().map_err(|error| AdministerError::Unknown(error.to_string()))?;
+        let cluster = cluster.ok_or(AdministerError::NotInitialised)?;
+        let Newcomer { id, addresses: (peer, client), region, command_version, key, admission } = newcomer;
+        let change = match key {
+            key if let Some(admission) = admission => {
+                Change::JoinByToken { id, peer, client, region, command_version, key, admission }
+            }
+            Some(key) => Change::JoinUnder { id, peer, client, region, command_version, key },
+            None => Change::Join { id, peer, client, region, command_version },
+        };
+        self.administer(change, deadline).await?;
+        Ok(cluster)
+    }
+
+    /// Adds a node as a learner without a join request from it.
+    pub async fn add_node(
+        &self,
+        id: NodeId,
+        (peer, client): (String, String),
+        region: Option<Region>,
+        deadline: Instant,
+    ) -> Result<(), AdministerError> {
+        self.administer(Change::AddNode { id, peer, client, region }, deadline).await.map(|_| ())
+    }
+
+    /// Promotes a learner to voter.
+    pub async fn promote(&self, id: NodeId, deadline: Instant) -> Result<(), AdministerError> {
+        self.administer(Change::Promote { id }, deadline).await.map(|_| ())
+    }
+
+    /// Removes a node permanently.
+    pub async fn remove(&self, id: NodeId, deadline: Instant) -> Result<(), AdministerError> {
+        self.administer(Change::Remove { id }, deadline).await.map(|_| ())
+    }
+
+    pub(crate) async fn administer(&self, change: Change, deadline: Instant) -> Result<NodeId, AdministerError> {
+        loop {
+            let answer = match self.group.leader() {
+                None => Answer::NotLeader,
+                Some((leader, _)) if leader == self.id() => self.administer_as_leader(change.clone()).await,
+                Some((leader, peer)) => {
+                    let message = codec::encode(&Message::Administer(change.clone()));
+                    let timeout = deadline.saturating_duration_since(Instant::now());
+                    let answer = self.group.call(leader, &peer, message, timeout).await;
+                    let answer = answer.map_err(|error| AdministerError::Unknown(error.to_string()))?;
+                    codec::decode(&answer).map_err(|error| AdministerError::Unknown(error.to_string()))?
+                }
+            };
+            match answer {
+                Answer::Administered(leader) => return Ok(leader),
+                Answer::Failed(why) => return Err(AdministerError::Refused(why)),
+                Answer::ClockDeviates(by_ms) => {
+                    return Err(AdministerError::Refused(format!("the leader's clock is off by {by_ms} ms")));
+                }
+                Answer::Unknown
+                | Answer::Wrote(_)
+                | Answer::About(_)
+                | Answer::MayLead(_)
+                | Answer::Reaches(_)
+                | Answer::Proofs(_)
+                | Answer::LowDisk(_)
+                | Answer::OverQuota(_)
+                | Answer::Crowded(_)
+                | Answer::StateHash(_)
+                | Answer::Replication(_)
+                | Answer::TooManyPending(_) => {
+                    return Err(AdministerError::Unknown("the leader changed during the request".to_owned()));
+                }
+                Answer::NotLeader if Instant::now() >= deadline => {
+                    return Err(self.cluster().map_or(AdministerError::NoCluster, |_| AdministerError::NoLeader));
+                }
+                Answer::NotLeader => tokio::time::sleep(LEADER_PAUSE).await,
+            }
+        }
+    }
+
+    pub(crate) async fn administer_as_leader(&self, change: Change) -> Answer {
+        let done = match change {
+            Change::Join { id, peer, client, region, command_version } => {
+                let (peer, draft) = (Peer { peer, client, region }, self.internal_write_request(Action::AdmitNode(id)));
+                return self.join_as_leader(id, peer, command_version, draft).await;
+            }
+            Change::JoinUnder { id, peer, client, region, command_version, key } => {
+                let peer = Peer { peer, client, region };
+                let draft = self.join_draft(Action::AdmitNode(id), Some(key));
+                return self.join_as_leader(id, peer, command_version, draft).await;
+            }
+            Change::JoinByToken { id, peer, client, region, command_version, key, admission } => {
+                let peer = Peer { peer, client, region };
+                let draft = self.join_draft(Action::AdmitByToken(admission), key);
+                return self.join_as_leader(id, peer, command_version, draft).await;
+            }
+            Change::AddNode { id, peer, client, region } => match self.refuse_retired(id) {
+                None => self.group.add_learner(id, Peer { peer, client, region }).await,
+                Some(failed) => return failed,
+            },
+            Change::Promote { id } => {
+                let (quorum, promotable) =
+                    futures::future::join(self.check_quorum(None), self.check_promotable(id)).await;
+                if let Err(why) = quorum.and(promotable) {
+                    return Answer::Failed(why);
+                }
+                let promoted = self.group.promote(id).await;
+                self.points.wait(Point::MembershipPromoted).await;
+                promoted
+            }
+            Change::Remove { id } => return self.remove_as_leader(id).await,
+            Change::TransferLeader { to } => return self.transfer_as_leader(to).await,
+        };
+        self.administered(done)
+    }
+
+    /// Idempotency keys are scoped to the caller. Joins have a fixed one, so that a retry is recognised by the next leader too.
+    fn join_draft(&self, action: Action, idempotency_key: Option<IdempotencyKey>) -> WriteRequest {
+        let mut draft = WriteRequest { idempotency_key, ..self.internal_write_request(action) };
+        draft.actor.caller = "node:join".parse().expect("INVARIANT: this is a subject");
+        draft
+    }
+
+    /// Reserves the id before adding the member, so that no second node can use it. A retry with the same idempotency
+    /// key is treated as the same node.
+    async fn join_as_leader(&self, id: NodeId, peer: Peer, version: u32, draft: WriteRequest) -> Answer {
+        if let Err(why) = self.check_version(id, version) {
+            return Answer::Failed(why);
+        }
+        match self.write_as_leader(draft, None).await {
+            Answer::Wrote(proposed) => match proposed.reply.result {
+                Ok(_) => {}
+                // A repeated request gets the stored refusal, and the node may have been removed since.
+                Err(Refusal::NodeAdmitted(_)) if self.reader.is_retired(id).is_ok_and(|retired| retired) => {
+                    return Answer::Failed(Refusal::NodeRetired(id).to_string());
+                }
+                // The refusal's own advice is `remove-node`, which only works for members.
+                Err(Refusal::NodeAdmitted(_)) if !self.group.status().nodes.iter().any(|node| node.id == id) => {
+                    return Answer::Failed(format!(
+                        "node id {id} was taken by a join that did not finish: start the node with an empty data folder and \
+                         an id that was never used"
+                    ));
+                }
+                Err(refusal) => return Answer::Failed(refusal.to_string()),
+            },
+            other => return other,
+        }
+        // A retry gets the original outcome, but the node may have been removed since.
+        if let Some(failed) = self.refuse_retired(id) {
+            return failed;
+        }
+        self.points.wait(Point::MembershipAdmitted).await;
+        let added = self.add_admitted(id, peer).await;
+        self.points.wait(Point::MembershipAdded).await;
+        match added {
+            // The node was added before it requested to join.
+            Err(MembershipError::Member(_)) => self.administered(Ok(())),
+            done => self.administered(done),
+        }
+    }
+
+    fn refuse_retired(&self, id: NodeId) -> Option<Answer> {
+        match self.reader.is_retired(id) {
+            Ok(false) => None,
+            Ok(true) => Some(Answer::Failed(format!("node id {id} is retired and cannot be reused: choose a new id"))),
+            Err(error) => Some(Answer::Failed(error.to_string())),
+        }
+    }
+
+    /// Nodes that start together join concurrently, but only one membership change can be in progress. This node's id
+    /// is already reserved, so it cannot repeat the request and waits here instead.
+    async fn add_admitted(&self, id: NodeId, peer: Peer) -> Result<(), MembershipError> {
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
+        loop {
+            match self.group.add_learner(id, peer.clone()).await {
+                Err(MembershipError::InProgress) if Instant::now() < deadline => {
+                    tokio::time::sleep(LEADER_PAUSE).await;
+                }
+                done => return done,
+            }
+        }
+    }
+
+    /// Retires the id before removing the member, so that the node can never rejoin with it.
+    async fn remove_as_leader(&self, id: NodeId) -> Answer {
+        if !self.group.status().nodes.iter().any(|node| node.id == id) {
+            return Answer::Failed(MembershipError::NotMember(id).to_string());
+        }
+        if let Err(why) = self.check_quorum(Some(id)).await {
+            return Answer::Failed(why);
+        }
+        if id == self.id() {
+            return self.transfer_before_removal().await;
+        }
+        match self.write_as_leader(self.internal_write_request(Action::RetireNode(id)), None).await {
+            // An interrupted removal may already have retired the id.
+            Answer::Wrote(_) => {
+                self.points.wait(Point::MembershipRetired).await;
+                self.wait_for_lease_end(id).await;
+                self.points.wait(Point::MembershipBeforeRemoval).await;
+                let _exclusive = self.removal.lock().await;
+                // A voter may have failed, or been removed, while the lease ran out.
+                if let Err(why) = self.check_quorum(Some(id)).await {
+                    return Answer::Failed(format!(
+                        "{why}; node {id} is already retired, so repeat its removal afterwards"
+                    ));
+                }
+                let removed = self.group.remove(id).await;
+                self.points.wait(Point::MembershipRemoved).await;
+                self.administered(removed)
+            }
+            other => other,
+        }
+    }
+
+    /// Transfers leadership so that the next leader removes this node. If there is no other voter, its id is not
+    /// retired.
+    async fn transfer_before_removal(&self) -> Answer {
+        let status = self.group.status();
+        if !status.leads {
+            return Answer::NotLeader;
+        }
+        if !status.nodes.iter().any(|node| node.role == NodeRole::Follower) {
+            return Answer::Failed(MembershipError::OnlyVoter(self.id()).to_string());
+        }
+        let handed = self.transfer_as_leader(None).await;
+        if matches!(handed, Answer::Administered(_)) { Answer::NotLeader } else { handed }
+    }
+
+    /// Waits for the node's lease to end, because a non-member cannot be asked to release it (R10). Its id is retired,
+    /// so it gets no new lease.
+    async fn wait_for_lease_end(&self, id: NodeId) {
+        while self.group.status().leads && self.group.may_hold_lease(id) {
+            tokio::time::sleep(LEADER_PAUSE).await;
+        }
+    }
+
+    fn administered(&self, done: Result<(), MembershipError>) -> Answer {
+        match done {
+            Ok(()) => Answer::Administered(self.id()),
+            Err(MembershipError::NotLeader { .. }) => Answer::NotLeader,
+            Err(MembershipError::Unknown | MembershipError::Stopped) => Answer::Unknown,
+            Err(error) => Answer::Failed(error.to_string()),
+        }
+    }
+
+    /// Builds an internal write by this node in the `system` tenant.
+    pub(crate) fn internal_write_request(&self, action: Action) -> WriteRequest {
+        let caller: Subject = format!("node:{}", self.id()).parse().expect("INVARIANT: a node id is a subject");
+        WriteRequest {
+            tenant: TenantId::system(),
+            actor: Actor { caller, on_behalf_of: None, verified: Verified::Internal },
+            reason: None,
+            idempotency_key: None,
+            preconditions: Vec::new(),
+            ack: Ack::Everywhere,
+            action,
+        }
+    }
+}
+
+/// Returns the action that makes `admin` a cluster administrator.
+pub(crate) fn administrator(admin: Object) -> Action {
+    Action::CreateGrant {
+        id: None,
+        subject: Subject::Object(admin),
+        role: BuiltInRole::Admin.id(),
+        scope: Right::scope(&TenantId::system()),
+        start: None,
+        end: End::Never,
+    }
+}
+
+fn not_written(error: WriteError) -> AdministerError {
+    match error {
+        WriteError::NoLeader => AdministerError::NoLeader,
+        WriteError::NoCluster => AdministerError::NoCluster,
+        WriteError::Refused { refusal, .. } => AdministerError::Refused(refusal.to_string()),
+        error => AdministerError::Unknown(error.to_string()),
+    }
+}

@@ -1,0 +1,180 @@
+//! Leadership transfer, which spares writes the wait for an election and for a fence.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use portcullis_consensus::{NodeRole, NodeStatus};
+use portcullis_model::NodeId;
+use portcullis_storage::codec;
+use tokio::time::Instant;
+
+use crate::admin::administer::{AdministerError, LEADER_PAUSE};
+use crate::admin::quorum::is_quorum;
+use crate::internal::{Answer, Change, Message};
+use crate::node::Node;
+use crate::tasks::placement::rank;
+
+/// How long to wait for the target to take over before repeating the transfer.
+const TRANSFER_PAUSE: Duration = Duration::from_millis(250);
+/// How long a transfer waits for an electable voter.
+const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a stopping leader waits for its successor's fence to lift. It does not lift in time if another node is
+/// down.
+const FENCE_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Node {
+    /// Releases the lease and, if this node leads, transfers leadership to another voter within `timeout`. Then waits
+    /// up to one more second until the new leader can acknowledge writes.
+    pub fn drain(&self, timeout: Duration) -> BoxFuture<'_, ()> {
+        async move {
+            self.group.release_lease();
+            if self.leader() != Some(self.id()) {
+                return;
+            }
+            if let Err(error) = self.transfer_leader(None, Instant::now() + timeout).await {
+                tracing::warn!(%error, "leadership transfer before shutdown failed");
+                return;
+            }
+            // The new leader must learn that this node holds no lease, or it waits for a full lease length (R8).
+            let deadline = Instant::now() + FENCE_TIMEOUT;
+            while !self.group.status().has_applied_term && Instant::now() < deadline {
+                tokio::time::sleep(LEADER_PAUSE).await;
+            }
+        }
+        .boxed()
+    }
+
+    /// Transfers leadership to another voter and returns the new leader. Repeats the request until it takes effect,
+    /// because a voter that has just restarted does not take part in elections yet and ignores it.
+    pub async fn transfer_leader(&self, to: Option<NodeId>, deadline: Instant) -> Result<NodeId, AdministerError> {
+        let before = self.leader();
+        let asked = self.administer(Change::TransferLeader { to }, deadline).await?;
+        let mut ask_again = Instant::now() + TRANSFER_PAUSE;
+        loop {
+            let leader = self.leader();
+            match leader {
+                Some(leader) if leader == asked => return Ok(leader),
+                // No target was specified, so any new leader is a success.
+                Some(leader) if to.is_none() && before.is_some_and(|before| before != leader) => return Ok(leader),
+                Some(_) | None => {}
+            }
+            if Instant::now() >= deadline {
+                return Err(AdministerError::Unknown(format!("node {asked} has not become the leader yet")));
+            }
+            if leader.is_some() && Instant::now() >= ask_again {
+                self.administer(Change::TransferLeader { to: Some(asked) }, deadline).await?;
+                ask_again = Instant::now() + TRANSFER_PAUSE;
+            }
+            tokio::time::sleep(LEADER_PAUSE).await;
+        }
+    }
+
+    pub(crate) async fn transfer_as_leader(&self, to: Option<NodeId>) -> Answer {
+        if to == Some(self.id()) {
+            return Answer::Administered(self.id());
+        }
+        let deadline = Instant::now() + CANDIDATE_TIMEOUT;
+        loop {
+            let mut followers = self.group.status().nodes;
+            followers.retain(|node| node.role == NodeRole::Follower);
+            if !followers.iter().any(|node| to.is_none_or(|to| to == node.id)) {
+                return Answer::Failed(
+                    "there is no such voter to transfer leadership to: see `cluster status`".to_owned(),
+                );
+            }
+            match self.electable(followers, to).await {
+                Some(to) => {
+                    return match self.group.transfer_leader(to).await {
+                        Ok(()) => Answer::Administered(to),
+                        Err(error) => Answer::Failed(error.to_string()),
+                    };
+                }
+                None if Instant::now() >= deadline => {
+                    return Answer::Failed("no eligible voter can be elected now: see `cluster status`".to_owned());
+                }
+                None => tokio::time::sleep(LEADER_PAUSE).await,
+            }
+        }
+    }
+
+    /// Returns the requested follower, or else the most up-to-date one, provided that it and a majority take part in
+    /// elections. Writes pause during a transfer, so none is started if the election would fail. A voter that is being
+    /// removed may vote, but is never chosen.
+    async fn electable(&self, mut followers: Vec<NodeStatus>, wanted: Option<NodeId>) -> Option<NodeId> {
+        // The preference only breaks ties, so a handover does not depend on reading it.
+        let preference = self.reader.leader_preference().unwrap_or_default();
+        followers.sort_by_key(|node| {
+            (std::cmp::Reverse((Some(node.id) == wanted, node.matched)), rank(&preference, node.peer.region.as_ref()))
+        });
+        let voters = self.group.status().voters;
+        let is_retired = |id| self.reader.is_retired(id).unwrap_or(true);
+        let mut able = Vec::new();
+        for follower in &followers {
+            if self.may_lead(follower).await {
+                able.push(follower.id);
+            }
+            // The wanted follower is first in the list.
+            if wanted.is_some() && able.first().copied() != wanted {
+                return None;
+            }
+            if let Some(chosen) = successor(self.id(), &voters, &able, is_retired) {
+                return Some(chosen).filter(|chosen| wanted.is_none_or(|wanted| wanted == *chosen));
+            }
+        }
+        None
+    }
+
+    /// Asks a voter whether it takes part in elections, which it does not just after starting. An older node that does
+    /// not know the message is assumed to.
+    pub(crate) async fn may_lead(&self, voter: &NodeStatus) -> bool {
+        let message = codec::encode(&Message::MayLead);
+        let answer = self.group.call(voter.id, &voter.peer, message, self.config.timing.query_timeout()).await.ok();
+        match answer.and_then(|answer| codec::decode(&answer).ok()) {
+            Some(Answer::MayLead(may)) => may,
+            Some(_) => true,
+            None => false,
+        }
+    }
+}
+
+/// The first of the `able` followers that stays a voter, provided that they and the leader are a quorum.
+fn successor(
+    leader: NodeId,
+    voters: &[BTreeSet<NodeId>],
+    able: &[NodeId],
+    is_retired: impl Fn(NodeId) -> bool,
+) -> Option<NodeId> {
+    let stays = |id: &NodeId| voters.last().is_some_and(|new| new.contains(id)) && !is_retired(*id);
+    let electorate = able.iter().copied().chain([leader]).collect();
+    able.iter().copied().find(stays).filter(|_| is_quorum(voters, &electorate))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ids(digits: &str) -> Vec<NodeId> {
+        digits.bytes().map(|digit| NodeId((digit - b'0').into())).collect()
+    }
+
+    #[test]
+    fn a_successor_stays_a_voter_and_has_a_majority_of_every_set() {
+        for (sets, able, retired, expected) in [
+            ("123", "32", "", Some(3)),
+            ("12345", "2", "", None),
+            ("123 1234", "2", "", None),
+            ("123 1234", "24", "", Some(2)),
+            ("123 12", "3", "", None),
+            ("123 12", "32", "", Some(2)),
+            ("123", "3", "3", None),
+            ("123", "32", "3", Some(2)),
+            ("12345", "32", "3", Some(2)),
+        ] {
+            let voters: Vec<BTreeSet<NodeId>> = sets.split(' ').map(|set| ids(set).into_iter().collect()).collect();
+            let chosen = successor(NodeId(1), &voters, &ids(able), |id| ids(retired).contains(&id));
+            assert_eq!(chosen, expected.map(NodeId), "voters {sets}, able {able}, retired {retired}");
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Recovers administrator access to a cluster.
+//!
+//! Recovery requires write access to the voters' data folders: each must be started with the same file. Once a majority
+//! reports it, the leader grants `admin` and the API key that the file names, and the files are deleted. The grants
+//! appear in the audit log like any other.
+
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::future::join_all;
+use portcullis_consensus::{NodeRole, NodeStatus};
+use portcullis_machine::command::End;
+use portcullis_model::{BuiltInRole, GrantFilter, Object, Reason, Subject, TenantId};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::admin::administer::administrator;
+use crate::node::Node;
+use crate::write::write_request::{Action, WriteRequest};
+
+/// The file in the data folder of each node.
+const FILE: &str = "recovery.json";
+/// Timeout for a recovery write, which is retried at the next health check.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A request to recover an administrator.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recovery {
+    /// The new administrator.
+    pub admin: Object,
+    /// The object that represents its API key.
+    pub key: Object,
+}
+
+/// The recovery request that the node was started with, until it completes.
+#[derive(Debug, Default)]
+pub(crate) struct Pending(Mutex<Option<Recovery>>);
+
+impl Recovery {
+    /// Writes the request to a data folder, for the node's next start. The file gets the folder's owner, so that the
+    /// node can read one that root wrote.
+    pub fn write(&self, data_dir: &Path) -> io::Result<()> {
+        let (path, folder) = (data_dir.join(FILE), fs::metadata(data_dir)?);
+        // Always a new file: root must not follow a link that the folder's owner has put there.
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
+        let mut file = fs::File::options().write(true).create_new(true).mode(0o600).open(&path)?;
+        if file.metadata()?.uid() != folder.uid() {
+            fchown(&file, Some(folder.uid()), Some(folder.gid()))?;
+        }
+        file.write_all(serde_json::to_string(self)?.as_bytes())?;
+        file.sync_all()
+    }
+}
+
+impl Pending {
+    /// Loads the request from a data folder. An invalid file is logged and ignored.
+    pub(crate) fn read(data_dir: &Path) -> Self {
+        let text = match fs::read_to_string(data_dir.join(FILE)) {
+            Ok(text) => text,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Self::default(),
+            Err(error) => {
+                tracing::error!(
+                    %error,
+                    file = FILE,
+                    "cannot read the recovery file, so no administrator is recovered: make the node's user \
+                     its owner, and restart"
+                );
+                return Self::default();
+            }
+        };
+        let recovery = serde_json::from_str(&text);
+        if let Err(error) = &recovery {
+            tracing::error!(%error, file = FILE, "the recovery file is invalid, so no administrator is recovered: write it again");
+        }
+        Self(Mutex::new(recovery.ok()))
+    }
+
+    pub(crate) fn get(&self) -> Option<Recovery> {
+        self.0.lock().expect("INVARIANT: nothing panics while holding it").clone()
+    }
+
+    fn is_done(&self, data_dir: &Path) {
+        *self.0.lock().expect("INVARIANT: nothing panics while holding it") = None;
+        if let Err(error) = fs::remove_file(data_dir.join(FILE)) {
+            tracing::warn!(%error, file = FILE, "an administrator was recovered, but the recovery file could not be deleted: remove it");
+        }
+    }
+}
+
+/// Advances the pending recovery, if any.
+pub(crate) async fn go_on(node: &Arc<Node>) {
+    let Some(recovery) = node.recovery.get() else { return };
+    let status = node.group_status();
+    if is_made(node, &recovery) {
+        tracing::warn!(admin = %recovery.admin, "an administrator was recovered");
+        return node.recovery.is_done(&node.config.data_dir);
+    }
+    if !status.leads {
+        return;
+    }
+    let voters: Vec<&NodeStatus> = status.nodes.iter().filter(|member| member.role != NodeRole::Learner).collect();
+    let others =
+        voters.iter().filter(|member| member.id != node.id()).map(|member| node.fetch_credential_status(member));
+    let agree =
+        join_all(others).await.into_iter().flatten().filter(|proofs| proofs.recovery.as_ref() == Some(&recovery));
+    // Add one for this node.
+    if (agree.count() + 1) * 2 > voters.len() {
+        make(node, &recovery).await;
+    }
+}
+
+fn is_made(node: &Node, recovery: &Recovery) -> bool {
+    let filter = GrantFilter { subject: Some(Subject::Object(recovery.key.clone())), ..GrantFilter::default() };
+    let present = node.reader.present();
+    let found = present.and_then(|present| present.grants(&TenantId::system(), &filter, true, None, 1));
+    found.is_ok_and(|found| !found.items.is_empty())
+}
+
+async fn make(node: &Arc<Node>, recovery: &Recovery) {
+    let key = Action::CreateGrant {
+        id: key_id(&recovery.key),
+        subject: Subject::Object(recovery.key.clone()),
+        role: BuiltInRole::Admin.id(),
+        scope: recovery.admin.clone(),
+        start: None,
+        end: End::Never,
+    };
+    // The key's grant comes last, because nodes use it to detect completion.
+    for action in [administrator(recovery.admin.clone()), key] {
+        let reason = Reason::new("recovered by the data folders of most voters").ok();
+        let draft = WriteRequest { reason, ..node.internal_write_request(action) };
+        if let Err(error) = node.write(draft, Instant::now() + WRITE_TIMEOUT).await {
+            return tracing::warn!(%error, "administrator recovery failed; retrying");
+        }
+    }
+}
+
+/// Returns the id of the grant that represents a key's first secret.
+fn key_id(key: &Object) -> Option<portcullis_model::GrantId> {
+    let (id, _) = key.key.as_str().split_once('.')?;
+    format!("{}.{id}.1", key.object_type).parse().ok()
+}

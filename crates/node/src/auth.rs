@@ -1,0 +1,4 @@
+//! Authorization of API callers by the rights stored in the tenant `system`.
+
+pub(crate) mod credential_status;
+pub(crate) mod rights;

@@ -1,0 +1,566 @@
+//! Authorization of callers. Rights are checked in the `system` tenant with the same freshness as any other check: once
+//! a key or right is revoked, no node honours it.
+//!
+//! A right over a tenant is a permission on that tenant's object, or on the object for `system`, which applies to all
+//! tenants. A caller acting on behalf of another subject has that subject's rights, and needs only the right to act for
+//! it.
+
+mod suspension;
+
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use portcullis_consensus::ReadWatermark;
+use portcullis_eval::{self as eval, Bounds, Budget, KeyBinding, Query, Scratch, Snapshot};
+use portcullis_machine::{Precondition, since};
+use portcullis_model::{
+    Actor, Clock, Context, KeyId, Object, Permission, RelationName, Revision, Right, RoleId, Subject, TenantId,
+    Timestamp, Verified,
+};
+use tokio::time::Instant;
+
+use crate::node::Node;
+use crate::read::check::{CheckError, circumstances};
+use crate::read::decide::{DecideError, Evaluated, ReadContext};
+use crate::read::over::over;
+use crate::read::view::{Freshness, Served, ServedBy};
+use crate::type_erased::TypeErased;
+use crate::write::propose::WriteError;
+
+thread_local! {
+    /// Separate from the scratch memory of checks, which may already be borrowed.
+    static SCRATCH: RefCell<Scratch> = RefCell::default();
+}
+
+/// The expiry of an authorization that never expires.
+const NEVER: Timestamp = Timestamp(i64::MAX);
+/// The expiry of an authorization that may end at any time.
+const ANY_TIME: Timestamp = Timestamp(i64::MIN);
+
+/// A caller's credential.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Credential {
+    /// A verified credential that identifies the caller.
+    Proven {
+        /// The caller.
+        subject: Object,
+        /// The groups that the issuer asserts for the caller.
+        groups: Vec<Object>,
+        /// The kind of credential.
+        verified: Verified,
+        /// When it was issued, if stated.
+        issued: Option<Timestamp>,
+        /// When it expires, if stated.
+        expires: Option<Timestamp>,
+        /// Its other verified attributes, for conditions.
+        context: Context,
+    },
+    /// An API key and the object that represents it. Its owner and validity are part of the state.
+    Key(KeyId, Object),
+}
+
+/// An authorization request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Request {
+    /// The caller's credential.
+    pub claim: Credential,
+    /// The subject on whose behalf the caller acts, if any.
+    pub on_behalf_of: Option<Object>,
+    /// The required rights. The caller needs all of them.
+    pub needs: &'static [Right],
+    /// The tenant that the rights apply to.
+    pub tenant: TenantId,
+}
+
+/// An authorized caller.
+#[derive(Clone, Debug)]
+pub struct Admission {
+    /// The acting identity.
+    pub actor: Actor,
+    /// The request and the version that authorized it; `None` on a listener without authentication.
+    decided: Option<TypeErased<Decided>>,
+}
+
+#[derive(Debug)]
+struct Decided {
+    request: Arc<Request>,
+    served: Served,
+    until: Timestamp,
+}
+
+/// A cached authorization, for repeats of the same request. It holds no reference to the state.
+#[derive(Clone, Debug)]
+pub struct CachedAdmission {
+    actor: Actor,
+    request: Arc<Request>,
+    /// Its read watermark.
+    counted: ReadWatermark,
+    /// It does not expire before this time.
+    until: Timestamp,
+}
+
+/// Whether a subject holds everything that a role would grant.
+#[derive(Clone, Debug)]
+pub enum Holding {
+    /// It does. A write that relies on this requires that no access in the tenant has been lost since. In `system`,
+    /// [`Admission::precondition`] covers that.
+    All(Option<Precondition>),
+    /// It does not.
+    Less,
+    /// The role does not exist at this revision. No subject is assumed to hold what it may grant later.
+    NoRole(Revision),
+}
+
+/// Why a caller is not authorized.
+#[derive(Debug, thiserror::Error)]
+pub enum RightsError {
+    /// The API key is unknown, revoked or expired.
+    #[error(
+        "the API key `{0}` is unknown to this cluster, was revoked, or has expired: create another with `key \
+     create`"
+    )]
+    KeyUnknown(KeyId),
+    /// The credential was issued before the subject's not-before time.
+    #[error("the credential for `{0}` was issued before the subject's not-before time: sign in again")]
+    Outdated(Object),
+    /// The credential has expired since it was verified.
+    #[error("the credential for `{0}` has expired: sign in again")]
+    Expired(Object),
+    /// A right is missing.
+    #[error("{who} may not `{}` in tenant `{tenant}`: grant it a role that names `tenant#{}` on `tenant:{tenant}` in tenant `system`", .right.as_str(), .right.as_str())]
+    Missing {
+        /// The subject that lacks it.
+        who: Object,
+        /// The missing right.
+        right: Right,
+        /// The tenant.
+        tenant: TenantId,
+    },
+    /// The API key's scope does not include the right.
+    #[error("the API key `{id}` may not be used to `{}`: use a key whose scope includes that right", .right.as_str())]
+    KeyNarrow {
+        /// The key.
+        id: KeyId,
+        /// The required right.
+        right: Right,
+    },
+    /// A lock blocks the caller, or all access to the tenant.
+    #[error(
+        "{0} may not call: a lock in tenant `system` applies to it, one of its groups, or `tenant:{1}`; see \
+         `lock list --tenant system`"
+    )]
+    Locked(Object, TenantId),
+    /// A lock in the tenant suspends the caller's administrative rights over it.
+    #[error(
+        "the rights of `{0}` over tenant `{1}` are suspended by a lock there: ask another administrator to remove it"
+    )]
+    Suspended(Object, TenantId),
+    /// The authorization check could not be completed.
+    #[error(transparent)]
+    Undecided(#[from] DecideError),
+}
+
+/// The result of evaluating an authorization request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Finding {
+    Allowed(Actor),
+    KeyUnknown(KeyId),
+    KeyNarrow(KeyId, Right),
+    Outdated(Object),
+    Expired(Object),
+    Missing(Object, Right),
+    Locked(Object),
+}
+
+impl Admission {
+    /// Accepts the caller's stated identity, on a listener without authentication.
+    pub fn assumed(caller: Subject) -> Self {
+        Self { actor: Actor { caller, on_behalf_of: None, verified: Verified::Assumed }, decided: None }
+    }
+
+    /// Returns a cache entry for [`Node::admit_cached`], or `None` if the result cannot be cached. The token
+    /// verifier must still check that a token is valid, because its issuer may have revoked a key.
+    pub fn remembered(&self) -> Option<CachedAdmission> {
+        let Decided { request, served, until } = &**self.decided.as_ref()?;
+        let counted = served.counted.filter(|_| *until > ANY_TIME)?;
+        Some(CachedAdmission { actor: self.actor.clone(), request: Arc::clone(request), counted, until: *until })
+    }
+
+    /// Returns the precondition for the caller's writes: no caller has lost a right since this one was authorized.
+    pub fn precondition(&self) -> Option<Precondition> {
+        self.decided.as_ref().map(|decided| Precondition::RightsSince(decided.served.view.revision))
+    }
+
+    /// Returns whether the caller is authenticated.
+    pub fn is_proven(&self) -> bool {
+        self.decided.is_some()
+    }
+
+    /// Returns the verified attributes of the caller's credential.
+    pub fn identity(&self) -> Context {
+        match self.claim() {
+            Some(Credential::Proven { context, .. }) => context.clone(),
+            Some(Credential::Key(..)) | None => Context::default(),
+        }
+    }
+
+    /// Returns the tenant that the caller was authorized for; `None` on a listener without authentication.
+    pub fn tenant(&self) -> Option<&TenantId> {
+        self.decided.as_ref().map(|decided| &decided.request.tenant)
+    }
+
+    /// Returns the groups that the caller's credential gives to the acting subject. There are none when it acts for another.
+    pub fn groups(&self) -> &[Object] {
+        match (self.claim(), &self.actor.on_behalf_of) {
+            (Some(Credential::Proven { groups, .. }), None) => groups,
+            (Some(Credential::Proven { .. } | Credential::Key(..)) | None, _) => &[],
+        }
+    }
+
+    /// Returns the caller's credential; `None` on a listener without authentication.
+    pub fn claim(&self) -> Option<&Credential> {
+        self.decided.as_ref().map(|decided| &decided.request.claim)
+    }
+}
+
+impl Node {
+    /// Authorizes a caller that has the required rights.
+    pub fn admit(&self, request: Request, deadline: Instant) -> BoxFuture<'_, Result<Admission, RightsError>> {
+        // Boxed for the same reason as `write`.
+        self.authorize(request, deadline).boxed()
+    }
+
+    /// Reuses a cached authorization. Returns `None` if it must be re-evaluated because it may have been revoked or has
+    /// expired.
+    pub fn admit_cached(&self, remembered: &CachedAdmission) -> Option<Admission> {
+        let CachedAdmission { actor, request, counted, until } = remembered;
+        let (began, _) = self.group.begin_read().ok()?;
+        let last = self.group.emit().ok()?;
+        let now = self.wall();
+        if last.may_revoke(*counted, &TenantId::system()) || now.latest() >= *until {
+            return None;
+        }
+        if let Credential::Key(id, _) = &request.claim {
+            self.uses.note(*id, now.reading);
+        }
+        let served = Served::by_lease(&began, &last, ServedBy::Lease, last.counted());
+        let decided = Decided { request: Arc::clone(request), served, until: *until };
+        Some(Admission { actor: actor.clone(), decided: Some(decided.into()) })
+    }
+
+    async fn authorize(&self, request: Request, deadline: Instant) -> Result<Admission, RightsError> {
+        let system = TenantId::system();
+        let judge = |ground: &ReadContext<'_>| {
+            let value = self.find(ground, &request, deadline)?;
+            let allows = matches!(value.0, Finding::Allowed(_));
+            Ok(Evaluated { value, allows })
+        };
+        let ((found, until), served) = self.decide(Freshness::Linearizable, &system, deadline, judge).await?;
+        match found {
+            Finding::Allowed(actor) => {
+                // A remembered admission is invalidated only by changes in `system`, so it would miss a lock in the tenant.
+                let until = if self.check_suspension(&request, &actor, deadline).await? { ANY_TIME } else { until };
+                if let Credential::Key(id, _) = &request.claim {
+                    self.uses.note(*id, self.wall().reading);
+                }
+                let decided = Decided { request: request.into(), served, until };
+                Ok(Admission { actor, decided: Some(decided.into()) })
+            }
+            Finding::KeyUnknown(id) => Err(RightsError::KeyUnknown(id)),
+            Finding::Outdated(who) => Err(RightsError::Outdated(who)),
+            Finding::Expired(who) => Err(RightsError::Expired(who)),
+            Finding::KeyNarrow(id, right) => Err(RightsError::KeyNarrow { id, right }),
+            Finding::Missing(who, right) => Err(RightsError::Missing { who, right, tenant: request.tenant }),
+            Finding::Locked(who) => Err(RightsError::Locked(who, request.tenant)),
+        }
+    }
+
+    /// Re-authorizes the same request.
+    pub async fn admit_again(&self, admission: &Admission, deadline: Instant) -> Result<Admission, RightsError> {
+        match &admission.decided {
+            Some(decided) => self.admit((*decided.request).clone(), deadline).await,
+            None => Ok(admission.clone()),
+        }
+    }
+
+    /// Re-authorizes the same request on a state that includes `revision`.
+    pub async fn readmit_after(
+        &self,
+        admission: &Admission,
+        revision: Revision,
+        deadline: Instant,
+    ) -> Result<Admission, WriteError> {
+        let reached = self.group.wait_published(revision.0, deadline).await;
+        reached.map_err(|error| WriteError::Failed(error.to_string()))?;
+        self.admit_again(admission, deadline).await.map_err(|error| match error {
+            RightsError::Undecided(error) => WriteError::Failed(error.to_string()),
+            lost @ (RightsError::KeyUnknown(_)
+            | RightsError::Outdated(_)
+            | RightsError::Expired(_)
+            | RightsError::KeyNarrow { .. }
+            | RightsError::Locked(..)
+            | RightsError::Suspended(..)
+            | RightsError::Missing { .. }) => WriteError::RightLost(lost.to_string()),
+        })
+    }
+
+    /// Authorizes the same caller for other rights or another tenant.
+    pub async fn admit_to(
+        &self,
+        admission: &Admission,
+        needs: &'static [Right],
+        tenant: TenantId,
+        deadline: Instant,
+    ) -> Result<Admission, RightsError> {
+        match &admission.decided {
+            Some(decided) => self.admit(Request { needs, tenant, ..(*decided.request).clone() }, deadline).await,
+            None => Ok(admission.clone()),
+        }
+    }
+
+    /// Revalidates a caller's authorization just before a response is sent.
+    pub fn revalidate_admission(&self, admission: &Admission, deadline: Instant) -> bool {
+        let Some(decided) = &admission.decided else { return true };
+        let allowed = Finding::Allowed(admission.actor.clone());
+        self.revalidate(&decided.served, &TenantId::system(), |ground| {
+            self.find(ground, &decided.request, deadline).is_ok_and(|(found, _)| found == allowed)
+        })
+    }
+
+    /// Returns whether a subject holds a right over a tenant now and, if `until` is given, keeps it up to that time.
+    pub fn holds_right<'a>(
+        &'a self,
+        (who, groups): (&'a Object, &'a [Object]),
+        (right, tenant): (Right, &'a TenantId),
+        until: Option<Timestamp>,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<bool, DecideError>> {
+        let judge = move |ground: &ReadContext<'_>| {
+            let system = TenantId::system();
+            let (stored, doubts) = ground.tenant(&system)?;
+            let is_late = || Instant::now() >= deadline;
+            let (budget, ends) = (Budget::new(&is_late), Cell::new(NEVER));
+            let holds = |clock| {
+                over!(stored, doubts, |snapshot| {
+                    Asked { snapshot, clock, budget: &budget, until: &ends }.holds(who, groups, right, tenant)
+                })
+            };
+            let mut value = holds(ground.now(self))?.decided().ok_or(CheckError::Undecided)?;
+            if let (true, Some(until)) = (value, until) {
+                value = holds(just_before(until))?.lower;
+            }
+            Ok(Evaluated { value, allows: value })
+        };
+        async move { Ok(self.decide(Freshness::Linearizable, &TenantId::system(), deadline, judge).await?.0) }.boxed()
+    }
+
+    /// Returns whether a subject holds, by grants, all that a role gives on a scope, and keeps it up to `until` if that is given.
+    pub fn holds_role<'a>(
+        &'a self,
+        who: &'a Subject,
+        tenant: &'a TenantId,
+        given: (&'a RoleId, &'a Object),
+        until: Option<Timestamp>,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Holding, DecideError>> {
+        self.covers(who, tenant, given, until, deadline).boxed()
+    }
+
+    async fn covers(
+        &self,
+        who: &Subject,
+        tenant: &TenantId,
+        (role, scope): (&RoleId, &Object),
+        until: Option<Timestamp>,
+        deadline: Instant,
+    ) -> Result<Holding, DecideError> {
+        // Read the version before evaluating, because older cluster versions do not record lost access.
+        let is_noted = self.active_version().is_none_or(|version| version >= since::HOLDINGS);
+        let nothing = Context::default();
+        let judge = |ground: &ReadContext<'_>| {
+            let (stored, doubts) = ground.tenant(tenant)?;
+            let is_late = || Instant::now() >= deadline;
+            let (now, budget) = (circumstances(ground.now(self), &nothing), Budget::new(&is_late));
+            let (held, exists) = over!(stored, doubts, |snapshot| {
+                eval::covers(snapshot, who, role, scope, now, &budget).map(|held| (held, snapshot.role(role).is_some()))
+            })?;
+            let mut is_all = held.decided().ok_or(CheckError::Undecided)?;
+            if let (true, Some(until)) = (is_all, until) {
+                let then = circumstances(just_before(until), &nothing);
+                is_all =
+                    over!(stored, doubts, |snapshot| eval::covers(snapshot, who, role, scope, then, &budget))?.lower;
+            }
+            Ok(Evaluated { value: (exists, is_all), allows: is_all })
+        };
+        let ((exists, is_all), served) = self.decide(Freshness::Linearizable, tenant, deadline, judge).await?;
+        let looked = served.view.revision;
+        let is_guarded = is_noted && *tenant != TenantId::system();
+        Ok(match (exists, is_all) {
+            (false, _) => Holding::NoRole(looked),
+            (true, false) => Holding::Less,
+            (true, true) => Holding::All(is_guarded.then(|| Precondition::HoldingsSince(tenant.clone(), looked))),
+        })
+    }
+
+    /// Evaluates an authorization request, and returns the result with its earliest possible expiry.
+    fn find(
+        &self,
+        ground: &ReadContext<'_>,
+        request: &Request,
+        deadline: Instant,
+    ) -> Result<(Finding, Timestamp), CheckError> {
+        let system = TenantId::system();
+        let (stored, doubts) = ground.tenant(&system)?;
+        let is_late = || Instant::now() >= deadline;
+        let (clock, budget) = (ground.now(self), Budget::new(&is_late));
+        let until = Cell::new(NEVER);
+        if let Credential::Proven { subject, issued, expires, .. } = &request.claim {
+            if ground.not_before(subject).is_some_and(|time| issued.is_none_or(|issued| issued < time)) {
+                return Ok((Finding::Outdated(subject.clone()), NEVER));
+            }
+            if expires.is_some_and(|expires| clock.latest() >= expires) {
+                return Ok((Finding::Expired(subject.clone()), NEVER));
+            }
+            until.set(expires.unwrap_or(NEVER));
+        }
+        let found =
+            over!(stored, doubts, |snapshot| Asked { snapshot, clock, budget: &budget, until: &until }.find(request))?;
+        Ok((found.ok_or(CheckError::Undecided)?, until.get()))
+    }
+}
+
+/// Evaluates authorization against one snapshot of the `system` tenant.
+struct Asked<'a, S> {
+    snapshot: &'a S,
+    clock: Clock,
+    budget: &'a Budget<'a>,
+    /// The earliest possible expiry of anything read so far.
+    until: &'a Cell<Timestamp>,
+}
+
+impl<S: Snapshot> Asked<'_, S> {
+    /// Evaluates a request; `None` while the result is changing.
+    fn find(&self, request: &Request) -> Result<Option<Finding>, eval::Error> {
+        let (caller, groups, verified) = match &request.claim {
+            Credential::Proven { subject, groups, verified, .. } => (subject.clone(), groups.as_slice(), *verified),
+            Credential::Key(id, key) => match self.whose(*id, key, request) {
+                Some(Ok(subject)) => (subject, [].as_slice(), Verified::ApiKey(*id)),
+                Some(Err(finding)) => return Ok(Some(finding)),
+                None => return Ok(None),
+            },
+        };
+        let lacks = match &request.on_behalf_of {
+            None => self.lacks(&caller, groups, request.needs, &request.tenant)?,
+            Some(other) => match self.lacks(&caller, groups, &[Right::Impersonate], &request.tenant)? {
+                Lacks::Nothing => self.lacks(other, &[], request.needs, &request.tenant)?,
+                lacks => lacks,
+            },
+        };
+        Ok(match lacks {
+            Lacks::Unclear => None,
+            Lacks::This(who, right) => Some(Finding::Missing(who, right)),
+            Lacks::Everything(who) => Some(Finding::Locked(who)),
+            Lacks::Nothing => Some(Finding::Allowed(Actor {
+                caller: Subject::Object(caller),
+                on_behalf_of: request.on_behalf_of.clone().map(Subject::Object),
+                verified,
+            })),
+        })
+    }
+
+    /// Returns an API key's owner, if the key is valid and its scope covers the required rights, including
+    /// impersonation if requested.
+    fn whose(
+        &self,
+        id: KeyId,
+        key: &Object,
+        Request { needs, on_behalf_of, .. }: &Request,
+    ) -> Option<Result<Object, Finding>> {
+        let purpose = |right: Right| Permission { object_type: Right::object_type(), name: right.permission() };
+        // Any right will do for finding the key's owner.
+        let first = purpose(needs.first().copied().unwrap_or(Right::Check));
+        let Some(KeyBinding { of, counts, end, .. }) = eval::deputy(self.snapshot, key, &first, self.clock) else {
+            return Some(Err(Finding::KeyUnknown(id)));
+        };
+        self.until.set(self.until.get().min(end.unwrap_or(NEVER)));
+        if !counts.decided()? {
+            return Some(Err(Finding::KeyUnknown(id)));
+        }
+        for right in needs.iter().chain(on_behalf_of.is_some().then_some(&Right::Impersonate)) {
+            let serves = eval::deputy(self.snapshot, key, &purpose(*right), self.clock).map(|deputy| deputy.serves);
+            if !serves.unwrap_or(Bounds::NO).decided()? {
+                return Some(Err(Finding::KeyNarrow(id, *right)));
+            }
+        }
+        Some(Ok(of))
+    }
+
+    /// Returns the first right that a subject lacks over a tenant. A locked subject lacks all rights, whatever their
+    /// source, and is refused even if none is required.
+    fn lacks(&self, who: &Object, groups: &[Object], needs: &[Right], tenant: &TenantId) -> Result<Lacks, eval::Error> {
+        let scope = Right::scope(tenant);
+        for subject in subjects(who, groups) {
+            let locked = eval::locked(self.snapshot, (&subject, &scope), Some(self.clock), self.budget)?;
+            match locked.decided() {
+                Some(false) => {}
+                Some(true) => return Ok(Lacks::Everything(who.clone())),
+                None => return Ok(Lacks::Unclear),
+            }
+        }
+        for right in needs {
+            match self.holds(who, groups, *right, tenant)?.decided() {
+                Some(true) => {}
+                Some(false) => return Ok(Lacks::This(who.clone(), *right)),
+                None => return Ok(Lacks::Unclear),
+            }
+        }
+        Ok(Lacks::Nothing)
+    }
+
+    fn holds(&self, who: &Object, groups: &[Object], right: Right, tenant: &TenantId) -> Result<Bounds, eval::Error> {
+        let (permission, nothing) = (right.permission(), Context::default());
+        let mut held = Bounds::NO;
+        for subject in subjects(who, groups) {
+            for scope in [Right::scope(tenant), Right::scope(&TenantId::system())] {
+                let query = Query { subject: &subject, permission: &permission, resource: &scope };
+                let now = circumstances(self.clock, &nothing);
+                let outcome = SCRATCH
+                    .with_borrow_mut(|scratch| eval::check_with(scratch, self.snapshot, query, now, self.budget))?;
+                held = held.or(outcome.bounds);
+                if outcome.ends {
+                    // The expiring grant and its expiry time are unknown.
+                    self.until.set(ANY_TIME);
+                }
+                if held.lower {
+                    return Ok(held);
+                }
+            }
+        }
+        Ok(held)
+    }
+}
+
+/// Returns the last moment of something that ends at `end`.
+fn just_before(end: Timestamp) -> Clock {
+    Clock { reading: end.minus_ms(1), error_ms: 0 }
+}
+
+/// Returns the subjects through which a caller holds rights: itself, and the member usersets of its credential's
+/// groups.
+fn subjects(who: &Object, groups: &[Object]) -> impl Iterator<Item = Subject> {
+    let members = RelationName::new("member").expect("INVARIANT: the name matches the grammar");
+    let of_groups =
+        groups.iter().map(move |group| Subject::Userset { object: group.clone(), relation: members.clone() });
+    std::iter::once(Subject::Object(who.clone())).chain(of_groups)
+}
+
+/// The rights that a subject lacks.
+enum Lacks {
+    Nothing,
+    Everything(Object),
+    This(Object, Right),
+    /// The result is changing.
+    Unclear,
+}

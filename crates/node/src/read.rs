@@ -1,0 +1,17 @@
+//! Reads: choosing a version that is fresh enough, and evaluating checks, lookups and lists on it.
+
+pub(crate) mod access_reviews;
+pub(crate) mod audit_log;
+pub(crate) mod check;
+pub(crate) mod decide;
+pub(crate) mod elevation;
+pub(crate) mod expand;
+pub(crate) mod list;
+pub(crate) mod lookup;
+pub(crate) mod moment;
+pub(crate) mod over;
+pub(crate) mod past;
+pub(crate) mod suspended;
+pub(crate) mod trace;
+pub(crate) mod view;
+pub(crate) mod worker_pool;

@@ -1,0 +1,74 @@
+//! Reads of access reviews and the grants under review.
+
+use portcullis_model::{AccessReview, AccessReviewId, Grant, ReviewedGrant, Subject, TenantId};
+use portcullis_storage::state::Page;
+
+use crate::node::Node;
+use crate::read::elevation::MembershipError;
+use crate::read::list::{Listed, Source};
+use crate::read::view::ViewError;
+
+impl Node {
+    /// Returns an access review.
+    pub fn access_review(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        id: &AccessReviewId,
+    ) -> Result<Listed<Option<AccessReview>>, ViewError> {
+        source.read(|past| past.access_review(tenant, id), |present| present.access_review(tenant, id))
+    }
+
+    /// Lists the access reviews that match `is_wanted`.
+    pub fn access_reviews(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        is_wanted: &dyn Fn(&AccessReview) -> bool,
+        after: Option<&[u8]>,
+        most: usize,
+    ) -> Result<Listed<Page<AccessReview>>, ViewError> {
+        source.read(
+            |past| past.access_reviews(tenant, is_wanted, after, most),
+            |present| present.access_reviews(tenant, is_wanted, after, most),
+        )
+    }
+
+    /// Lists the grants under an access review, with their review decisions.
+    pub fn reviewed_grants(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        review: &AccessReviewId,
+        after: Option<&[u8]>,
+        most: usize,
+    ) -> Result<Page<(ReviewedGrant, Grant)>, ViewError> {
+        let read = source.read(
+            |past| past.reviewed_grants(tenant, review, after, most),
+            |present| present.reviewed_grants(tenant, review, after, most),
+        );
+        let Page { items, next } = read?.found;
+        let with_grant = |item: ReviewedGrant| {
+            let grant = self.grant(source, tenant, &item.grant)?.found;
+            Ok((item, grant.expect("INVARIANT: grants stay after their end")))
+        };
+        Ok(Page { items: items.into_iter().map(with_grant).collect::<Result<_, ViewError>>()?, next })
+    }
+
+    /// Returns a predicate that matches open reviews with undecided grants that `who` can currently decide.
+    pub fn certifies(
+        &self,
+        tenant: &TenantId,
+        who: &Subject,
+    ) -> Result<impl Fn(&AccessReview) -> bool + use<>, MembershipError> {
+        let groups = match who {
+            Subject::Object(object) => Some(self.memberships(tenant, object)?),
+            Subject::Userset { .. } | Subject::Wildcard(_) => None,
+        };
+        let now = self.wall().latest();
+        Ok(move |review: &AccessReview| {
+            let is_asked = groups.as_ref().is_some_and(|groups| groups.is_among(&review.reviewers));
+            is_asked && review.is_open() && now < review.due && review.undecided() > 0
+        })
+    }
+}

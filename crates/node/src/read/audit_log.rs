@@ -1,0 +1,185 @@
+//! Reads of the audit log: leaves, heads and proofs from one snapshot.
+
+use std::collections::BTreeSet;
+
+use portcullis_audit::{Hash, Head, Leaf, Opening, standing, tree};
+use portcullis_model::{Revision, SigningKeys, Timestamp, WitnessedHead};
+use portcullis_storage::state::{LatestReader, StoreError};
+
+use crate::node::Node;
+use crate::read::view::ViewError;
+use crate::type_erased::TypeErased;
+
+/// A snapshot of the audit log. Its methods block on a few disk reads.
+#[derive(Clone, Debug)]
+pub struct AuditLog {
+    rows: TypeErased<LatestReader>,
+    size: u64,
+    signing_keys: SigningKeys,
+}
+
+/// The position from which leaves are read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Since {
+    /// From the leaf with this index.
+    Index(u64),
+    /// From the leaf of the change at this revision, or of the next one.
+    Revision(Revision),
+    /// From the first leaf that is not older than this.
+    Time(Timestamp),
+}
+
+/// Why an audit log read failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AuditLogError {
+    /// There is no such leaf.
+    #[error("there is no leaf {index}: the tree has {size}, numbered from 0")]
+    LeafMissing {
+        /// The requested index.
+        index: u64,
+        /// The tree size.
+        size: u64,
+    },
+    /// The requested size exceeds the tree size.
+    #[error("the tree has {size} leaves, and never had {asked}: ask for no more than there are")]
+    TreeSmaller {
+        /// The requested size.
+        asked: u64,
+        /// The tree size.
+        size: u64,
+    },
+    /// The later tree is the smaller one.
+    #[error("a tree of {from} leaves does not come before one of {to}: exchange the two")]
+    Backwards {
+        /// The earlier size.
+        from: u64,
+        /// The later size.
+        to: u64,
+    },
+    /// The audit log cannot be read.
+    #[error(transparent)]
+    View(#[from] ViewError),
+}
+
+impl From<StoreError> for AuditLogError {
+    fn from(error: StoreError) -> Self {
+        Self::View(ViewError::failed(&error))
+    }
+}
+
+impl Node {
+    /// Returns a snapshot of the local audit log. The caller must wait for the freshness that it needs first.
+    pub fn evidence(&self) -> Result<AuditLog, AuditLogError> {
+        let rows = self.reader.present()?;
+        Ok(AuditLog { size: rows.tree_size()?, signing_keys: rows.signing_keys()?, rows: rows.into() })
+    }
+
+    /// Returns the latest witnessed heads of other audit logs. The caller must wait for the freshness that it needs
+    /// first.
+    pub fn witnessed_heads(&self) -> Result<Vec<WitnessedHead>, AuditLogError> {
+        Ok(self.reader.present()?.witnessed_heads()?)
+    }
+}
+
+impl AuditLog {
+    /// Returns the keys that sign heads.
+    pub fn signing_keys(&self) -> &SigningKeys {
+        &self.signing_keys
+    }
+
+    /// Returns the requested size, or the current tree size by default.
+    pub fn size_of(&self, asked: Option<u64>) -> Result<u64, AuditLogError> {
+        match asked {
+            Some(asked) if asked > self.size => Err(AuditLogError::TreeSmaller { asked, size: self.size }),
+            Some(asked) => Ok(asked),
+            None => Ok(self.size),
+        }
+    }
+
+    /// The head of the tree of the first `size` leaves.
+    pub fn head(&self, size: u64) -> Result<Head, AuditLogError> {
+        Ok(Head { size, root: tree::root(size, |place| self.rows.tree_hash(place))? })
+    }
+
+    /// Returns the hashed bytes of `count` leaves, starting at `from`.
+    pub fn leaves(&self, from: u64, count: usize) -> Result<Vec<Vec<u8>>, AuditLogError> {
+        let leaves = self.rows.leaves(from, count)?;
+        if leaves.len() < count {
+            return Err(AuditLogError::LeafMissing { index: from + leaves.len() as u64, size: self.size });
+        }
+        Ok(leaves)
+    }
+
+    /// Returns the hashed bytes of a leaf.
+    pub fn leaf(&self, index: u64) -> Result<Vec<u8>, AuditLogError> {
+        Ok(self.leaves(index, 1)?.remove(0))
+    }
+
+    /// Returns the distinct openings of the leaves' commitments, except erased ones.
+    pub fn openings(&self, from: u64, leaves: &[String]) -> Result<Vec<Opening<'static>>, AuditLogError> {
+        let (mut seen, mut openings) = (BTreeSet::new(), Vec::new());
+        for (leaf, text) in (from..).zip(leaves) {
+            for (_, stands) in standing(text) {
+                if seen.insert(stands) {
+                    openings.extend(self.rows.opening(leaf, stands)?);
+                }
+            }
+        }
+        Ok(openings)
+    }
+
+    /// Returns a leaf's timestamp.
+    pub fn time(&self, index: u64) -> Result<Option<Timestamp>, AuditLogError> {
+        Ok(read(&self.leaf(index)?).and_then(|leaf| leaf.time.parse().ok()))
+    }
+
+    /// Returns the index of the first leaf at or after `since`, which is the tree size if there is none yet.
+    pub fn first(&self, since: Since) -> Result<u64, AuditLogError> {
+        let is_before = |leaf: &Leaf| match since {
+            Since::Index(index) => leaf.index < index,
+            Since::Revision(revision) => leaf.revision < revision.0,
+            Since::Time(time) => leaf.time.parse().is_ok_and(|at: Timestamp| at < time),
+        };
+        if let Since::Index(index) = since
+            && index > self.size
+        {
+            return Err(AuditLogError::LeafMissing { index, size: self.size });
+        }
+        // Index, revision and time are all monotonic across leaves.
+        let (mut first, mut end) = (0, self.size);
+        while first < end {
+            let middle = first.midpoint(end);
+            if read(&self.leaf(middle)?).is_some_and(|leaf| is_before(&leaf)) {
+                first = middle + 1;
+            } else {
+                end = middle;
+            }
+        }
+        Ok(first)
+    }
+
+    /// Returns the hashes of the largest complete subtrees before a leaf.
+    pub fn before(&self, index: u64) -> Result<Vec<Hash>, AuditLogError> {
+        tree::largest(index).map(|place| Ok(self.rows.tree_hash(place)?)).collect()
+    }
+
+    /// The proof that a leaf is in the tree of the first `size` leaves.
+    pub fn inclusion(&self, index: u64, size: u64) -> Result<Vec<Hash>, AuditLogError> {
+        if index >= size {
+            return Err(AuditLogError::LeafMissing { index, size });
+        }
+        Ok(tree::prove_inclusion(index, size, |place| self.rows.tree_hash(place))?)
+    }
+
+    /// Returns the consistency proof between two tree sizes.
+    pub fn consistency(&self, from: u64, to: u64) -> Result<Vec<Hash>, AuditLogError> {
+        if self.size_of(Some(from))? > to {
+            return Err(AuditLogError::Backwards { from, to });
+        }
+        Ok(tree::prove_consistency(from, to, |place| self.rows.tree_hash(place))?)
+    }
+}
+
+fn read(leaf: &[u8]) -> Option<Leaf> {
+    Leaf::from_bytes(leaf).ok()
+}

@@ -1,0 +1,425 @@
+//! Permission checks.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use portcullis_eval::{self as eval, Bounds, Budget, Error, EvaluationContext, Query, Scratch};
+use portcullis_model::{
+    CaveatName, Clock, Context, GrantId, Object, PermissionName, Subject, TenantId, TypeName, limit,
+};
+use portcullis_storage::state::StoreError;
+use tokio::time::Instant;
+
+use crate::node::Node;
+use crate::quotas::quota::Load;
+use crate::read::decide::{DecideError, Evaluated, ReadContext};
+use crate::read::over::over;
+use crate::read::view::{Freshness, Served};
+
+/// The maximum number of tuples that an inline check visits, which takes a fraction of a millisecond.
+const SHORT_VISITED_MAX: u64 = 2_000;
+
+thread_local! {
+    /// Scratch memory that checks on this thread reuse. A check runs to completion on one thread.
+    static SCRATCH: RefCell<Scratch> = RefCell::default();
+}
+
+/// A check request: does `subject` have `permission` on `resource`?
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CheckQuery {
+    /// The subject.
+    pub subject: Subject,
+    /// The permission.
+    pub permission: PermissionName,
+    /// The resource.
+    pub resource: Object,
+    /// Values for caveat parameters.
+    pub context: Context,
+}
+
+/// The result of a check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Decision {
+    /// The subject has the permission.
+    Allow,
+    /// The subject does not have the permission.
+    Deny,
+    /// The result depends on these parameters, which the request did not supply.
+    Conditional(BTreeSet<Arc<str>>),
+}
+
+/// A decision and its evaluation details.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Answer {
+    /// The decision.
+    pub decision: Decision,
+    /// One of the grants that support an allow, if the schema alone does not. The choice is not part of the decision,
+    /// which holds as long as any such grant does.
+    pub grant: Option<GrantId>,
+    /// Whether a lock denied access that would otherwise be allowed.
+    pub locked: bool,
+    /// Whether this is a denial only because the result was uncertain and the check did not wait.
+    pub in_doubt: bool,
+    /// How many tuples were visited.
+    pub visited: u64,
+    /// Whether the evaluation read data that expires.
+    pub ends: bool,
+}
+
+impl Answer {
+    /// Returns whether this is not a denial, and so must be revalidated before it is sent.
+    pub fn is_guarded(&self) -> bool {
+        self.decision != Decision::Deny
+    }
+}
+
+/// A subject and a resource, with caveat context.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pair {
+    /// The subject.
+    pub subject: Subject,
+    /// The resource.
+    pub resource: Object,
+    /// Values for caveat parameters.
+    pub context: Context,
+}
+
+/// The permissions that a subject has on a resource.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Permissions {
+    /// The permissions held, from the schema and from roles, sorted.
+    pub names: Vec<PermissionName>,
+    /// The conditional permissions with their missing parameters, sorted.
+    pub conditional: Vec<(PermissionName, BTreeSet<Arc<str>>)>,
+    /// Whether it holds every permission of the type.
+    pub all: bool,
+}
+
+/// A decision with its explanation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExplainedDecision {
+    /// The decision.
+    pub answer: Answer,
+    /// The evaluation steps, as text.
+    pub steps: Vec<String>,
+    /// Whether steps were left out.
+    pub truncated: bool,
+}
+
+/// Why a check failed. An error is never an allow.
+#[derive(Debug, thiserror::Error)]
+pub enum CheckError {
+    /// The tenant does not exist.
+    #[error("tenant `{0}` does not exist: create it with `tenant create {0}`, or use another tenant")]
+    TenantMissing(TenantId),
+    /// A chain of groups or scopes is too long.
+    #[error("the check exceeds the maximum depth of {most}: flatten the group or folder hierarchy")]
+    DepthExceeded {
+        /// The limit.
+        most: u32,
+    },
+    /// The check visits too many tuples.
+    #[error("the check visits more than {most} tuples: reduce the number of groups or grants involved")]
+    VisitedExceeded {
+        /// The limit.
+        most: u64,
+    },
+    /// The schema's permissions are nested too deeply.
+    #[error("the check evaluates more than {most} nested expressions: simplify the permissions in the schema")]
+    NestingExceeded {
+        /// The limit.
+        most: u32,
+    },
+    /// The permission is neither in the schema nor named by a role.
+    #[error("`{object_type}#{permission}` is neither in the schema nor named by a role: correct the name, or add it")]
+    PermissionUnknown {
+        /// The type of the resource.
+        object_type: TypeName,
+        /// The requested permission.
+        permission: PermissionName,
+    },
+    /// The answer depends on its own negation.
+    #[error("the check depends on a cycle through an exclusion: delete one of the relationships in the cycle")]
+    ExclusionCycle,
+    /// A caveat cannot be evaluated with the given context.
+    #[error("the caveat `{caveat}` cannot be evaluated: {problem}")]
+    Caveat {
+        /// Its name.
+        caveat: CaveatName,
+        /// The cause and remedy.
+        problem: String,
+    },
+    /// The caller's deadline expired.
+    #[error("the deadline expired before the check completed")]
+    DeadlineExceeded,
+    /// The decision is changing: a grant is expiring, and its expiry is not visible yet.
+    #[error(
+        "the decision is changing because a grant that it depends on is about to expire, or the time is \
+         unconfirmed: retry the request"
+    )]
+    Undecided,
+    /// This node cannot read its state.
+    #[error("this node cannot read its state: try another node")]
+    Unreadable,
+    /// Access found by a lookup was revoked, or the lease expired, before the result was sent.
+    #[error(
+        "access was revoked or the node's read lease expired before the result was sent: repeat the lookup, \
+         or resume from the last cursor to read at its revision"
+    )]
+    Overtaken,
+}
+
+impl CheckError {
+    /// Returns the machine-readable reason, documented in `docs/errors.md`.
+    pub fn reason(&self) -> &'static str {
+        match self {
+            Self::TenantMissing(_) => "TENANT_NOT_FOUND",
+            Self::DepthExceeded { .. } => "DEPTH_EXCEEDED",
+            Self::VisitedExceeded { .. } => "VISITED_EXCEEDED",
+            Self::NestingExceeded { .. } => "NESTING_EXCEEDED",
+            Self::ExclusionCycle => "EXCLUSION_CYCLE",
+            Self::PermissionUnknown { .. } => "PERMISSION_NOT_FOUND",
+            Self::Caveat { .. } => "CAVEAT_EVALUATION_FAILED",
+            Self::DeadlineExceeded => "DEADLINE_EXCEEDED",
+            Self::Undecided | Self::Overtaken => "ANSWER_CHANGING",
+            Self::Unreadable => "NODE_FAILED",
+        }
+    }
+
+    /// Logs a storage error and returns the error that callers see.
+    pub(crate) fn unreadable(error: &StoreError) -> Self {
+        tracing::error!(error = error as &dyn std::error::Error, "the state cannot be read");
+        Self::Unreadable
+    }
+}
+
+impl From<Error> for CheckError {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::DepthExceeded { most } => Self::DepthExceeded { most },
+            Error::VisitedExceeded { most } => Self::VisitedExceeded { most },
+            Error::NestingExceeded { most } => Self::NestingExceeded { most },
+            Error::PermissionUnknown { object_type, permission } => Self::PermissionUnknown { object_type, permission },
+            Error::CaveatMissing { caveat } => {
+                Self::Caveat { caveat, problem: "it is not defined in the schema".to_owned() }
+            }
+            Error::Caveat { caveat, source } => Self::Caveat { caveat, problem: source.to_string() },
+            Error::ExclusionCycle => Self::ExclusionCycle,
+            Error::DeadlineExceeded => Self::DeadlineExceeded,
+        }
+    }
+}
+
+impl Node {
+    /// Evaluates one check. An expensive check is restarted on the worker pool so that it does not delay others.
+    pub async fn check(
+        self: &Arc<Self>,
+        freshness: Freshness,
+        tenant: &TenantId,
+        question: &CheckQuery,
+        deadline: Instant,
+    ) -> Result<(Answer, Served), DecideError> {
+        self.charge(tenant, Load::Checks(1))?;
+        match self.check_within(SHORT_VISITED_MAX, freshness, tenant, question, deadline).await {
+            Err(DecideError::Check(CheckError::VisitedExceeded { most: SHORT_VISITED_MAX })) => {
+                let (node, of, question) = (Arc::clone(self), tenant.clone(), question.clone());
+                let whole =
+                    async move { node.check_within(limit::VISITED_MAX, freshness, &of, &question, deadline).await };
+                // Boxed so that it does not enlarge the future of every check.
+                Box::pin(self.lane.run(tenant, deadline, whole)).await?
+            }
+            answered => answered,
+        }
+    }
+
+    async fn check_within(
+        &self,
+        visited_max: u64,
+        freshness: Freshness,
+        tenant: &TenantId,
+        question: &CheckQuery,
+        deadline: Instant,
+    ) -> Result<(Answer, Served), DecideError> {
+        let judge = |ground: &ReadContext<'_>| {
+            let answer = self.evaluate_check_with_limit(visited_max, ground, tenant, question, deadline)?;
+            let allows = answer.is_guarded();
+            Ok(Evaluated { value: answer, allows })
+        };
+        self.decide(freshness, tenant, deadline, judge).await
+    }
+
+    /// Evaluates a batch of checks against one version of the state.
+    pub async fn check_all(
+        &self,
+        freshness: Freshness,
+        tenant: &TenantId,
+        questions: &[CheckQuery],
+        deadline: Instant,
+    ) -> Result<(Vec<Result<Answer, CheckError>>, Served), DecideError> {
+        self.charge(tenant, Load::Checks(questions.len() as u64))?;
+        let judge = |ground: &ReadContext<'_>| {
+            let answers: Vec<_> =
+                questions.iter().map(|question| self.judge(ground, tenant, question, deadline)).collect();
+            let is_undecided = |answer: &Result<Answer, CheckError>| matches!(answer, Err(CheckError::Undecided));
+            if !ground.is_certain() && answers.iter().any(is_undecided) {
+                return Err(CheckError::Undecided);
+            }
+            let allows = answers.iter().any(|answer| answer.as_ref().is_ok_and(Answer::is_guarded));
+            Ok(Evaluated { value: answers, allows })
+        };
+        self.decide(freshness, tenant, deadline, judge).await
+    }
+
+    /// Evaluates one check and explains the decision.
+    pub async fn explain(
+        &self,
+        freshness: Freshness,
+        tenant: &TenantId,
+        question: &CheckQuery,
+        deadline: Instant,
+    ) -> Result<(ExplainedDecision, Served), DecideError> {
+        self.charge(tenant, Load::Checks(1))?;
+        let judge = |ground: &ReadContext<'_>| {
+            let (stored, doubts) = ground.tenant(tenant)?;
+            let is_late = || Instant::now() >= deadline;
+            let (now, budget) = (circumstances(ground.now(self), &question.context), Budget::new(&is_late));
+            let explained = over!(stored, doubts, |snapshot| eval::explain(snapshot, query(question), now, &budget))?;
+            let answer = answer(ground, explained.outcome)?;
+            let allows = answer.is_guarded();
+            let why = ExplainedDecision { answer, steps: explained.steps, truncated: explained.truncated };
+            Ok(Evaluated { value: why, allows })
+        };
+        self.decide(freshness, tenant, deadline, judge).await
+    }
+
+    /// Lists a subject's permissions on a resource. The list is undecided if any permission is.
+    pub async fn permissions(
+        &self,
+        freshness: Freshness,
+        tenant: &TenantId,
+        pair: &Pair,
+        deadline: Instant,
+    ) -> Result<(Permissions, Served), DecideError> {
+        self.charge(tenant, Load::Checks(1))?;
+        let judge = |ground: &ReadContext<'_>| {
+            let listed = self.list(ground, tenant, pair, deadline)?;
+            let allows = listed.all || !listed.names.is_empty() || !listed.conditional.is_empty();
+            Ok(Evaluated { value: listed, allows })
+        };
+        self.decide(freshness, tenant, deadline, judge).await
+    }
+
+    /// Revalidates allows and conditional decisions just before they are sent: the lease must be valid, and no newer
+    /// entry may revoke any of them.
+    pub fn revalidate_decisions(
+        &self,
+        served: &Served,
+        tenant: &TenantId,
+        decided: &[(CheckQuery, Decision)],
+        deadline: Instant,
+    ) -> bool {
+        self.revalidate(served, tenant, |ground| {
+            let holds = |(question, decision): &(CheckQuery, Decision)| {
+                let again = self.judge(ground, tenant, question, deadline);
+                again.is_ok_and(|again| again.decision == *decision)
+            };
+            decided.iter().all(holds)
+        })
+    }
+
+    /// Like [`Node::revalidate_decisions`], for a list of permissions.
+    pub fn revalidate_permissions(
+        &self,
+        served: &Served,
+        tenant: &TenantId,
+        pair: &Pair,
+        listed: &Permissions,
+        deadline: Instant,
+    ) -> bool {
+        self.revalidate(served, tenant, |ground| {
+            let again = self.list(ground, tenant, pair, deadline);
+            again.is_ok_and(|again| again == *listed)
+        })
+    }
+
+    fn list(
+        &self,
+        ground: &ReadContext<'_>,
+        tenant: &TenantId,
+        pair: &Pair,
+        deadline: Instant,
+    ) -> Result<Permissions, CheckError> {
+        let (stored, doubts) = ground.tenant(tenant)?;
+        // A pending role may introduce new permission names.
+        if doubts.is_some_and(|doubts| doubts.is_whole() || doubts.touches_roles()) && !ground.fails_closed() {
+            return Err(CheckError::Undecided);
+        }
+        let is_late = || Instant::now() >= deadline;
+        let Pair { subject, resource, context } = pair;
+        let (now, budget) = (circumstances(ground.now(self), context), Budget::new(&is_late));
+        let held = over!(stored, doubts, |snapshot| eval::permissions(snapshot, subject, resource, now, &budget))?;
+        let all = decided(ground, held.all)?;
+        let mut names = Vec::new();
+        for (name, bounds) in held.permissions {
+            if decided(ground, bounds)? {
+                names.push(name);
+            }
+        }
+        Ok(Permissions { names, conditional: held.conditional, all })
+    }
+
+    fn judge(
+        &self,
+        ground: &ReadContext<'_>,
+        tenant: &TenantId,
+        question: &CheckQuery,
+        deadline: Instant,
+    ) -> Result<Answer, CheckError> {
+        self.evaluate_check_with_limit(limit::VISITED_MAX, ground, tenant, question, deadline)
+    }
+
+    fn evaluate_check_with_limit(
+        &self,
+        visited_max: u64,
+        ground: &ReadContext<'_>,
+        tenant: &TenantId,
+        question: &CheckQuery,
+        deadline: Instant,
+    ) -> Result<Answer, CheckError> {
+        let (stored, doubts) = ground.tenant(tenant)?;
+        let is_late = || Instant::now() >= deadline;
+        let budget = Budget { visited: visited_max, ..Budget::new(&is_late) };
+        let now = circumstances(ground.now(self), &question.context);
+        let outcome = SCRATCH.with_borrow_mut(|scratch| {
+            over!(stored, doubts, |snapshot| eval::check_with(scratch, snapshot, query(question), now, &budget))
+        })?;
+        answer(ground, outcome)
+    }
+}
+
+pub(crate) fn query(question: &CheckQuery) -> Query<'_> {
+    Query { subject: &question.subject, permission: &question.permission, resource: &question.resource }
+}
+
+pub(crate) fn circumstances(now: Clock, context: &Context) -> EvaluationContext<'_> {
+    EvaluationContext { clock: Some(now), context: Some(context) }
+}
+
+pub(crate) fn answer(ground: &ReadContext<'_>, outcome: eval::Outcome) -> Result<Answer, CheckError> {
+    let eval::Outcome { bounds, missing, grant, locked, visited, ends } = outcome;
+    let is_certain = !missing.is_empty() || bounds.decided().is_some();
+    let decision = match missing.is_empty() {
+        false => Decision::Conditional(missing),
+        true if decided(ground, bounds)? => Decision::Allow,
+        true => Decision::Deny,
+    };
+    Ok(Answer { decision, grant, locked, in_doubt: !is_certain, visited, ends })
+}
+
+fn decided(ground: &ReadContext<'_>, bounds: Bounds) -> Result<bool, CheckError> {
+    match bounds.decided() {
+        None if ground.fails_closed() => Ok(false),
+        decided => decided.ok_or(CheckError::Undecided),
+    }
+}

@@ -1,0 +1,226 @@
+//! The read path of a decision: which state it reads, and when it may be sent.
+//!
+//! A node with a lease evaluates against its own replica. Entries in its log that are not yet visible form the
+//! pending-write overlay. A decision that does not depend on them is final immediately; any other waits until they are
+//! visible. Before an allow is sent, it is revalidated against the lease and newer entries.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use portcullis_consensus::{ReadWatermark, View};
+use portcullis_lease::Fault;
+use portcullis_model::{Clock, Object, TenantId, Timestamp};
+use portcullis_storage::resident::{PendingOverlay, TenantOverlay};
+use portcullis_storage::state::{self, Stored};
+use tokio::time::Instant;
+
+use crate::node::Node;
+use crate::quotas::quota::OverQuota;
+use crate::read::check::CheckError;
+use crate::read::view::{Freshness, Served, ServedBy, ViewError};
+use crate::write::fair_queue::Overloaded;
+
+/// How long a decision is delayed when fault injection disables revalidation.
+const LIES: Duration = Duration::from_millis(5);
+/// How soon a check that depends on the time is evaluated again, since a confirmation of the time publishes nothing.
+const TIME_RETRY: Duration = Duration::from_millis(100);
+
+/// Why no decision was made. An error is never an allow. A retry on any node is safe.
+#[derive(Debug, thiserror::Error)]
+pub enum DecideError {
+    /// No sufficiently fresh state is available.
+    #[error(transparent)]
+    View(#[from] ViewError),
+    /// The evaluation failed.
+    #[error(transparent)]
+    Check(#[from] CheckError),
+    /// The tenant has exceeded a quota.
+    #[error(transparent)]
+    OverQuota(#[from] OverQuota),
+    /// The tenant has too many concurrent requests.
+    #[error(transparent)]
+    Crowded(#[from] Overloaded),
+}
+
+/// The read context of a decision.
+pub(crate) struct ReadContext<'a> {
+    state: &'a state::View,
+    /// The pending-write overlay, if it applies.
+    doubts: Option<Arc<PendingOverlay>>,
+    /// Whether an uncertain result is a denial.
+    fail_closed: bool,
+    /// The evaluation time, for a historical read.
+    then: Option<Clock>,
+}
+
+/// A decision, and whether it allows anything.
+pub(crate) struct Evaluated<T> {
+    pub(crate) value: T,
+    pub(crate) allows: bool,
+}
+
+impl<'a> ReadContext<'a> {
+    fn certain(state: &'a state::View, fail_closed: bool) -> Self {
+        Self { state, doubts: None, fail_closed, then: None }
+    }
+
+    /// Returns the context for a read that need not be linearizable. Historical reads fail closed, because waiting
+    /// cannot resolve their uncertainty.
+    fn served(served: &'a Served) -> Self {
+        Self { state: &served.view, doubts: None, fail_closed: served.then.is_some(), then: served.then }
+    }
+
+    fn doubted(view: &'a View, tenant: &TenantId, fail_closed: bool) -> Self {
+        let doubts = (view.pending() > 0).then(|| view.doubts(tenant));
+        Self { state: &view.state, doubts, fail_closed, then: None }
+    }
+
+    /// Returns the evaluation time.
+    pub(crate) fn now(&self, node: &Node) -> Clock {
+        self.then.unwrap_or_else(|| node.wall())
+    }
+
+    /// Returns the subject's not-before time. Credentials issued earlier are invalid.
+    pub(crate) fn not_before(&self, subject: &Object) -> Option<Timestamp> {
+        self.state.resident.not_before(subject)
+    }
+
+    /// Returns whether an uncertain result is a denial.
+    pub(crate) fn fails_closed(&self) -> bool {
+        self.fail_closed
+    }
+
+    /// Returns whether there is no pending-write overlay, so that waiting would not make the result more certain.
+    pub(crate) fn is_certain(&self) -> bool {
+        self.doubts.is_none()
+    }
+
+    /// Returns the tenant's data and its pending-write overlay.
+    pub(crate) fn tenant<'s>(
+        &'s self,
+        tenant: &'s TenantId,
+    ) -> Result<(Stored<'s>, Option<&'s TenantOverlay>), CheckError> {
+        if self.doubts.as_ref().is_some_and(|doubts| doubts.is_everything()) {
+            return Err(CheckError::Undecided);
+        }
+        let doubts = self.doubts.as_ref().and_then(|doubts| doubts.in_tenant());
+        if doubts.is_some_and(TenantOverlay::is_unknown) {
+            return Err(CheckError::Undecided);
+        }
+        match self.state.tenant(tenant) {
+            Some(stored) => Ok((stored, doubts)),
+            None if doubts.is_some() => Err(CheckError::Undecided),
+            None => Err(CheckError::TenantMissing(tenant.clone())),
+        }
+    }
+}
+
+impl Node {
+    /// Evaluates `judge` at the requested freshness. Waits, until `deadline`, only if the decision itself is changing.
+    pub(crate) async fn decide<T>(
+        &self,
+        freshness: Freshness,
+        tenant: &TenantId,
+        deadline: Instant,
+        judge: impl Fn(&ReadContext<'_>) -> Result<Evaluated<T>, CheckError>,
+    ) -> Result<(T, Served), DecideError> {
+        let fail_closed = freshness == Freshness::FailClosed;
+        if !matches!(freshness, Freshness::Linearizable | Freshness::FailClosed) {
+            let served = self.view(freshness, tenant, deadline).await?;
+            let judged = judge(&ReadContext::served(&served))?;
+            return Ok((judged.value, served));
+        }
+        loop {
+            let Ok((began, view)) = self.group.begin_read() else {
+                let served = self.view_without_lease(deadline).await?;
+                let judged = judge(&ReadContext::certain(&served.view, fail_closed))?;
+                return Ok((judged.value, served));
+            };
+            let (judged, view, by) = match judge(&ReadContext::doubted(&view, tenant, fail_closed)) {
+                Err(CheckError::Undecided) => {
+                    let waited = self.group.wait_registered(&began, deadline).await.map_err(ViewError::from)?;
+                    let Some(view) = waited else { continue };
+                    let judged = judge(&ReadContext::certain(&view.state, fail_closed));
+                    (judged, view, ServedBy::Waiting)
+                }
+                judged => (judged, view, ServedBy::Lease),
+            };
+            let base = view.mark().base;
+            let judged = match judged {
+                Ok(judged) => judged,
+                Err(CheckError::Undecided) if self.faults.has(Fault::GrantEndsByLocalClock) => {
+                    judge(&ReadContext::certain(&view.state, true))?
+                }
+                // Only the time is uncertain: a grant's expiry is about to become visible, or the time is unconfirmed.
+                Err(CheckError::Undecided) => {
+                    let until = deadline.min(Instant::now() + TIME_RETRY);
+                    let next = self.group.wait_published(base + 1, until).await;
+                    if next.is_err() && !(until..deadline).contains(&Instant::now()) {
+                        return Err(CheckError::Undecided.into());
+                    }
+                    continue;
+                }
+                Err(error) => return Err(error.into()),
+            };
+            let counted = if by == ServedBy::Waiting { view.counted_without_doubts() } else { view.counted() };
+            let made = Made { judged, view, counted };
+            let emitted = if self.faults.has(Fault::EmitTouched) {
+                tokio::time::sleep(LIES).await;
+                Some(made)
+            } else {
+                self.emitted(made, tenant, fail_closed, &judge)
+            };
+            if let Some(Made { judged, view, counted }) = emitted {
+                return Ok((judged.value, Served::by_lease(&began, &view, by, counted)));
+            }
+            if Instant::now() >= deadline {
+                return Err(CheckError::Undecided.into());
+            }
+        }
+    }
+
+    /// Revalidates an allow: the lease must still be valid, and no newer entry may revoke it. Returns `None` if the
+    /// read must restart.
+    fn emitted<T>(
+        &self,
+        mut made: Made<T>,
+        tenant: &TenantId,
+        fail_closed: bool,
+        judge: &impl Fn(&ReadContext<'_>) -> Result<Evaluated<T>, CheckError>,
+    ) -> Option<Made<T>> {
+        while made.judged.allows {
+            let last = self.group.emit().ok()?;
+            if !last.may_revoke(made.counted, tenant) {
+                break;
+            }
+            let judged = judge(&ReadContext::doubted(&last, tenant, fail_closed)).ok()?;
+            made = Made { judged, counted: last.counted(), view: last };
+        }
+        Some(made)
+    }
+
+    /// Returns whether allows in a tenant may still be sent. `holds` re-evaluates them in a newer read context.
+    /// Decisions that were not served under the lease always pass.
+    pub(crate) fn revalidate(
+        &self,
+        served: &Served,
+        tenant: &TenantId,
+        holds: impl Fn(&ReadContext<'_>) -> bool,
+    ) -> bool {
+        let Some(mut counted) = served.counted.filter(|_| !self.faults.has(Fault::EmitTouched)) else { return true };
+        loop {
+            match self.group.emit() {
+                Ok(last) if !last.may_revoke(counted, tenant) => return true,
+                Ok(last) if holds(&ReadContext::doubted(&last, tenant, false)) => counted = last.counted(),
+                Ok(_) | Err(_) => return false,
+            }
+        }
+    }
+}
+
+/// A decision and the view that it was evaluated on.
+struct Made<T> {
+    judged: Evaluated<T>,
+    view: Arc<View>,
+    counted: ReadWatermark,
+}

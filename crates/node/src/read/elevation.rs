@@ -1,0 +1,281 @@
+//! Reads of entitlements and access requests, and request previews.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use portcullis_machine::Refusal;
+use portcullis_machine::elevation::{Memberships, Preview, RequestAccess, asked};
+use portcullis_model::{
+    AccessRequest, Actor, Entitlement, EntitlementId, External, Grant, GrantFilter, GrantId, Object, Reason,
+    RequestFilter, RequestId, RoleId, Separation, Subject, TenantId, Terms,
+};
+use portcullis_storage::state::{HistoricalReader, HistoryError, LatestReader, Page, StoreError};
+
+use crate::node::Node;
+use crate::read::list::{Listed, Source};
+use crate::read::view::ViewError;
+
+/// How a grant was obtained.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// Granted directly, without a request.
+    Given,
+    /// Granted through an access request.
+    AskedFor,
+    /// Emergency access, which is reviewed after use.
+    Emergency,
+}
+
+/// A record that a subject can be involved in without any right on its tenant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Concern<'a> {
+    /// An entitlement involves the subjects eligible to request it.
+    Entitlement(&'a EntitlementId),
+    /// A request and the grant with the same id involve the holder, the requester and those who reviewed it.
+    Access(&'a GrantId),
+}
+
+/// Why a subject's group memberships could not be resolved.
+#[derive(Debug, thiserror::Error)]
+pub enum MembershipError {
+    /// A limit was exceeded.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// This node cannot read its state.
+    #[error(transparent)]
+    View(#[from] ViewError),
+}
+
+/// A potential reviewer of access requests.
+pub struct Reviewer {
+    tenant: TenantId,
+    who: Subject,
+    /// The reviewer and all its groups.
+    groups: BTreeSet<Subject>,
+    present: LatestReader,
+    /// Cached, because many requests share a few entitlements.
+    known: RefCell<BTreeMap<EntitlementId, Option<Entitlement>>>,
+}
+
+impl Node {
+    /// Returns how a grant was obtained, which never changes. Blocks on disk I/O.
+    pub fn origin(&self, tenant: &TenantId, grant: &GrantId) -> Result<Origin, ViewError> {
+        let read = || {
+            let present = self.reader.present()?;
+            if present.terms(tenant, grant)?.is_none_or(|terms| terms.entitlement.is_none()) {
+                return Ok(Origin::Given);
+            }
+            let request = present.access_request(tenant, grant)?;
+            let is_emergency = request.is_some_and(|request| request.is_emergency());
+            Ok(if is_emergency { Origin::Emergency } else { Origin::AskedFor })
+        };
+        read().map_err(|error: StoreError| ViewError::failed(&error))
+    }
+
+    /// Returns whether `who` is involved in a record; false if the record does not exist.
+    pub fn concerns(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        concern: Concern<'_>,
+        who: &Subject,
+    ) -> Result<bool, MembershipError> {
+        match concern {
+            Concern::Entitlement(id) => {
+                let found = self.entitlement(source, tenant, id)?.found;
+                let (Some(entitlement), Subject::Object(who)) = (found, who) else { return Ok(false) };
+                Ok(self.memberships(tenant, who)?.is_among(&entitlement.policy.who))
+            }
+            Concern::Access(id) => {
+                let holds = self.grant(source, tenant, id)?.found.is_some_and(|grant| grant.subject == *who);
+                let request = self.access_request(source, tenant, id)?.found;
+                Ok(holds || request.is_some_and(|request| has_part_in(&request, who)))
+            }
+        }
+    }
+
+    /// Returns whether a role applies only when obtained through a request.
+    pub fn is_elevated_only(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        role: &RoleId,
+    ) -> Result<Listed<bool>, ViewError> {
+        source.read(|past| past.is_elevated_only(tenant, role), |present| present.is_elevated_only(tenant, role))
+    }
+
+    /// Lists the live matching grants that were not obtained through a request.
+    pub fn standing_grants(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        filter: &GrantFilter,
+        after: Option<&[u8]>,
+        most: usize,
+    ) -> Result<Listed<Page<Grant>>, ViewError> {
+        source.read(
+            |past| past.standing_grants(tenant, filter, after, most),
+            |present| present.standing_grants(tenant, filter, after, most),
+        )
+    }
+
+    /// Returns an external subject.
+    pub fn external(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        subject: &Object,
+    ) -> Result<Listed<Option<External>>, ViewError> {
+        source.read(|past| past.external(tenant, subject), |present| present.external(tenant, subject))
+    }
+
+    /// Lists external subjects.
+    pub fn externals(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        after: Option<&[u8]>,
+        most: usize,
+    ) -> Result<Listed<Page<External>>, ViewError> {
+        source.read(|past| past.externals(tenant, after, most), |present| present.externals(tenant, after, most))
+    }
+
+    /// Lists a tenant's separation-of-duty rules.
+    pub fn separations(&self, source: &Source, tenant: &TenantId) -> Result<Listed<Vec<Separation>>, ViewError> {
+        source.read(|past| past.separations(tenant), |present| present.separations(tenant))
+    }
+
+    /// Returns an entitlement.
+    pub fn entitlement(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        id: &EntitlementId,
+    ) -> Result<Listed<Option<Entitlement>>, ViewError> {
+        source.read(|past| past.entitlement(tenant, id), |present| present.entitlement(tenant, id))
+    }
+
+    /// Lists entitlements.
+    pub fn entitlements(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        after: Option<&[u8]>,
+        most: usize,
+    ) -> Result<Listed<Page<Entitlement>>, ViewError> {
+        source.read(|past| past.entitlements(tenant, after, most), |present| present.entitlements(tenant, after, most))
+    }
+
+    /// Lists the entitlements that `who` may request. Always reads the latest state, even for a historical `source`.
+    pub fn entitlements_of(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        who: &Object,
+        after: Option<&[u8]>,
+        most: usize,
+    ) -> Result<Listed<Page<Entitlement>>, MembershipError> {
+        let groups = self.memberships(tenant, who)?;
+        let found = |present: &LatestReader| present.entitlements_of(tenant, groups.iter(), after, most);
+        let now = |_: &HistoricalReader| {
+            self.reader.present().and_then(|present| found(&present)).map_err(HistoryError::from)
+        };
+        Ok(source.read(now, found)?)
+    }
+
+    /// Returns an access request.
+    pub fn access_request(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        id: &RequestId,
+    ) -> Result<Listed<Option<AccessRequest>>, ViewError> {
+        source.read(|past| past.access_request(tenant, id), |present| present.access_request(tenant, id))
+    }
+
+    /// Lists the requests that match the filter and `is_wanted` and, if a reviewer is given, await its review.
+    pub fn access_requests(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        (filter, reviewer): (&RequestFilter, Option<&Reviewer>),
+        is_wanted: &dyn Fn(&AccessRequest) -> bool,
+        after: Option<&[u8]>,
+        most: usize,
+    ) -> Result<Listed<Page<AccessRequest>>, ViewError> {
+        let groups = reviewer.map(|reviewer| &reviewer.groups);
+        let is_wanted =
+            |request: &AccessRequest| is_wanted(request) && reviewer.is_none_or(|reviewer| reviewer.is_asked(request));
+        source.read(
+            |past| past.access_requests(tenant, filter, &is_wanted, after, most),
+            |present| present.access_requests(tenant, (filter, groups), &is_wanted, after, most),
+        )
+    }
+
+    /// Resolves `who` as a reviewer, using the latest state.
+    pub fn reviewer(&self, tenant: &TenantId, who: &Subject) -> Result<Reviewer, MembershipError> {
+        let groups = match who {
+            Subject::Object(object) => self.memberships(tenant, object)?.iter().cloned().collect(),
+            Subject::Userset { .. } | Subject::Wildcard(_) => BTreeSet::new(),
+        };
+        let present = self.reader.present().map_err(|error| ViewError::failed(&error))?;
+        Ok(Reviewer { tenant: tenant.clone(), who: who.clone(), groups, present, known: RefCell::default() })
+    }
+
+    /// Returns a grant's constraints other than its validity window, if any.
+    pub fn terms(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        grant: &GrantId,
+    ) -> Result<Listed<Option<Terms>>, ViewError> {
+        source.read(|past| past.terms(tenant, grant), |present| present.terms(tenant, grant))
+    }
+
+    /// Returns the terms that a grant had after the change that last modified it. Once that history is compacted, returns the
+    /// current terms.
+    pub fn terms_of(&self, tenant: &TenantId, grant: &Grant) -> Result<Option<Terms>, ViewError> {
+        let terms = match self.reader.past(grant.modified).terms(tenant, &grant.id) {
+            Err(HistoryError::Compacted { .. }) => {
+                self.reader.present().and_then(|present| present.terms(tenant, &grant.id)).map_err(HistoryError::from)
+            }
+            terms => terms,
+        };
+        Ok(terms?)
+    }
+
+    /// Evaluates an access request as a dry run.
+    pub fn preview(
+        &self,
+        tenant: &TenantId,
+        by: (&Actor, Option<&Reason>),
+        asked: &RequestAccess,
+    ) -> Result<Preview, ViewError> {
+        self.reader.preview(tenant, by, self.wall(), asked).map_err(|error| ViewError::failed(&error))
+    }
+
+    pub(crate) fn memberships(&self, tenant: &TenantId, who: &Object) -> Result<Memberships, MembershipError> {
+        Ok(self.reader.memberships(tenant, who, self.wall()).map_err(|error| ViewError::failed(&error))??)
+    }
+}
+
+impl Reviewer {
+    /// Returns whether a request awaits this reviewer.
+    fn is_asked(&self, request: &AccessRequest) -> bool {
+        if has_part_in(request, &self.who) {
+            return false;
+        }
+        let mut known = self.known.borrow_mut();
+        let entitlement = known.entry(request.entitlement.clone()).or_insert_with(|| {
+            // An unreadable entitlement has no reviewers.
+            self.present.entitlement(&self.tenant, &request.entitlement).ok().flatten()
+        });
+        entitlement.as_ref().is_some_and(|one| asked(request, one).any(|reviewer| self.groups.contains(reviewer)))
+    }
+}
+
+/// Returns whether `who` is the requester or beneficiary, or has reviewed the request.
+fn has_part_in(request: &AccessRequest, who: &Subject) -> bool {
+    let is_own = request.requester() == who || Subject::Object(request.beneficiary.clone()) == *who;
+    is_own || request.reviews.iter().any(|review| review.by.person() == who)
+}

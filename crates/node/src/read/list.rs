@@ -1,0 +1,219 @@
+//! List and single-record reads.
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use portcullis_lease::Configuration;
+use portcullis_machine::StoredSchema;
+use portcullis_model::{
+    Grant, GrantFilter, GrantId, Lock, LockId, Object, Relationship, Revision, Risk, Role, RoleId, Tenant, TenantId,
+    Token, Tuple, TupleFilter,
+};
+use portcullis_storage::state::{HistoricalReader, HistoryError, LatestReader, Page, StoreError, place};
+use tokio::time::Instant;
+
+use crate::node::Node;
+use crate::read::view::{Freshness, ViewError};
+use crate::type_erased::TypeErased;
+
+/// A consistent snapshot from which lists and records are read.
+pub struct Source {
+    revision: Revision,
+    rows: TypeErased<Rows>,
+}
+
+enum Rows {
+    Past(HistoricalReader),
+    Present(LatestReader),
+}
+
+/// A read result and its revision.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed<T> {
+    /// The result, which reflects every change up to `revision` and none after it.
+    pub found: T,
+    /// The revision of the read.
+    pub revision: Revision,
+}
+
+impl Source {
+    /// Returns the snapshot's revision.
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    pub(crate) fn listed<T>(&self, found: T) -> Listed<T> {
+        Listed { found, revision: self.revision }
+    }
+
+    /// Calls `past` for a historical snapshot and `present` otherwise.
+    pub(crate) fn read<T>(
+        &self,
+        past: impl FnOnce(&HistoricalReader) -> Result<T, HistoryError>,
+        present: impl FnOnce(&LatestReader) -> Result<T, StoreError>,
+    ) -> Result<Listed<T>, ViewError> {
+        let found = match &*self.rows {
+            Rows::Past(rows) => past(rows)?,
+            Rows::Present(rows) => present(rows).map_err(|error| ViewError::failed(&error))?,
+        };
+        Ok(self.listed(found))
+    }
+}
+
+/// Lists are read from the store after [`Node::source`] has waited for the requested freshness.
+impl Node {
+    /// Waits for the requested freshness and returns a snapshot to read from.
+    pub fn source(&self, freshness: Freshness, deadline: Instant) -> BoxFuture<'_, Result<Source, ViewError>> {
+        // Boxed for the same reason as `write`.
+        self.fresh(freshness, deadline).boxed()
+    }
+
+    async fn fresh(&self, freshness: Freshness, deadline: Instant) -> Result<Source, ViewError> {
+        match freshness {
+            Freshness::Exactly(token) => return self.source_of_past(token, deadline).await,
+            Freshness::ExactlyAt(time) => {
+                let token = self.token_at(time, deadline).await?;
+                return self.source_of_past(token, deadline).await;
+            }
+            Freshness::Linearizable | Freshness::FailClosed => {
+                self.prove_fresh(deadline).await?;
+            }
+            Freshness::AtLeast(token) => {
+                self.at_least(token, deadline).await?;
+            }
+            Freshness::MinimizeLatency => {}
+        }
+        let present = self.reader.present().map_err(|error| ViewError::failed(&error))?;
+        Ok(Source { revision: present.revision(), rows: Rows::Present(present).into() })
+    }
+
+    async fn source_of_past(&self, token: Token, deadline: Instant) -> Result<Source, ViewError> {
+        Ok(Source { revision: token.revision, rows: Rows::Past(self.past(token, deadline).await?).into() })
+    }
+
+    /// Returns a role.
+    pub fn role(&self, source: &Source, tenant: &TenantId, role: &RoleId) -> Result<Listed<Option<Role>>, ViewError> {
+        source.read(|past| past.role(tenant, role), |present| present.role(tenant, role))
+    }
+
+    /// Returns a grant.
+    pub fn grant(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        grant: &GrantId,
+    ) -> Result<Listed<Option<Grant>>, ViewError> {
+        source.read(|past| past.grant(tenant, grant), |present| present.grant(tenant, grant))
+    }
+
+    /// Returns the lease configuration. Always reads the latest state, even for a historical `source`.
+    pub fn lease_configuration(&self, source: &Source) -> Result<Listed<Configuration>, ViewError> {
+        let found = self.reader.leases().map_err(|error| ViewError::failed(&error))?;
+        Ok(source.listed(found))
+    }
+
+    /// Returns a tenant. Reads the latest state for a historical `source`.
+    pub fn tenant(&self, source: &Source, tenant: &TenantId) -> Result<Listed<Option<Tenant>>, ViewError> {
+        let found = |present: &LatestReader| present.tenant(tenant);
+        source.read(|_| self.reader.present().and_then(|present| found(&present)).map_err(HistoryError::from), found)
+    }
+
+    /// Lists tenants. Reads the latest state for a historical `source`, because deleted tenants leave no history.
+    pub fn tenants(
+        &self,
+        source: &Source,
+        after: Option<&[u8]>,
+        most: usize,
+    ) -> Result<Listed<Page<Tenant>>, ViewError> {
+        let tenants = |present: &LatestReader| present.tenants(after, most);
+        source
+            .read(|_| self.reader.present().and_then(|present| tenants(&present)).map_err(HistoryError::from), tenants)
+    }
+
+    /// Lists roles.
+    pub fn roles(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        after: Option<&[u8]>,
+        most: usize,
+    ) -> Result<Listed<Page<Role>>, ViewError> {
+        source.read(|past| past.roles(tenant, after, most), |present| present.roles(tenant, after, most))
+    }
+
+    /// Lists matching grants.
+    pub fn grants(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        (filter, live_only): (&GrantFilter, bool),
+        after: Option<&[u8]>,
+        most: usize,
+    ) -> Result<Listed<Page<Grant>>, ViewError> {
+        source.read(
+            |past| past.grants(tenant, filter, live_only, after, most),
+            |present| present.grants(tenant, filter, live_only, after, most),
+        )
+    }
+
+    /// Returns a lock.
+    pub fn lock(&self, source: &Source, tenant: &TenantId, lock: &LockId) -> Result<Listed<Option<Lock>>, ViewError> {
+        source.read(|past| past.lock(tenant, lock), |present| present.lock(tenant, lock))
+    }
+
+    /// Lists locks.
+    pub fn locks(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        after: Option<&[u8]>,
+        most: usize,
+    ) -> Result<Listed<Page<Lock>>, ViewError> {
+        source.read(|past| past.locks(tenant, after, most), |present| present.locks(tenant, after, most))
+    }
+
+    /// Returns a subject's risk score.
+    pub fn risk(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        subject: &Object,
+    ) -> Result<Listed<Option<Risk>>, ViewError> {
+        source.read(|past| past.risk(tenant, subject), |present| present.risk(tenant, subject))
+    }
+
+    /// Lists risk scores.
+    pub fn risks(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        after: Option<&[u8]>,
+        most: usize,
+    ) -> Result<Listed<Page<Risk>>, ViewError> {
+        source.read(|past| past.risks(tenant, after, most), |present| present.risks(tenant, after, most))
+    }
+
+    /// The schema of a tenant, if it has one.
+    pub fn schema(&self, source: &Source, tenant: &TenantId) -> Result<Listed<Option<StoredSchema>>, ViewError> {
+        source.read(|past| past.schema(tenant), |present| present.schema(tenant))
+    }
+
+    /// Returns the page cursor that resumes after a relationship.
+    pub fn behind(relationship: &Relationship) -> Vec<u8> {
+        place(relationship).into_bytes()
+    }
+
+    /// Lists matching relationships with their caveats and expiries.
+    pub fn relationships(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        filter: &TupleFilter,
+        after: Option<&[u8]>,
+        most: usize,
+    ) -> Result<Listed<Page<Tuple>>, ViewError> {
+        source.read(
+            |past| past.relationships(tenant, filter, after, most),
+            |present| present.relationships(tenant, filter, after, most),
+        )
+    }
+}

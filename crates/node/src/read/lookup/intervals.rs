@@ -1,0 +1,108 @@
+//! Turns successive lookup results into access intervals.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use portcullis_model::{Revision, Subject, Timestamp};
+
+/// A point in history: a change, or an expiry after that change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Point {
+    /// The last change included.
+    pub revision: Revision,
+    /// The evaluation time.
+    pub time: Timestamp,
+}
+
+/// How a subject had access.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Held {
+    /// The missing caveat parameters; empty if access was unconditional.
+    pub missing: BTreeSet<Arc<str>>,
+    /// For a wildcard, the excluded subjects with their missing parameters, sorted.
+    pub excluded: Vec<(Subject, BTreeSet<Arc<str>>)>,
+    /// The path, as explanation steps.
+    pub steps: Vec<String>,
+    /// Whether steps were left out.
+    pub truncated: bool,
+}
+
+/// A continuous interval in which a subject had access by one path.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AccessInterval {
+    /// The subject.
+    pub subject: Subject,
+    /// Its path and conditions.
+    pub held: Held,
+    /// The start; `None` if access already existed at the start of the query.
+    pub since: Option<Point>,
+    /// The exclusive end; `None` if access still existed at the end of the query.
+    pub until: Option<Point>,
+}
+
+/// The access intervals that are still open.
+#[derive(Debug, Default)]
+pub(super) struct OpenIntervals {
+    open: BTreeMap<Subject, (Option<Point>, Held)>,
+}
+
+impl OpenIntervals {
+    /// Records the subjects with access from `at` (`None` for the start), and returns the intervals that ended there.
+    pub(super) fn turn(&mut self, at: Option<Point>, mut now: BTreeMap<Subject, Held>) -> Vec<AccessInterval> {
+        let mut ended = Vec::new();
+        for (subject, (since, held)) in std::mem::take(&mut self.open) {
+            if now.get(&subject) == Some(&held) {
+                now.remove(&subject);
+                self.open.insert(subject, (since, held));
+            } else {
+                ended.push(AccessInterval { subject, held, since, until: at });
+            }
+        }
+        self.open.extend(now.into_iter().map(|(subject, held)| (subject, (at, held))));
+        ended
+    }
+
+    /// Returns the intervals that are still open at the end.
+    pub(super) fn finish(&mut self) -> Vec<AccessInterval> {
+        let open = std::mem::take(&mut self.open);
+        open.into_iter().map(|(subject, (since, held))| AccessInterval { subject, held, since, until: None }).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Maps the holders at each point, as `user:alice=path`, to intervals, as `user:alice 1-3 path`.
+    fn spells(moments: &[&str]) -> Vec<String> {
+        let at = |nth: usize| {
+            let nth = u64::try_from(nth).unwrap();
+            (nth > 0).then_some(Point { revision: Revision(nth), time: Timestamp(0) })
+        };
+        let holders = |text: &str| {
+            let one = |word: &str| {
+                let (subject, step) = word.split_once('=').unwrap();
+                (subject.parse().unwrap(), Held { steps: vec![step.to_owned()], ..Held::default() })
+            };
+            text.split_whitespace().map(one).collect()
+        };
+        let mut spells = OpenIntervals::default();
+        let ended = moments.iter().enumerate().flat_map(|(nth, text)| spells.turn(at(nth), holders(text)));
+        let mut all: Vec<AccessInterval> = ended.collect();
+        all.extend(spells.finish());
+        let point = |point: Option<Point>| point.map(|point| point.revision.to_string()).unwrap_or_default();
+        let told = |spell: AccessInterval| {
+            format!("{} {}-{} {}", spell.subject, point(spell.since), point(spell.until), spell.held.steps.join(", "))
+        };
+        all.into_iter().map(told).collect()
+    }
+
+    #[test]
+    fn an_interval_lasts_while_subject_and_path_are_unchanged() {
+        let found = spells(&["user:a=x user:b=x", "user:a=x", "user:a=x user:b=y", "user:a=y user:b=y", "user:b=y"]);
+        assert_eq!(found, ["user:b -1 x", "user:a -3 x", "user:a 3-4 y", "user:b 2- y"]);
+        assert_eq!(spells(&["", "user:a=x", ""]), ["user:a 1-2 x"]);
+        assert_eq!(spells(&["user:a=x"]), ["user:a - x"]);
+        assert!(spells(&["", ""]).is_empty());
+    }
+}

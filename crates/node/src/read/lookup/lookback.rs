@@ -1,0 +1,471 @@
+//! Historical subject lookups: who had a permission on a resource between two times, during which intervals, and by
+//! which path.
+//!
+//! A lookup's result can change only when data that it may depend on is modified or expires. The lookup therefore runs
+//! at the start time and again at each such event, on a version derived from the previous one and the change records.
+//!
+//! INVARIANT: the result for any time matches a check as of that time. If it cannot be determined, the lookup fails
+//! rather than return a partial result that looks complete.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use portcullis_eval::{self as eval, Budget, DependencySet, EvaluationContext, Explanation, Query};
+use portcullis_machine::{Change, Effect};
+use portcullis_model::{
+    Clock, Context, Object, PermissionName, RelationName, Revision, Subject, TenantId, Timestamp, Token, TypeName,
+    limit,
+};
+use portcullis_storage::state::{ReadLimits, Stored, View};
+use tokio::time::Instant;
+
+use super::intervals::{AccessInterval, Held, OpenIntervals, Point};
+use super::{Found, LookupQuery, Who};
+use crate::node::Node;
+use crate::quotas::quota::Load;
+use crate::read::check::CheckError;
+use crate::read::decide::DecideError;
+use crate::read::over::over;
+use crate::read::past::blocking;
+use crate::read::view::{Freshness, Served, ServedBy, ViewError};
+use crate::watch::concerned;
+
+/// Limits on one read of change records.
+const PIECE: ReadLimits = ReadLimits { records: 1_000, bytes: 1_024 * 1_024 };
+/// The maximum number of access intervals per batch, since each may carry a long path.
+const SPELLS: usize = 16;
+
+/// A historical lookup query.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Asked {
+    /// The permission.
+    pub permission: PermissionName,
+    /// The resource.
+    pub resource: Object,
+    /// The subject type, with the relation for usersets. `None` means all object types.
+    pub kind: Option<(TypeName, Option<RelationName>)>,
+    /// Values for caveat parameters.
+    pub context: Context,
+}
+
+/// A requested point in time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum When {
+    /// The present.
+    Now,
+    /// The time of a revision.
+    Revision(Token),
+    /// A timestamp.
+    Time(Timestamp),
+}
+
+/// Why a historical lookup failed.
+#[derive(Debug, thiserror::Error)]
+pub enum LookbackError {
+    /// One of its lookups failed.
+    #[error(transparent)]
+    Decide(#[from] DecideError),
+    /// The end is before the start.
+    #[error("the end time, {until}, is before the start time, {since}: swap them")]
+    Backwards {
+        /// The start time.
+        since: Timestamp,
+        /// The end time.
+        until: Timestamp,
+    },
+    /// The interval begins before the tenant was last deleted.
+    #[error("tenant `{tenant}` was deleted at {deleted}, with its history: use a later start time")]
+    TenantDeleted {
+        /// The tenant.
+        tenant: TenantId,
+        /// When it was last deleted.
+        deleted: Timestamp,
+    },
+    /// The interval contains too many relevant changes.
+    #[error(
+        "more than {most} changes in the interval may affect the result: query from the start time until \
+         {reached}, then continue from there"
+    )]
+    TooLong {
+        /// The limit.
+        most: usize,
+        /// The latest end time within the limit.
+        reached: Timestamp,
+    },
+}
+
+impl From<ViewError> for LookbackError {
+    fn from(error: ViewError) -> Self {
+        Self::Decide(error.into())
+    }
+}
+
+impl From<CheckError> for LookbackError {
+    fn from(error: CheckError) -> Self {
+        Self::Decide(error.into())
+    }
+}
+
+/// A historical lookup in progress.
+pub struct Lookback {
+    tenant: TenantId,
+    asked: Asked,
+    view: Arc<View>,
+    now: Clock,
+    basis: DependencySet,
+    /// The end of the interval.
+    end: Point,
+    /// The last change processed, relevant or not, so that it is the same on every node.
+    passed: Revision,
+    /// Changes that were read but not yet processed.
+    changes: VecDeque<Change>,
+    /// The revision up to which changes were read.
+    reached: Revision,
+    looks: usize,
+    spells: OpenIntervals,
+    /// Access intervals that have ended and were not yet returned.
+    ended: VecDeque<AccessInterval>,
+    /// Set while the permission has been undefined at every point so far.
+    unknown: Option<CheckError>,
+    is_done: bool,
+    deadline: Instant,
+}
+
+impl Node {
+    /// Starts a historical lookup over an interval, or only at `until` if there is no start.
+    pub async fn look_back(
+        &self,
+        tenant: &TenantId,
+        asked: Asked,
+        (since, until): (Option<When>, When),
+        deadline: Instant,
+    ) -> Result<Lookback, LookbackError> {
+        self.charge(tenant, Load::Checks(1)).map_err(DecideError::from)?;
+        let (view, now) = match since {
+            None => self.at(until, tenant, deadline).await?,
+            Some(since) => self.beginning(since, tenant, deadline).await?,
+        };
+        let begin = Point { revision: view.revision, time: now.reading };
+        let end = if since.is_some() { self.point(until, tenant, deadline).await? } else { begin };
+        if end.revision < begin.revision || end.time < begin.time {
+            return Err(LookbackError::Backwards { since: begin.time, until: end.time });
+        }
+        let mut lookback = Lookback {
+            tenant: tenant.clone(),
+            asked,
+            view,
+            now,
+            basis: DependencySet::default(),
+            end,
+            passed: begin.revision,
+            changes: VecDeque::new(),
+            reached: begin.revision,
+            looks: 0,
+            spells: OpenIntervals::default(),
+            ended: VecDeque::new(),
+            unknown: None,
+            is_done: false,
+            deadline,
+        };
+        self.look(&mut lookback, None).await?;
+        Ok(lookback)
+    }
+
+    /// Returns the next access intervals, ordered by their end; `None` when done.
+    pub async fn spells(&self, lookback: &mut Lookback) -> Result<Option<Vec<AccessInterval>>, LookbackError> {
+        while lookback.ended.is_empty() && !lookback.is_done {
+            if let Some(point) = self.next_point(lookback).await? {
+                self.look(lookback, Some(point)).await?;
+                continue;
+            }
+            lookback.is_done = true;
+            if let Some(unknown) = lookback.unknown.take() {
+                return Err(unknown.into());
+            }
+            let open = lookback.spells.finish();
+            lookback.ended.extend(open);
+        }
+        let most = lookback.ended.len().min(SPELLS);
+        let told: Vec<AccessInterval> = lookback.ended.drain(..most).collect();
+        Ok((!told.is_empty()).then_some(told))
+    }
+
+    /// Returns the version and time of the start, or of the tenant's creation if that is later.
+    async fn beginning(
+        &self,
+        since: When,
+        tenant: &TenantId,
+        deadline: Instant,
+    ) -> Result<(Arc<View>, Clock), LookbackError> {
+        match self.at(since, tenant, deadline).await {
+            Err(DecideError::Check(missing @ CheckError::TenantMissing(_))) => {
+                let (reader, of) = (self.reader.clone(), tenant.clone());
+                let made = blocking(move || Ok(reader.present()?.tenant(&of)?)).await?;
+                // The latest rows may contain a tenant that is not visible yet.
+                let made = made.filter(|made| made.created <= self.visible()).ok_or(missing)?;
+                let revision = Token { group: self.group_id(), revision: made.created };
+                let first = match since {
+                    When::Now => made.created,
+                    When::Revision(token) => token.revision,
+                    When::Time(time) => self.token_at(time, deadline).await?.revision,
+                };
+                if let Some(deleted) = self.last_deletion(tenant, (first, made.created), deadline).await? {
+                    return Err(LookbackError::TenantDeleted { tenant: tenant.clone(), deleted });
+                }
+                Ok(self.at(When::Revision(revision), tenant, deadline).await?)
+            }
+            begun => Ok(begun?),
+        }
+    }
+
+    /// Returns when a tenant was last deleted between two revisions, if it was.
+    async fn last_deletion(
+        &self,
+        tenant: &TenantId,
+        (mut after, upto): (Revision, Revision),
+        deadline: Instant,
+    ) -> Result<Option<Timestamp>, LookbackError> {
+        let is_deletion = |effect: &Effect| matches!(effect, Effect::DropTenant(gone) if gone == tenant);
+        let mut deleted = None;
+        while after < upto {
+            if Instant::now() >= deadline {
+                return Err(CheckError::DeadlineExceeded.into());
+            }
+            let reader = self.reader.clone();
+            let read = blocking(move || Ok(reader.changes(after, upto, PIECE)?)).await?;
+            let last = read.records.iter().rfind(|record| record.change.effects.iter().any(is_deletion));
+            deleted = last.map(|record| record.change.at).or(deleted);
+            after = read.reached;
+        }
+        Ok(deleted)
+    }
+
+    /// Resolves `when` to a version and a time.
+    async fn at(&self, when: When, tenant: &TenantId, deadline: Instant) -> Result<(Arc<View>, Clock), DecideError> {
+        let served = match when {
+            When::Now => self.standing(Freshness::Linearizable, tenant, deadline).await?,
+            When::Revision(token) => self.exactly(token, tenant, deadline).await?,
+            When::Time(time) => self.exactly_at(time, tenant, deadline).await?,
+        };
+        Ok((served.view, served.then.unwrap_or_else(|| self.wall())))
+    }
+
+    /// Like `at`, but does not build the version, which can be slow.
+    async fn point(&self, when: When, tenant: &TenantId, deadline: Instant) -> Result<Point, DecideError> {
+        let (token, time) = match when {
+            When::Now => {
+                let (view, now) = self.at(when, tenant, deadline).await?;
+                return Ok(Point { revision: view.revision, time: now.reading });
+            }
+            When::Revision(token) => (token, None),
+            When::Time(time) => (self.token_at(time, deadline).await?, Some(time)),
+        };
+        let (past, of) = (self.past(token, deadline).await?, tenant.clone());
+        let stamp = blocking(move || past.stamp(&of)).await?;
+        let stamp = stamp.ok_or_else(|| CheckError::TenantMissing(tenant.clone()))?;
+        Ok(Point { revision: token.revision, time: time.unwrap_or(stamp) })
+    }
+
+    /// Advances to the next point at which the result may change, if any.
+    async fn next_point(&self, lookback: &mut Lookback) -> Result<Option<Point>, LookbackError> {
+        loop {
+            if lookback.changes.is_empty() && lookback.reached < lookback.end.revision {
+                let (reader, after, upto) = (self.reader.clone(), lookback.reached, lookback.end.revision);
+                let read = blocking(move || Ok((reader.changes(after, upto, PIECE)?, reader.time_resets()?)));
+                let (read, resets) = read.await?;
+                lookback.reached = read.reached;
+                let changes = read.records.into_iter().map(|record| record.change);
+                lookback.changes.extend(changes.map(|change| Change { at: resets.time_of(&change), ..change }));
+                if Instant::now() >= lookback.deadline {
+                    return Err(CheckError::DeadlineExceeded.into());
+                }
+                continue;
+            }
+            let next = lookback.changes.front().map(|change| change.at);
+            let ends = lookback.basis.next_end(lookback.now.reading);
+            // An expiry at the same time as a change takes effect with that change.
+            if let Some(time) = ends.filter(|end| next.map_or(*end <= lookback.end.time, |next| *end < next)) {
+                lookback.now = exactly(time);
+                return Ok(Some(Point { revision: lookback.passed, time }));
+            }
+            let Some(change) = lookback.changes.pop_front() else { return Ok(None) };
+            lookback.passed = change.revision;
+            if self.follow(lookback, &change).await? {
+                lookback.now = exactly(change.at);
+                return Ok(Some(Point { revision: change.revision, time: change.at }));
+            }
+        }
+    }
+
+    /// Advances to the version after a change, and returns whether the result may differ there.
+    async fn follow(&self, lookback: &mut Lookback, change: &Change) -> Result<bool, LookbackError> {
+        let Lookback { tenant, view, basis, deadline, .. } = lookback;
+        let effects = || change.effects.iter().filter(|effect| concerned(effect) == Some(tenant));
+        if effects().next().is_none() {
+            return Ok(false);
+        }
+        if effects().any(|effect| matches!(effect, Effect::DropTenant(_))) {
+            return Err(CheckError::TenantMissing(tenant.clone()).into());
+        }
+        let matters = effects().any(|effect| matters(basis, effect));
+        match view.after(tenant, effects(), change.revision) {
+            Some(next) => *view = Arc::new(next),
+            // Rebuild from disk, but only if the version will be evaluated.
+            None if matters => {
+                let token = Token { group: self.group_id(), revision: change.revision };
+                *view = self.exactly(token, tenant, *deadline).await?.view;
+            }
+            None => {}
+        }
+        Ok(matters)
+    }
+
+    /// Evaluates the lookup at a point and updates the access intervals.
+    async fn look(&self, lookback: &mut Lookback, at: Option<Point>) -> Result<(), LookbackError> {
+        if lookback.looks == limit::LOOKS_MAX {
+            // Every point before this one has been evaluated.
+            let reached = lookback.now.reading.minus_ms(1);
+            return Err(LookbackError::TooLong { most: limit::LOOKS_MAX, reached });
+        }
+        lookback.looks += 1;
+        let holders = match self.holders(lookback).await {
+            // No subject has a permission before it is defined.
+            Err(DecideError::Check(unknown @ CheckError::PermissionUnknown { .. })) => {
+                if lookback.looks == 1 {
+                    lookback.unknown = Some(unknown);
+                }
+                BTreeMap::new()
+            }
+            holders => {
+                lookback.unknown = None;
+                holders?
+            }
+        };
+        lookback.ended.extend(lookback.spells.turn(at, holders));
+        Ok(())
+    }
+
+    /// Returns the subjects with access, and their paths, at the current version and time.
+    async fn holders(&self, lookback: &mut Lookback) -> Result<BTreeMap<Subject, Held>, DecideError> {
+        let Lookback { tenant, asked, view, now, deadline, .. } = lookback;
+        let (now, deadline) = (*now, *deadline);
+        let (of, resource, seen) = (tenant.clone(), asked.resource.clone(), Arc::clone(view));
+        let basis = async move {
+            let Some(stored) = seen.tenant(&of) else { return Err(CheckError::TenantMissing(of)) };
+            let is_late = || Instant::now() >= deadline;
+            let budget = Budget { visited: limit::LOOKUP_VISITED_MAX, ..Budget::new(&is_late) };
+            over!(stored, None, |snapshot| DependencySet::of(snapshot, &resource, &budget))
+        };
+        lookback.basis = self.lane.run(tenant, deadline, basis).await??;
+        let kinds = match &asked.kind {
+            Some(kind) => vec![kind.clone()],
+            None => lookback.basis.types().iter().map(|object_type| (object_type.clone(), None)).collect(),
+        };
+        let mut holders = BTreeMap::new();
+        for (subject_type, subject_relation) in kinds {
+            let sought = LookupQuery::Subjects {
+                permission: asked.permission.clone(),
+                resource: asked.resource.clone(),
+                subject_type: subject_type.clone(),
+                subject_relation: subject_relation.clone(),
+                context: asked.context.clone(),
+            };
+            let (token, by, view) = (view.revision, ServedBy::Nothing, Arc::clone(view));
+            let served = Served { view, token, by, counted: None, then: Some(now), age: None };
+            let mut lookup = self.lookup_on((served, now), tenant, sought, deadline).await?;
+            while let Some(found) = self.found(&mut lookup).await? {
+                let found: Vec<_> =
+                    found.into_iter().map(|one| held(one, &subject_type, subject_relation.as_ref())).collect();
+                let subjects: Vec<Subject> = found.iter().map(|(subject, _)| subject.clone()).collect();
+                let why =
+                    lookup.evaluate(move |sought, stored, now, budget| explain(sought, stored, &subjects, now, budget));
+                for ((subject, held), why) in found.into_iter().zip(why.await?) {
+                    holders.insert(subject, Held { steps: why.steps, truncated: why.truncated, ..held });
+                }
+            }
+        }
+        Ok(holders)
+    }
+}
+
+fn exactly(time: Timestamp) -> Clock {
+    Clock { reading: time, error_ms: 0 }
+}
+
+/// Returns whether an effect may change a result that has this basis.
+fn matters(basis: &DependencySet, effect: &Effect) -> bool {
+    match effect {
+        Effect::PutRelationship { relationship, .. } | Effect::DeleteRelationship { relationship, .. } => {
+            basis.holds(&relationship.resource)
+        }
+        Effect::PutTuple { tuple, .. } => basis.holds(&tuple.relationship.resource),
+        Effect::PutGrant { grant, .. } => basis.holds(&grant.scope),
+        Effect::PutRole { .. }
+        | Effect::DeleteRole { .. }
+        | Effect::PutSchema { .. }
+        | Effect::PutLock { .. }
+        | Effect::DeleteLock { .. } => true,
+        Effect::PutRisk { risk, .. } => basis.is_about(&risk.subject),
+        Effect::DeleteRisk { subject, .. } => basis.is_about(subject),
+        Effect::Cluster(_)
+        | Effect::ActiveVersion(_)
+        | Effect::AdmitNode(_)
+        | Effect::RetireNode(_)
+        | Effect::PutTenant(_)
+        | Effect::DropTenant(_)
+        | Effect::Remember { .. }
+        | Effect::Forget { .. }
+        | Effect::Leases(_)
+        | Effect::HistoryFloor(_)
+        | Effect::EraseSubject { .. }
+        | Effect::Trust(_)
+        | Effect::SigningKeys(_)
+        | Effect::LeaderPreference(_)
+        | Effect::WitnessHead(_)
+        | Effect::RightsReduced(_)
+        | Effect::HoldingsReduced(..)
+        | Effect::PutQuotas { .. }
+        | Effect::PutNotBefore { .. }
+        | Effect::Elevation { .. }
+        | Effect::Webhook { .. }
+        | Effect::Alert { .. } => false,
+    }
+}
+
+/// Converts a lookup result to a subject and its access, without the path.
+fn held(found: Found, subject_type: &TypeName, relation: Option<&RelationName>) -> (Subject, Held) {
+    let subject = |key| {
+        let object = Object { object_type: subject_type.clone(), key };
+        match relation {
+            None => Subject::Object(object),
+            Some(relation) => Subject::Userset { object, relation: relation.clone() },
+        }
+    };
+    let missing = found.missing;
+    match found.who {
+        Who::One(id) => (subject(id), Held { missing, ..Held::default() }),
+        Who::Anyone { excluded } => {
+            let excluded = excluded.into_iter().map(|(id, missing)| (subject(id), missing)).collect();
+            (Subject::Wildcard(subject_type.clone()), Held { missing, excluded, ..Held::default() })
+        }
+    }
+}
+
+/// Explains the access of each subject.
+fn explain(
+    sought: &LookupQuery,
+    stored: Stored<'_>,
+    subjects: &[Subject],
+    now: Clock,
+    budget: &Budget<'_>,
+) -> Result<Vec<Explanation>, CheckError> {
+    let LookupQuery::Subjects { permission, resource, context, .. } = sought else { return Ok(Vec::new()) };
+    let now = EvaluationContext { clock: Some(now), context: Some(context) };
+    let query = |subject| Query { subject, permission, resource };
+    over!(stored, None, |snapshot| {
+        subjects
+            .iter()
+            .map(|subject| eval::explain(snapshot, query(subject), now, budget))
+            .collect::<Result<Vec<_>, _>>()
+    })
+}

@@ -1,0 +1,61 @@
+//! Resolves a timestamp to the revision of the last change made at or before it.
+//!
+//! INVARIANT: a timestamp always maps to the same revision, on every node. An earlier change may still be in flight, so
+//! the revision is returned only once a later change is visible. Times never decrease along the log, so no earlier
+//! change can follow that one. In a cluster with ongoing writes, such a change already exists and no other node is
+//! contacted. Otherwise this node has the leader write a no-op (an empty revocation), which also serves all later reads
+//! of that timestamp on any node.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use portcullis_model::{Timestamp, Token};
+use portcullis_storage::state::Moment;
+use tokio::time::Instant;
+
+use crate::node::Node;
+use crate::read::past::blocking;
+use crate::read::view::ViewError;
+use crate::write::write_request::Action;
+
+impl Node {
+    /// Returns the consistency token for a timestamp.
+    pub(crate) async fn token_at(&self, time: Timestamp, deadline: Instant) -> Result<Token, ViewError> {
+        let now = self.wall();
+        if time > now.latest() {
+            return Err(ViewError::TimeNotOver { asked: time, now: now.reading });
+        }
+        let mut moment = self.moment(time).await?;
+        if !moment.is_over {
+            self.wait_for_write_after(time, deadline).await?;
+            moment = self.moment(time).await?;
+        }
+        if !moment.is_over {
+            return Err(ViewError::TimeNotOver { asked: time, now: self.wall().reading });
+        }
+        let reader = self.reader.clone();
+        let begins = blocking(move || Ok(reader.history_begins()?)).await?;
+        if let Some((_, begins)) = begins.filter(|(first, _)| moment.last < *first) {
+            return Err(ViewError::TimeNotRetained { asked: time, begins });
+        }
+        Ok(Token { group: self.group_id(), revision: moment.last })
+    }
+
+    async fn moment(&self, time: Timestamp) -> Result<Moment, ViewError> {
+        let reader = self.reader.clone();
+        blocking(move || Ok(reader.moment(time, reader.view().revision)?)).await
+    }
+
+    /// Waits until a write made after `time` is visible on this node.
+    async fn wait_for_write_after(&self, time: Timestamp, deadline: Instant) -> Result<(), ViewError> {
+        // The leader's clock may be as far behind the true time as this one is ahead of it.
+        let now = self.wall();
+        let passed = time.plus_ms(2 * now.error_ms + 1);
+        let left = Duration::from_millis(u64::try_from(passed.0.saturating_sub(now.reading.0)).unwrap_or(0));
+        tokio::time::sleep_until((Instant::now() + left).min(deadline)).await;
+        let nothing = self.internal_write_request(Action::RevokeGrants(BTreeSet::new()));
+        let written = self.write(nothing, deadline).await;
+        let written = written.map_err(|why| ViewError::TimeNotSettled { asked: time, why })?;
+        Ok(self.group.wait_published(written.revision.0, deadline).await?)
+    }
+}

@@ -1,0 +1,142 @@
+//! Historical reads, at any revision that is still retained.
+//!
+//! A check at a recent revision uses a version in memory. For an older one, the tenant's index is rebuilt from the
+//! history, one rebuild at a time. The last few are cached, because callers tend to query the same revision repeatedly.
+//!
+//! INVARIANT: whether a revision is readable, and its contents, are the same on every node. They depend on where
+//! history begins and on whether the tenant exists, never on what this node has in memory.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use portcullis_model::{Clock, Revision, TenantId, Timestamp, Token};
+use portcullis_storage::state::{HistoricalReader, HistoryError, View};
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout_at};
+
+use crate::node::Node;
+use crate::read::check::CheckError;
+use crate::read::decide::DecideError;
+use crate::read::view::{Served, ServedBy, ViewError};
+
+/// The number of rebuilt versions that are cached.
+const KEPT_MAX: usize = 4;
+
+/// The cache of rebuilt historical versions, most recently built last.
+#[derive(Default)]
+pub(crate) struct HistoricalViewCache {
+    versions: Mutex<VecDeque<(TenantId, Arc<View>)>>,
+}
+
+impl Node {
+    /// Returns the version at a token, evaluated at the leader's timestamp for it. A grant that may have expired by
+    /// then does not apply.
+    pub(crate) async fn exactly(
+        &self,
+        token: Token,
+        tenant: &TenantId,
+        deadline: Instant,
+    ) -> Result<Served, DecideError> {
+        self.at_revision(token, None, tenant, deadline).await
+    }
+
+    /// Returns the version at a timestamp, evaluated at that time.
+    pub(crate) async fn exactly_at(
+        &self,
+        time: Timestamp,
+        tenant: &TenantId,
+        deadline: Instant,
+    ) -> Result<Served, DecideError> {
+        let token = self.token_at(time, deadline).await?;
+        self.at_revision(token, Some(time), tenant, deadline).await
+    }
+
+    /// Returns the version at a token. `time` defaults to that of its last change.
+    async fn at_revision(
+        &self,
+        token: Token,
+        time: Option<Timestamp>,
+        tenant: &TenantId,
+        deadline: Instant,
+    ) -> Result<Served, DecideError> {
+        let past = self.past(token, deadline).await?;
+        let (revision, there, of) = (token.revision, past.clone(), tenant.clone());
+        let in_memory = self.reader.clone();
+        let found = blocking(move || {
+            let Some(stamp) = there.stamp(&of)? else { return Ok(None) };
+            Ok(Some((stamp, in_memory.view_at(&of, revision)?)))
+        });
+        let Some((stamp, view)) = found.await? else { return Err(CheckError::TenantMissing(tenant.clone()).into()) };
+        let view = match view {
+            Some(view) => view,
+            None => self.remade(past, revision, tenant, deadline).await?,
+        };
+        let then = Some(Clock { reading: time.unwrap_or(stamp), error_ms: 0 });
+        Ok(Served { view, token: revision, by: ServedBy::Nothing, counted: None, then, age: None })
+    }
+
+    /// The state as it was at a token, once it is visible here.
+    pub(crate) async fn past(&self, token: Token, deadline: Instant) -> Result<HistoricalReader, ViewError> {
+        let revision = self.check_group(token)?;
+        self.group.wait_published(revision.0, deadline).await?;
+        Ok(self.reader.past(revision))
+    }
+
+    async fn remade(
+        &self,
+        past: HistoricalReader,
+        revision: Revision,
+        tenant: &TenantId,
+        deadline: Instant,
+    ) -> Result<Arc<View>, ViewError> {
+        let Ok(mut versions) = timeout_at(deadline, self.remade.versions.lock()).await else {
+            return Err(ViewError::Late);
+        };
+        let is_wanted = |(of, view): &&(TenantId, Arc<View>)| of == tenant && view.revision == revision;
+        if let Some((_, view)) = versions.iter().find(is_wanted) {
+            return Ok(Arc::clone(view));
+        }
+        let of = tenant.clone();
+        let is_spilled = self.reader.view().resident.tenant(tenant).is_some_and(|index| index.is_spilled());
+        let view = Arc::new(blocking(move || past.view(&of, is_spilled, &|| Instant::now() >= deadline)).await?);
+        if versions.len() == KEPT_MAX {
+            versions.pop_front();
+        }
+        versions.push_back((tenant.clone(), Arc::clone(&view)));
+        Ok(view)
+    }
+}
+
+/// Runs a disk read on a blocking thread. A single-threaded runtime runs it inline, because other threads would make
+/// the simulation nondeterministic.
+pub(crate) async fn blocking<T: Send + 'static>(
+    read: impl FnOnce() -> Result<T, HistoryError> + Send + 'static,
+) -> Result<T, ViewError> {
+    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        return Ok(read()?);
+    }
+    match tokio::task::spawn_blocking(read).await {
+        Ok(read) => Ok(read?),
+        Err(error) => match error.try_into_panic() {
+            Ok(panic) => std::panic::resume_unwind(panic),
+            // The node is stopping.
+            Err(_) => Err(ViewError::Stopping),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_during_shutdown_returns_stopping() {
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
+        let handle = runtime.handle().clone();
+        drop(runtime);
+        let _entered = handle.enter();
+        let read = futures::executor::block_on(blocking(|| Ok(())));
+        assert!(matches!(read, Err(ViewError::Stopping)), "{read:?}");
+    }
+}

@@ -1,0 +1,272 @@
+//! Chooses the version from which a read is served.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use portcullis_consensus::clock::Reading;
+use portcullis_consensus::{ReadError, ReadWatermark, View as Shown};
+use portcullis_eval::{Program, Snapshot};
+use portcullis_lease::read::Began;
+use portcullis_model::{Clock, GroupId, Revision, TenantId, Timestamp, Token};
+use portcullis_schema::Schema;
+use portcullis_storage::state::{HistoryError, View};
+use tokio::time::Instant;
+
+use crate::node::Node;
+use crate::read::decide::DecideError;
+use crate::write::propose::WriteError;
+
+/// The freshness that a read requires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Freshness {
+    /// Reflects every write acknowledged anywhere before the read began.
+    Linearizable,
+    /// Linearizable, but a decision that is changing is denied immediately instead of waiting.
+    FailClosed,
+    /// At least as fresh as a token.
+    AtLeast(Token),
+    /// Exactly at a token, if that revision is retained.
+    Exactly(Token),
+    /// Exactly at a timestamp, if that time is retained.
+    ExactlyAt(Timestamp),
+    /// The node's current state, with its age.
+    MinimizeLatency,
+}
+
+/// A version that a read may be served from.
+#[derive(Clone, Debug)]
+pub struct Served {
+    /// The version.
+    pub view: Arc<View>,
+    /// The revision that later reads must reach to be at least as fresh as this one could have been.
+    pub token: Revision,
+    /// How freshness was established.
+    pub by: ServedBy,
+    /// The read watermark, if the read was served under the lease.
+    pub(crate) counted: Option<ReadWatermark>,
+    /// The evaluation time, for a historical read.
+    pub(crate) then: Option<Clock>,
+    /// The time since the replica was last known to be up to date. Set only for reads that accept any age.
+    pub age: Option<Duration>,
+}
+
+impl Served {
+    /// Describes a read served under the lease, from a view and its read watermark.
+    pub(crate) fn by_lease(began: &Began, view: &Shown, by: ServedBy, counted: ReadWatermark) -> Self {
+        // The result may depend on entries that are in this node's log and not visible yet.
+        let mark = view.mark();
+        let token = Revision(began.token(mark).max(mark.registered.index));
+        Self { view: Arc::clone(&view.state), token, age: None, by, counted: Some(counted), then: None }
+    }
+
+    /// Returns the evaluation time of a historical read.
+    pub fn as_of(&self) -> Option<Timestamp> {
+        self.then.map(|then| then.reading)
+    }
+
+    /// Returns a tenant's schema at this version, if it has one.
+    pub fn schema(&self, tenant: &TenantId) -> Option<&Schema> {
+        self.view.resident.tenant(tenant)?.program().map(Program::schema)
+    }
+}
+
+/// How a read's freshness was established.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServedBy {
+    /// By this node's lease, without waiting.
+    Lease,
+    /// By the lease, after waiting for pending entries to become visible.
+    Waiting,
+    /// By a read index from the leader, because this node had no lease.
+    Leader,
+    /// Not established, because the read was not linearizable.
+    Nothing,
+}
+
+impl std::fmt::Display for ServedBy {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Lease => "lease",
+            Self::Waiting => "waited",
+            Self::Leader => "leader",
+            Self::Nothing => "unproven",
+        })
+    }
+}
+
+/// Why a read cannot be served. A retry, here or at another node, is safe.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ViewError {
+    /// This node cannot prove that its replica is fresh.
+    #[error("this node cannot prove that its answer would be fresh: {0}")]
+    NotFresh(#[from] ReadError),
+    /// The token belongs to another group.
+    #[error("the token belongs to group {given}, and this is group {own}: use a token returned by this cluster")]
+    OtherGroup {
+        /// The token's group.
+        given: GroupId,
+        /// This group.
+        own: GroupId,
+    },
+    /// The revision is no longer retained.
+    #[error(
+        "revision {asked} is no longer kept: history begins at revision {floor}; request that revision or a later \
+     one"
+    )]
+    NotRetained {
+        /// The requested revision.
+        asked: Revision,
+        /// The oldest retained revision.
+        floor: Revision,
+    },
+    /// The requested time has not passed yet.
+    #[error(
+        "the time {asked} has not passed yet: it is {now} on this node; request an earlier time, or the latest \
+     state"
+    )]
+    TimeNotOver {
+        /// The requested time.
+        asked: Timestamp,
+        /// This node's clock reading.
+        now: Timestamp,
+    },
+    /// The requested time is before the start of history.
+    #[error("the time {asked} is not retained: history begins at {begins}; request that time or a later one")]
+    TimeNotRetained {
+        /// The requested time.
+        asked: Timestamp,
+        /// The earliest readable time.
+        begins: Timestamp,
+    },
+    /// No later write is visible on this node, so a write from before the requested time may still be in flight.
+    #[error(
+        "cannot read at {asked}: no later write is visible on this node, so an earlier one may still be in \
+         flight, and the leader could not rule that out: {why}"
+    )]
+    TimeNotSettled {
+        /// The requested time.
+        asked: Timestamp,
+        /// Why the leader's no-op write failed.
+        why: WriteError,
+    },
+    /// The tenant was too large at that revision to rebuild.
+    #[error("{0}")]
+    PastTooLarge(String),
+    /// The caller's deadline expired.
+    #[error("the deadline expired before the historical state was rebuilt")]
+    Late,
+    /// This node cannot read its state.
+    #[error("this node cannot read its state: try another node")]
+    Failed,
+    /// This node is stopping.
+    #[error("this node is stopping: try another node")]
+    Stopping,
+}
+
+impl From<HistoryError> for ViewError {
+    fn from(error: HistoryError) -> Self {
+        match error {
+            HistoryError::Compacted { asked, floor } => Self::NotRetained { asked, floor },
+            HistoryError::TooLarge => Self::PastTooLarge(error.to_string()),
+            HistoryError::Late => Self::Late,
+            HistoryError::Store(error) => Self::failed(&error),
+        }
+    }
+}
+
+impl ViewError {
+    /// Logs a storage error and returns the error that callers see.
+    pub(crate) fn failed(error: &(dyn std::error::Error + 'static)) -> Self {
+        tracing::error!(error, "the state cannot be read");
+        Self::Failed
+    }
+}
+
+impl Node {
+    /// Chooses the version for a read of a tenant, waiting for it until `deadline`.
+    ///
+    /// Every decision goes through here or through [`Node::decide`], and every list through [`Node::source`]. Only
+    /// published state is ever served.
+    pub(crate) async fn view(
+        &self,
+        freshness: Freshness,
+        tenant: &TenantId,
+        deadline: Instant,
+    ) -> Result<Served, DecideError> {
+        match freshness {
+            Freshness::Linearizable | Freshness::FailClosed => Ok(self.prove_fresh(deadline).await?),
+            Freshness::AtLeast(token) => Ok(self.at_least(token, deadline).await?),
+            Freshness::Exactly(token) => self.exactly(token, tenant, deadline).await,
+            Freshness::ExactlyAt(time) => self.exactly_at(time, tenant, deadline).await,
+            Freshness::MinimizeLatency => Ok(self.local_view()),
+        }
+    }
+
+    /// Returns a version that includes every write acknowledged anywhere before the call.
+    pub async fn prove_fresh(&self, deadline: Instant) -> Result<Served, ViewError> {
+        loop {
+            let Ok((began, _)) = self.group.begin_read() else { return self.view_without_lease(deadline).await };
+            let asked = self.clock.read();
+            if self.group.wait_registered(&began, deadline).await?.is_some() {
+                self.was_fresh(asked);
+                return Ok(self.newest(ServedBy::Lease));
+            }
+        }
+    }
+
+    pub(crate) async fn at_least(&self, token: Token, deadline: Instant) -> Result<Served, ViewError> {
+        let revision = self.check_group(token)?;
+        self.group.wait_published(revision.0, deadline).await?;
+        Ok(self.newest(ServedBy::Nothing))
+    }
+
+    pub(crate) fn local_view(&self) -> Served {
+        let age = self.age();
+        Served { age: Some(age), ..self.newest(ServedBy::Nothing) }
+    }
+
+    /// Returns the time since the replica was last known to include every acknowledged write.
+    pub(crate) fn age(&self) -> Duration {
+        let last_fresh = *self.last_fresh.borrow();
+        // A clock that went backwards proves nothing about the age.
+        self.clock.read().eager_since(&last_fresh).unwrap_or(Duration::MAX)
+    }
+
+    /// Returns a version proven fresh by a read index from the leader, for a node without a lease.
+    pub(crate) async fn view_without_lease(&self, deadline: Instant) -> Result<Served, ViewError> {
+        let asked = self.clock.read();
+        let fresh = self.group.wait_fresh(deadline).await;
+        fresh.map_err(|error| if self.cluster().is_some() { error } else { ReadError::NoCluster })?;
+        self.was_fresh(asked);
+        Ok(self.newest(ServedBy::Leader))
+    }
+
+    /// Returns a tenant's schema as published on this node, if any. It may be older than an acknowledged schema write.
+    pub fn published_schema(&self, tenant: &TenantId) -> Option<Schema> {
+        self.newest(ServedBy::Nothing).schema(tenant).cloned()
+    }
+
+    fn newest(&self, by: ServedBy) -> Served {
+        let view = Arc::clone(&self.reader.view());
+        Served { token: view.revision, view, by, counted: None, then: None, age: None }
+    }
+
+    /// Records when the replica was known to be up to date. Proofs may finish out of order, so an older one never
+    /// replaces a newer one.
+    fn was_fresh(&self, asked: Reading) {
+        let now = self.clock.read();
+        self.last_fresh.send_if_modified(|known| {
+            // If the clock has gone backwards, the stored reading is meaningless.
+            let is_older = known.eager_since(&asked).is_some() && now.eager_since(known).is_some();
+            if !is_older {
+                *known = asked;
+            }
+            !is_older
+        });
+    }
+
+    pub(crate) fn check_group(&self, token: Token) -> Result<Revision, ViewError> {
+        let own = self.group_id();
+        if token.group == own { Ok(token.revision) } else { Err(ViewError::OtherGroup { given: token.group, own }) }
+    }
+}

@@ -1,0 +1,79 @@
+//! The worker pool for expensive evaluations. It keeps them from delaying short calls, and schedules tenants fairly.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::thread::available_parallelism;
+
+use portcullis_model::TenantId;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+use crate::node::Node;
+use crate::write::fair_queue::{FairQueue, Overloaded, Places, Turn};
+
+/// The number of checks that justifies moving to another thread, which costs about as much as a few checks.
+const LONG: usize = 64;
+
+const ONE: Turn = Turn { places: 1, urgent: false };
+
+/// A worker pool for expensive evaluations.
+pub(crate) struct WorkerPool {
+    turnstile: Arc<FairQueue>,
+    /// The pool's runtime. Without one, work runs on the caller's task.
+    threads: Option<Handle>,
+}
+
+impl WorkerPool {
+    /// Returns the thread count: one per CPU, which a single tenant may use, plus one for another tenant.
+    fn threads() -> usize {
+        available_parallelism().map_or(1, NonZeroUsize::get) + 1
+    }
+
+    pub(crate) fn new(threads: Option<Handle>) -> Self {
+        let alone = Self::threads() - 1;
+        let places = Places { all: alone + 1, alone, shared: alone.div_ceil(2) };
+        Self { turnstile: FairQueue::new(places), threads }
+    }
+
+    /// Runs work for a tenant once the fair queue admits it.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        tenant: &TenantId,
+        deadline: Instant,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, Overloaded> {
+        let place = self.turnstile.enter(tenant, ONE, deadline).await?;
+        let Some(threads) = &self.threads else { return Ok(work.await) };
+        let work = threads.spawn(async move {
+            let done = work.await;
+            drop(place);
+            done
+        });
+        match work.await {
+            Ok(done) => Ok(done),
+            Err(error) => match error.try_into_panic() {
+                Ok(panic) => std::panic::resume_unwind(panic),
+                // The node is stopping.
+                Err(_) => Err(Overloaded(tenant.clone())),
+            },
+        }
+    }
+}
+
+impl Node {
+    /// Returns the number of threads that the worker pool needs.
+    pub fn worker_threads() -> usize {
+        WorkerPool::threads()
+    }
+
+    /// Runs work that amounts to `checks` checks: inline if they are few, otherwise on the worker pool.
+    pub async fn run_on_worker_pool<T: Send + 'static>(
+        &self,
+        tenant: &TenantId,
+        deadline: Instant,
+        checks: usize,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, Overloaded> {
+        if checks < LONG { Ok(work.await) } else { self.lane.run(tenant, deadline, work).await }
+    }
+}

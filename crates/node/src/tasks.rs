@@ -1,0 +1,14 @@
+//! Background tasks of a node.
+
+pub(crate) mod compare;
+pub(crate) mod erasure;
+pub(crate) mod health;
+pub(crate) mod placement;
+pub(crate) mod replication;
+pub(crate) mod retention;
+pub(crate) mod scheduler;
+pub(crate) mod settle;
+pub(crate) mod signals;
+pub(crate) mod supervise;
+pub(crate) mod upgrade;
+pub(crate) mod webhooks;

@@ -1,0 +1,146 @@
+//! Subject erasure: finds the rows that name a subject, in batches, and purges the old data from this node's disk.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use portcullis_machine::command::EraseSubject;
+use portcullis_model::{Object, Revision};
+use portcullis_storage::codec;
+use portcullis_storage::state::{InUse, SubjectRows};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::node::Node;
+use crate::read::past::blocking;
+use crate::read::view::{Freshness, ViewError};
+
+/// How often a node checks for erased data that may remain in its files.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+/// The progress of an erasure. The first scan checks that the subject is not in use. Further scans erase until one
+/// finds nothing, because concurrent writes may also name the subject.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Erasing {
+    /// Whether the first scan is complete.
+    erases: bool,
+    /// Whether the current scan has found any row.
+    has_found: bool,
+    /// The row after which the scan resumes.
+    after: Option<Vec<u8>>,
+}
+
+/// Why an erasure failed. Nothing further was changed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ErasureError {
+    /// The subject is still in use.
+    #[error("`{0}` cannot be erased while it is in use: {1}")]
+    InUse(Object, InUse),
+    /// The latest state cannot be read.
+    #[error(transparent)]
+    View(#[from] ViewError),
+}
+
+impl Erasing {
+    /// Decodes the output of [`Erasing::to_bytes`]. Empty input starts a new erasure.
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        if bytes.is_empty() { Some(Self::default()) } else { codec::decode(bytes).ok() }
+    }
+
+    /// Encodes the cursor that a caller sends back to continue.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        codec::encode(self)
+    }
+
+    /// Returns the command for a scanned batch and the next state, which is `None` after the last command.
+    fn then(self, subject: Object, found: SubjectRows) -> (Option<EraseSubject>, Option<Self>) {
+        let SubjectRows { rows, next: after, .. } = found;
+        let is_over = after.is_none();
+        if !self.erases {
+            return (None, Some(Self { erases: is_over, has_found: false, after }));
+        }
+        let has_found = self.has_found || !rows.is_empty();
+        let last = is_over && !has_found;
+        let command = (last || !rows.is_empty()).then_some(EraseSubject { subject, rows, last });
+        (command, (!last).then_some(Self { erases: true, has_found: has_found && !is_over, after }))
+    }
+}
+
+impl Node {
+    /// Scans the next batch and returns the command to write and the next state. Fails while the subject is in use. Its
+    /// not-before time is dropped, which makes older credentials valid again, only if `forgets_not_before` is set.
+    pub async fn erase(
+        &self,
+        subject: Object,
+        erasing: Erasing,
+        forgets_not_before: bool,
+        deadline: Instant,
+    ) -> Result<(Option<EraseSubject>, Option<Erasing>), ErasureError> {
+        self.source(Freshness::Linearizable, deadline).await?;
+        let (reader, whom, after) = (self.reader.clone(), subject.clone(), erasing.after.clone());
+        let found = blocking(move || Ok(reader.named_in(&whom, after.as_deref())?)).await?;
+        match found.in_use {
+            Some(InUse::NotBefore(_)) if forgets_not_before => {}
+            Some(what) => return Err(ErasureError::InUse(subject, what)),
+            None => {}
+        }
+        Ok(erasing.then(subject, SubjectRows { in_use: None, ..found }))
+    }
+}
+
+/// Purges erased subjects from this node's files until the node is dropped.
+pub(crate) async fn purge_erased_subjects(node: Weak<Node>) {
+    let mut looks = tokio::time::interval(LOOK_EVERY);
+    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        looks.tick().await;
+        let Some(node) = node.upgrade() else { return };
+        match node.reader.unpurged_erasure() {
+            Ok(Some(erased)) => clean(&node, erased).await,
+            Ok(None) => {}
+            Err(error) => tracing::error!(%error, "cannot read the erasure status"),
+        }
+    }
+}
+
+/// Rewrites the tables that may hold data erased up to a revision, and purges the log up to it.
+async fn clean(node: &Arc<Node>, erased: Revision) {
+    let reader = node.reader.clone();
+    let cleaned = async {
+        blocking(move || Ok(reader.rewrite_tables()?)).await.map_err(|error| error.to_string())?;
+        // An earlier snapshot shares the old tables, and purging the log requires a newer snapshot.
+        node.group.purge(erased.0).await.map_err(|error| error.to_string())?;
+        let reader = node.reader.clone();
+        blocking(move || Ok(reader.mark_erasure_purged(erased)?)).await.map_err(|error| error.to_string())
+    };
+    match cleaned.await {
+        Ok(()) => tracing::info!(%erased, "erased subjects have been purged from this node's disk"),
+        Err(error) => tracing::warn!(%error, %erased, "old files may still contain erased subjects; retrying"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_erasure_ends_once_a_scan_finds_nothing() {
+        let subject: Object = "user:alice".parse().unwrap();
+        let found = |rows: usize, next: Option<u8>| SubjectRows {
+            rows: vec![vec![1]; rows],
+            next: next.map(|next| vec![next]),
+            ..SubjectRows::default()
+        };
+        let walks = [(3, Some(1)), (0, None), (1, Some(1)), (0, Some(2)), (2, None), (0, Some(1)), (0, None)];
+        let (mut erasing, mut written) = (Some(Erasing::default()), Vec::new());
+        for (rows, next) in walks {
+            let now = Erasing::from_bytes(&erasing.take().unwrap().to_bytes()).unwrap();
+            let (command, then) = now.then(subject.clone(), found(rows, next));
+            written.extend(command.map(|command| (command.rows.len(), command.last)));
+            erasing = then;
+        }
+        assert_eq!(written, [(1, false), (2, false), (0, true)]);
+        assert_eq!(erasing, None);
+        assert_eq!(Erasing::from_bytes(&[]), Some(Erasing::default()));
+        assert_eq!(Erasing::from_bytes(&[7]), None);
+    }
+}

@@ -1,0 +1,335 @@
+//! Health monitoring of the node's disk, memory and clock.
+//!
+//! When a disk is nearly full, additions are refused, so that revocations can still use the reserved space. One low
+//! disk is enough, because every member writes every entry. A leader whose wall clock deviates from the majority uses
+//! the confirmed time and transfers leadership.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use futures::future::join_all;
+use nix::sys::statvfs::statvfs;
+use portcullis_consensus::NodeStatus;
+use portcullis_consensus::clock::WallError;
+use portcullis_model::{NodeId, Timestamp};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::admin::recovery;
+use crate::config::ClockSync;
+use crate::node::Node;
+
+/// Interval between health checks.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+const HOUR_MS: i64 = 60 * 60 * 1_000;
+/// The remaining certificate lifetime below which renewal is overdue: 14 days. Renewal starts a day earlier.
+const CERTIFICATE_LEFT_MS_MIN: i64 = 14 * 24 * HOUR_MS;
+/// Timeout for the leadership transfer of a leader whose clock is wrong.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A condition that needs an operator's attention.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Alarm {
+    /// The disk is nearly full.
+    #[error("DISK_RESERVE: {free_bytes} bytes are free on the disk, and {reserve_bytes} are kept in reserve")]
+    DiskReserve {
+        /// Free space.
+        free_bytes: u64,
+        /// Space reserved for revocations.
+        reserve_bytes: u64,
+    },
+    /// The in-memory index exceeds its budget.
+    #[error("MEMORY_BUDGET: the in-memory index uses about {used_bytes} bytes, and the budget is {budget_bytes}")]
+    MemoryBudget {
+        /// Estimated size.
+        used_bytes: u64,
+        /// The budget.
+        budget_bytes: u64,
+    },
+    /// The wall clock disagrees with those of most voters.
+    #[error("CLOCK_DEVIATES: the clock is {by_ms} ms off the majority of voters")]
+    ClockDeviates {
+        /// The minimum deviation; negative if this clock is behind.
+        by_ms: i64,
+    },
+    /// The wall clock is not synchronised.
+    #[error("CLOCK_UNSYNCHRONISED: this machine's clock is not synchronised: run a time daemon")]
+    ClockUnsynchronised,
+    /// The wall clock's error may exceed the configured bound.
+    #[error("CLOCK_ERROR: the clock may be off by {error_ms} ms, and `max-clock-error-ms` is {most_ms}")]
+    ClockError {
+        /// The error reported by the time daemon.
+        error_ms: u64,
+        /// The configured bound.
+        most_ms: u64,
+    },
+    /// The relationships of some tenants do not fit in memory.
+    #[error(
+        "TENANTS_SPILLED: checks in {tenants} tenants read relationships from disk because they do not fit in \
+         memory"
+    )]
+    TenantsSpilled {
+        /// The number of spilled tenants.
+        tenants: u64,
+    },
+    /// The certificate is about to expire, so renewal is failing.
+    #[error(
+        "CERTIFICATE_ENDS: this node's certificate expires in {hours} hours and has not been renewed: see the \
+         node's log for the cause"
+    )]
+    CertificateEnds {
+        /// Hours until expiry; negative once expired.
+        hours: i64,
+    },
+    /// No majority of voters confirms the time.
+    #[error(
+        "TIME_UNCONFIRMED: the clocks disagree, leaving {by_ms} ms of uncertainty, so time-limited access may \
+         be denied: correct them before restarting the node. If they agree, their time is accepted after 60 \
+         s"
+    )]
+    TimeUnconfirmed {
+        /// The difference between the earliest and the latest time that may be right.
+        by_ms: i64,
+    },
+    /// The log has a later time than the clocks.
+    #[error(
+        "TIME_AHEAD: the time of the log is {by_ms} ms ahead of the clocks, so time-limited access cannot be \
+         granted: if the clocks are right, run `cluster reset-time`"
+    )]
+    TimeAhead {
+        /// The difference.
+        by_ms: i64,
+    },
+}
+
+/// A member whose disk is nearly full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LowDisk {
+    /// The member.
+    pub node: NodeId,
+    /// Its free space, in bytes.
+    pub free_bytes: u64,
+    /// Its reserved space, in bytes.
+    pub reserve_bytes: u64,
+}
+
+/// The results of the last health check.
+#[derive(Debug, Default)]
+pub(crate) struct Health {
+    seen: Mutex<Seen>,
+    /// When the node's certificate expires, if it has one.
+    certificate_ends: Mutex<Option<Timestamp>>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Seen {
+    free_bytes: Option<u64>,
+    /// A member that is low on disk space. Set only on the leader.
+    low_disk: Option<LowDisk>,
+    /// The clock error reported by the OS.
+    wall_error: WallError,
+}
+
+impl Health {
+    fn seen(&self) -> Seen {
+        *self.seen.lock().expect("INVARIANT: nothing panics while holding the health lock")
+    }
+
+    fn see(&self, seen: Seen) {
+        *self.seen.lock().expect("INVARIANT: nothing panics while holding the health lock") = seen;
+    }
+}
+
+/// Returns an alarm if the certificate's renewal is overdue.
+fn certificate_alarm(ends: Timestamp, now: Timestamp) -> Option<Alarm> {
+    let left_ms = ends.0.saturating_sub(now.0);
+    (left_ms < CERTIFICATE_LEFT_MS_MIN).then_some(Alarm::CertificateEnds { hours: left_ms.div_euclid(HOUR_MS) })
+}
+
+impl Node {
+    /// Returns the free space on the data folder's disk, in bytes; `None` until it has been measured.
+    pub fn disk_free_bytes(&self) -> Option<u64> {
+        self.health.seen().free_bytes
+    }
+
+    /// Returns the estimated size of the in-memory index, in bytes.
+    pub fn resident_bytes(&self) -> u64 {
+        self.reader.view().resident.bytes_estimate()
+    }
+
+    /// Returns the number of tenants whose relationships are only on disk.
+    pub fn spilled_tenants(&self) -> u64 {
+        self.reader.view().resident.spilled() as u64
+    }
+
+    /// Returns when this node's certificate expires, if it has one.
+    pub fn certificate_ends(&self) -> Option<Timestamp> {
+        *self.health.certificate_ends.lock().expect("INVARIANT: nothing panics while holding it")
+    }
+
+    /// Records when this node's certificate expires.
+    pub fn set_certificate_ends(&self, ends: Timestamp) {
+        *self.health.certificate_ends.lock().expect("INVARIANT: nothing panics while holding it") = Some(ends);
+    }
+
+    /// Returns this node's active alarms.
+    pub fn alarms(&self) -> Vec<Alarm> {
+        let (seen, reserve_bytes) = (self.health.seen(), self.config.disk_reserve_bytes);
+        let disk = seen.free_bytes.filter(|free| *free < reserve_bytes);
+        let (used_bytes, budget_bytes) = (self.resident_bytes(), self.config.memory_budget_bytes);
+        [
+            disk.map(|free_bytes| Alarm::DiskReserve { free_bytes, reserve_bytes }),
+            (used_bytes > budget_bytes).then_some(Alarm::MemoryBudget { used_bytes, budget_bytes }),
+            self.clock_alarm(),
+            Some(self.spilled_tenants())
+                .filter(|tenants| *tenants > 0)
+                .map(|tenants| Alarm::TenantsSpilled { tenants }),
+            self.certificate_ends().and_then(|ends| certificate_alarm(ends, self.wall().reading)),
+        ]
+        .into_iter()
+        .flatten()
+        .chain(self.time_alarms())
+        .collect()
+    }
+
+    /// Returns an alarm for the clock status that the OS reports, unless that is ignored.
+    fn clock_alarm(&self) -> Option<Alarm> {
+        match self.config.clock_sync {
+            ClockSync::Ignore => None,
+            ClockSync::Warn | ClockSync::Require => {
+                clock_alarm(self.health.seen().wall_error, self.config.max_clock_error_ms)
+            }
+        }
+    }
+
+    /// Returns why the clock makes the node not ready, if a synchronised clock is required.
+    pub fn unready_clock(&self) -> Option<String> {
+        if self.config.clock_sync != ClockSync::Require {
+            return None;
+        }
+        match (self.clock_alarm(), self.clock.wall_error()) {
+            (Some(alarm), _) => Some(alarm.to_string()),
+            (None, WallError::Unknown) => {
+                Some("CLOCK_UNKNOWN: this machine does not report whether its clock is synchronised".to_owned())
+            }
+            (None, WallError::Kept(_) | WallError::Unsynchronised) => None,
+        }
+    }
+
+    /// Returns a member that this leader knows to be low on disk space.
+    pub(crate) fn low_disk(&self) -> Option<LowDisk> {
+        self.health.seen().low_disk
+    }
+}
+
+/// Runs periodic health checks until the node is dropped.
+pub(crate) async fn monitor_health(node: Weak<Node>) {
+    let mut looks = tokio::time::interval(LOOK_EVERY);
+    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        looks.tick().await;
+        let Some(node) = node.upgrade() else { return };
+        node.accounts.close(|tenant| node.reader.view().resident.tenant(tenant).is_none());
+        let before = node.clock_alarm();
+        let seen = look(&node).await;
+        node.health.see(seen);
+        node.uses.keep(node.wall().reading);
+        recovery::go_on(&node).await;
+        if let Some(alarm) = node.clock_alarm().filter(|alarm| before.as_ref() != Some(alarm)) {
+            tracing::warn!(%alarm, "this machine's clock is unreliable");
+        }
+        if let Some(by_ms) = node.clock_deviation_ms().filter(|_| node.group_status().leads) {
+            tracing::error!(by_ms, "the leader's clock is wrong; transferring leadership");
+            hand_over(&node).await;
+        }
+    }
+}
+
+async fn look(node: &Arc<Node>) -> Seen {
+    let (free_bytes, wall_error) = (free_bytes(&node.config.data_dir), node.clock.wall_error());
+    let status = node.group_status();
+    if !status.leads {
+        return Seen { free_bytes, wall_error, ..Seen::default() };
+    }
+    let others = status.nodes.iter().filter(|member| member.id != node.id());
+    let heard = join_all(others.map(|member| hear(node, member))).await;
+    let own = free_bytes.map(|free_bytes| LowDisk {
+        node: node.id(),
+        free_bytes,
+        reserve_bytes: node.config.disk_reserve_bytes,
+    });
+    let disks = heard.iter().filter_map(|heard| heard.disk).chain(own);
+    node.raise_version(heard.iter().map(|heard| heard.command_version)).await;
+    Seen {
+        free_bytes,
+        low_disk: disks.filter(|disk| disk.free_bytes < disk.reserve_bytes).min_by_key(|disk| disk.free_bytes),
+        wall_error,
+    }
+}
+
+/// Returns an alarm for a reported clock error, given the bound `most_ms`.
+fn clock_alarm(wall_error: WallError, most_ms: u64) -> Option<Alarm> {
+    match wall_error {
+        WallError::Unsynchronised => Some(Alarm::ClockUnsynchronised),
+        WallError::Kept(error_ms) => (error_ms > most_ms).then_some(Alarm::ClockError { error_ms, most_ms }),
+        WallError::Unknown => None,
+    }
+}
+
+/// A member's reported status.
+struct Heard {
+    disk: Option<LowDisk>,
+    /// The newest command version that it supports.
+    command_version: Option<u32>,
+}
+
+async fn hear(node: &Arc<Node>, member: &NodeStatus) -> Heard {
+    let about = node.fetch_status(member).await;
+    Heard {
+        disk: about.as_ref().and_then(|about| {
+            let (free_bytes, reserve_bytes) = (about.disk_free_bytes?, about.disk_reserve_bytes);
+            Some(LowDisk { node: member.id, free_bytes, reserve_bytes })
+        }),
+        command_version: about.as_ref().map(|about| about.command_version),
+    }
+}
+
+async fn hand_over(node: &Arc<Node>) {
+    if let Err(error) = node.transfer_leader(None, Instant::now() + HAND_OVER_TIMEOUT).await {
+        tracing::warn!(%error, "leadership transfer failed");
+    }
+}
+
+fn free_bytes(path: &Path) -> Option<u64> {
+    match statvfs(path) {
+        Ok(disk) => Some(disk.blocks_available().saturating_mul(disk.fragment_size())),
+        Err(error) => {
+            tracing::warn!(%error, folder = %path.display(), "cannot read the free disk space");
+            None
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_overdue_certificate_renewal_raises_an_alarm() {
+        let (now, day) = (Timestamp(1_000), 24 * HOUR_MS);
+        let alarm = |left_ms: i64| certificate_alarm(Timestamp(now.0 + left_ms), now);
+        assert_eq!(alarm(15 * day), None, "when it is renewed");
+        assert_eq!(alarm(14 * day), None);
+        assert_eq!(alarm(14 * day - 1), Some(Alarm::CertificateEnds { hours: 14 * 24 - 1 }));
+        assert_eq!(alarm(-1), Some(Alarm::CertificateEnds { hours: -1 }));
+    }
+
+    #[test]
+    fn a_clock_error_reported_by_the_os_raises_an_alarm() {
+        assert_eq!(clock_alarm(WallError::Kept(250), 250), None);
+        assert_eq!(clock_alarm(WallError::Kept(251), 250), Some(Alarm::ClockError { error_ms: 251, most_ms: 250 }));
+        assert_eq!(clock_alarm(WallError::Unsynchronised, u64::MAX), Some(Alarm::ClockUnsynchronised));
+        assert_eq!(clock_alarm(WallError::Unknown, 0), None);
+    }
+}

@@ -1,0 +1,83 @@
+//! Node support for detection rules: finding callers that expanded their own access, and raising deduplicated alerts.
+//! The server runs the rules themselves.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use portcullis_consensus::Ack;
+use portcullis_machine::{Change, IdempotencyRecordKey, Refusal, Remembered, Unreadable, since};
+use portcullis_model::{Actor, Alert, IdempotencyKey, Object, Subject, TenantId, Verified, limit};
+use sha2::{Digest, Sha256};
+use tokio::time::Instant;
+
+use crate::node::Node;
+use crate::read::past::blocking;
+use crate::read::view::ViewError;
+use crate::write::propose::WriteError;
+use crate::write::write_request::{ALERT_DIGEST, Action, WriteRequest};
+
+/// The caller of all alert writes. It is the same on every node, so that idempotency keys deduplicate across nodes.
+const CALLER: &str = "cluster:signals";
+
+impl Node {
+    /// Returns whether this node runs the rules over changes: it leads, and the cluster version supports alerts.
+    pub fn runs_detection_rules(&self) -> bool {
+        self.leader() == Some(self.id()) && self.can_alert()
+    }
+
+    /// Returns, for each change, the object through which its caller expanded its own access, if any.
+    pub async fn expansions(&self, changes: &VecDeque<Arc<Change>>) -> Result<Vec<Option<Object>>, ViewError> {
+        let (reader, changes) = (self.reader.clone(), changes.clone());
+        let read = move || changes.iter().map(|change| reader.expansion(change)).collect::<Result<_, _>>();
+        blocking(move || Ok(read())).await?.map_err(|error: Unreadable| ViewError::failed(&error))
+    }
+
+    /// Raises an alert and returns whether it is new. Duplicates are suppressed for a day.
+    pub async fn raise(&self, tenant: &TenantId, alert: Alert, deadline: Instant) -> Result<bool, WriteError> {
+        let caller: Subject = CALLER.parse().expect("INVARIANT: the name matches the grammar");
+        let key = key(&alert);
+        let memory = IdempotencyRecordKey { tenant: tenant.clone(), caller: caller.clone(), key: key.clone() };
+        if self.was_raised(&memory)? {
+            return Ok(false);
+        }
+        let draft = WriteRequest {
+            tenant: tenant.clone(),
+            actor: Actor { caller, on_behalf_of: None, verified: Verified::Internal },
+            reason: None,
+            idempotency_key: Some(key),
+            preconditions: Vec::new(),
+            ack: Ack::Everywhere,
+            action: Action::RaiseAlert(alert),
+        };
+        let keyless = WriteRequest { idempotency_key: None, ..draft.clone() };
+        match self.write(draft, deadline).await {
+            // Another write has taken the idempotency key, which would suppress the alert. Raise it without a key.
+            Err(WriteError::Refused { refusal: Refusal::IdempotencyKeyReused(_), .. }) => {
+                self.write(keyless, deadline).await.map(|_| true)
+            }
+            written => written.map(|_| true),
+        }
+    }
+
+    /// Returns whether the cluster version supports alerts.
+    pub fn can_alert(&self) -> bool {
+        self.reader.active_version().is_ok_and(|version| version >= since::ALERTS)
+    }
+
+    /// Returns whether the local state shows the same alert within the last day. A node that does not know yet proposes
+    /// it again. The state machine then detects the duplicate, but each attempt adds an audit leaf.
+    fn was_raised(&self, key: &IdempotencyRecordKey) -> Result<bool, WriteError> {
+        let known = self.reader.remembered(key).map_err(|error| WriteError::Failed(error.to_string()))?;
+        let now = self.wall().reading.0;
+        let is_recent = |known: &Remembered| now.saturating_sub(known.at.0) < limit::IDEMPOTENCY_RETENTION_MS;
+        Ok(known.is_some_and(|known| known.digest == ALERT_DIGEST && is_recent(&known)))
+    }
+}
+
+/// Derives an alert's idempotency key from its rule, subject and object. The count is excluded.
+fn key(alert: &Alert) -> IdempotencyKey {
+    let with = alert.with.as_ref().map(ToString::to_string).unwrap_or_default();
+    let digest = Sha256::digest(format!("{} {} {with}", alert.rule, alert.subject));
+    let key = format!("alert-{digest:x}");
+    key.parse().expect("INVARIANT: the key matches the grammar")
+}

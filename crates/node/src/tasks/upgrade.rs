@@ -1,0 +1,107 @@
+//! Raises the cluster's version of commands, records and rules once every member supports the newer one.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use portcullis_machine::{Unreadable, VERSION_SUPPORTED, since};
+use portcullis_model::{BuiltInRole, NodeId, TenantId};
+use tokio::time::Instant;
+
+use crate::node::Node;
+use crate::write::write_request::Action;
+
+/// Timeout for a version raise, which is retried at the next health check.
+const RAISE_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Node {
+    /// Returns the newest command version that this node supports.
+    pub fn command_version(&self) -> u32 {
+        VERSION_SUPPORTED
+    }
+
+    /// Returns the cluster's active version as known to this node; `None` if its state cannot be read.
+    pub fn active_version(&self) -> Option<u32> {
+        self.reader.active_version().ok()
+    }
+
+    /// Returns the version that this leader stamps on commands; `None` while it is unknown. A new leader's state may
+    /// lag far behind its log, especially after a power loss, and a command with an older version is applied under
+    /// older rules, possibly without an audit leaf.
+    pub(crate) fn version_to_propose(&self) -> Result<Option<u32>, Unreadable> {
+        if self.reader.active_version()? == VERSION_SUPPORTED {
+            return Ok(Some(VERSION_SUPPORTED));
+        }
+        let status = self.group_status();
+        (status.leads && status.has_applied_term).then(|| self.reader.active_version()).transpose()
+    }
+
+    /// Raises the active version to the highest that all members support and the configuration allows. `None` marks a
+    /// member that did not respond.
+    pub(crate) async fn raise_version(&self, others: impl Iterator<Item = Option<u32>>) {
+        let Ok(active) = self.reader.active_version() else { return };
+        let own = self.config.active_version_max.map_or(VERSION_SUPPORTED, |most| most.min(VERSION_SUPPORTED));
+        if let Some(version) = next(active, others.chain([Some(own)])) {
+            match self
+                .write(self.internal_write_request(Action::RaiseVersion(version)), Instant::now() + RAISE_TIMEOUT)
+                .await
+            {
+                Ok(_) => tracing::info!(version, "the active version was raised"),
+                Err(error) => tracing::warn!(%error, version, "cannot raise the active version yet"),
+            }
+        }
+        self.make_built_in_roles().await;
+    }
+
+    /// Creates any missing built-in roles, if the active version has them.
+    async fn make_built_in_roles(&self) {
+        if !self.reader.active_version().is_ok_and(|active| active >= since::CALLERS) {
+            return;
+        }
+        let Ok(present) = self.reader.present() else { return };
+        for role in BuiltInRole::ALL {
+            if !present.role(&TenantId::system(), &role.id()).is_ok_and(|found| found.is_none()) {
+                continue;
+            }
+            let (id, permissions) = (role.id(), role.permissions());
+            let made = Action::CreateRole { id, permissions, inherits: BTreeSet::new() };
+            if let Err(error) = self.write(self.internal_write_request(made), Instant::now() + RAISE_TIMEOUT).await {
+                tracing::warn!(%error, role = %role.id(), "cannot create a built-in role yet");
+                return;
+            }
+        }
+    }
+
+    /// Checks that a joining node supports the active version.
+    pub(crate) fn check_version(&self, id: NodeId, command_version: u32) -> Result<(), String> {
+        match self.reader.active_version() {
+            Ok(active) if command_version >= active => Ok(()),
+            Ok(active) => Err(format!(
+                "node {id} supports commands up to version {command_version}, and the cluster is at version \
+                 {active}: upgrade the node's binary"
+            )),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+}
+
+/// Returns the newest version that all members support, if it is above the active one.
+fn next(active: u32, mut members: impl Iterator<Item = Option<u32>>) -> Option<u32> {
+    let common = members.try_fold(u32::MAX, |least, version| Some(least.min(version?)))?;
+    (common > active).then_some(common)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_rises_once_every_member_supports_it() {
+        let next = |active, members: &[Option<u32>]| next(active, members.iter().copied());
+        assert_eq!(next(1, &[Some(2), Some(2), Some(2)]), Some(2));
+        assert_eq!(next(1, &[Some(4), Some(3), Some(5)]), Some(3));
+        assert_eq!(next(1, &[Some(2), Some(1), Some(2)]), None, "one member does not support it");
+        assert_eq!(next(1, &[Some(2), None, Some(2)]), None, "one has not answered");
+        assert_eq!(next(2, &[Some(2), Some(2)]), None, "it is already active");
+        assert_eq!(next(3, &[Some(2), Some(2)]), None, "it never falls");
+    }
+}

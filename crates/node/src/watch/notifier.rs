@@ -1,0 +1,209 @@
+//! The watch notifier, which wakes watchers when their tenant changes.
+//!
+//! One task reads the published changes ahead of the watchers and notifies each affected tenant. Applying a command
+//! therefore wakes one task regardless of the number of watchers, and watchers of other tenants stay asleep. The task
+//! runs only while there are watchers.
+//!
+//! INVARIANT: a change is notified before the `quiet` revision passes it. A caught-up watcher that has received no
+//! notification has missed nothing up to that revision.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use portcullis_model::{Revision, TenantId};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::filter::concerned;
+use crate::node::Node;
+use crate::read::view::ViewError;
+
+/// The pause after a round of notifications, per woken watcher. Limits wake-ups to 50,000 per second.
+const PAUSE_PER_WOKEN: Duration = Duration::from_micros(20);
+/// How often channels without subscribers are removed.
+const TAKE_AWAY_EVERY: Duration = Duration::from_secs(1);
+
+/// A notification channel for each watched tenant.
+#[derive(Default)]
+pub(crate) struct WatchNotifier {
+    hung: Mutex<Hung>,
+    quiet: AtomicU64,
+}
+
+#[derive(Default)]
+struct Hung {
+    of: BTreeMap<TenantId, watch::Sender<()>>,
+    /// Whether the notifier task is running.
+    is_rung: bool,
+}
+
+impl WatchNotifier {
+    /// Returns the revision up to which all changes have been notified.
+    pub(super) fn quiet(&self) -> Revision {
+        Revision(self.quiet.load(Ordering::Acquire))
+    }
+
+    fn hung(&self) -> MutexGuard<'_, Hung> {
+        self.hung.lock().expect("INVARIANT: nothing panics while holding the notifier lock")
+    }
+}
+
+/// Subscribes to a tenant's changes that are published from now on.
+pub(super) fn hear(node: &Arc<Node>, tenant: &TenantId) -> Subscription {
+    let bells = &node.watchers.bells;
+    let mut hung = bells.hung();
+    if !hung.is_rung {
+        hung.is_rung = true;
+        bells.quiet.fetch_max(node.visible().0, Ordering::Release);
+        node.spawn_supervised("watch notifier", Box::pin(ring(Arc::clone(node))));
+    }
+    hung.ear(tenant)
+}
+
+/// A watcher's subscription.
+pub(super) struct Subscription {
+    bell: watch::Receiver<()>,
+    is_caught_up: bool,
+}
+
+/// The node has stopped.
+#[derive(Debug)]
+pub(super) struct Silenced;
+
+impl Subscription {
+    /// Returns whether no notification has arrived since the subscriber caught up. If so, its tenant has no unread
+    /// changes up to a `quiet` revision that was loaded before this call.
+    pub(super) fn is_quiet(&mut self) -> Result<bool, Silenced> {
+        self.is_caught_up &= !self.bell.has_changed().map_err(|_| Silenced)?;
+        Ok(self.is_caught_up)
+    }
+
+    pub(super) fn is_caught_up(&self) -> bool {
+        self.is_caught_up
+    }
+
+    /// Clears pending notifications. Their changes are published, and the caller reads them next.
+    pub(super) fn forget(&mut self) {
+        self.bell.mark_unchanged();
+    }
+
+    /// Records that every change published before the last `forget` has been read.
+    pub(super) fn catch_up(&mut self) {
+        self.is_caught_up = true;
+    }
+
+    /// Waits for a notification, or until a deadline.
+    pub(super) async fn wait(&mut self, until: Instant) {
+        if let Ok(Ok(())) = tokio::time::timeout_at(until, self.bell.changed()).await {
+            self.is_caught_up = false;
+        }
+    }
+}
+
+impl Hung {
+    fn ear(&mut self, tenant: &TenantId) -> Subscription {
+        let bell = self.of.entry(tenant.clone()).or_insert_with(|| watch::channel(()).0);
+        Subscription { bell: bell.subscribe(), is_caught_up: false }
+    }
+}
+
+/// Runs the notifier until there are no subscribers or the node stops.
+async fn ring(node: Arc<Node>) {
+    let bells = &node.watchers.bells;
+    let mut published = node.group.published();
+    let mut take_away = Instant::now() + TAKE_AWAY_EVERY;
+    loop {
+        if let Ok(Err(_)) = tokio::time::timeout_at(take_away, published.changed()).await {
+            *bells.hung() = Hung::default();
+            return;
+        }
+        if Instant::now() >= take_away {
+            take_away = Instant::now() + TAKE_AWAY_EVERY;
+            let mut hung = bells.hung();
+            hung.of.retain(|_, bell| bell.receiver_count() > 0);
+            if hung.of.is_empty() {
+                hung.is_rung = false;
+                return;
+            }
+        }
+        let upto = node.visible();
+        let concerned = concerned_until(&node, upto).await;
+        let woken = match concerned {
+            Ok(tenants) => bells.ring(|tenant| tenants.contains(tenant)),
+            // Wake every watcher, so that each reads for itself.
+            Err(_) => bells.ring(|_| true),
+        };
+        bells.quiet.store(upto.0, Ordering::Release);
+        let pause = PAUSE_PER_WOKEN * u32::try_from(woken).unwrap_or(u32::MAX);
+        if pause >= Duration::from_millis(1) {
+            tokio::time::sleep(pause).await;
+        }
+    }
+}
+
+/// Returns the tenants affected by the changes that have not been notified yet.
+async fn concerned_until(node: &Node, upto: Revision) -> Result<BTreeSet<TenantId>, ViewError> {
+    let mut at = node.watchers.bells.quiet();
+    let mut tenants = BTreeSet::new();
+    while at < upto {
+        let piece = node.watchers.tail.read(&node.reader, at, upto).await?;
+        for effect in piece.changes.iter().flat_map(|change| &change.effects) {
+            if let Some(tenant) = concerned(effect).filter(|tenant| !tenants.contains(*tenant)) {
+                tenants.insert(tenant.clone());
+            }
+        }
+        at = piece.reached;
+    }
+    Ok(tenants)
+}
+
+impl WatchNotifier {
+    /// Notifies the matching tenants and returns the number of subscribers woken.
+    fn ring(&self, is_rung: impl Fn(&TenantId) -> bool) -> usize {
+        let hung = self.hung();
+        let rung = hung.of.iter().filter(|(tenant, _)| is_rung(tenant));
+        rung.map(|(_, bell)| {
+            bell.send_replace(());
+            bell.receiver_count()
+        })
+        .sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_subscriber_with_unread_changes_is_not_quiet() {
+        let (here, there) = (TenantId::default_tenant(), TenantId::system());
+        let bells = WatchNotifier::default();
+        let mut ear = bells.hung().ear(&here);
+        assert!(!ear.is_quiet().unwrap(), "it has read nothing yet");
+        // Notified during a read, which may or may not include the change.
+        ear.forget();
+        assert_eq!(bells.ring(|tenant| *tenant == here), 1);
+        ear.catch_up();
+        assert!(!ear.is_quiet().unwrap() && !ear.is_caught_up());
+        ear.forget();
+        ear.catch_up();
+        assert!(ear.is_quiet().unwrap());
+        // Changes of other tenants do not notify it.
+        assert_eq!(bells.ring(|tenant| *tenant == there), 0);
+        assert!(ear.is_quiet().unwrap());
+        // Notified before waiting, and then while waiting.
+        let late = Instant::now() + Duration::from_mins(1);
+        assert_eq!(bells.ring(|_| true), 1);
+        ear.wait(late).await;
+        assert!(!ear.is_quiet().unwrap());
+        ear.forget();
+        ear.catch_up();
+        let (_, ()) = tokio::join!(async { bells.ring(|_| true) }, ear.wait(late));
+        assert!(!ear.is_quiet().unwrap(), "it was woken, and has not read the changes");
+        // The notifier has stopped.
+        *bells.hung() = Hung::default();
+        assert!(ear.is_quiet().is_err());
+    }
+}

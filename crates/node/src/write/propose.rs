@@ -1,0 +1,387 @@
+//! The write path: forwarding to the leader, admission and proposal.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use portcullis_consensus::{
+    Ack, Acked, CallError, Group, ProposeError, Proposed, ReadError, Reply, Ticket, Timing, Traffic, TransportError,
+};
+use portcullis_fault::Point;
+use portcullis_lease::Fault;
+use portcullis_machine::{Outcome, Refusal};
+use portcullis_model::{NodeId, Revision, TenantId, limit};
+use portcullis_storage::codec;
+use tokio::time::Instant;
+
+use crate::internal::{Answer, Message};
+use crate::node::Node;
+use crate::quotas::quota::{Load, OverQuota};
+use crate::tasks::health::LowDisk;
+use crate::write::fair_queue::{Overloaded, Place, Places};
+use crate::write::write_budget::{Permit, SMALL_WRITE_BYTES_MAX};
+use crate::write::write_request::{Action, Adds, WriteRequest};
+
+/// How long a write waits before it looks for a leader again.
+const LEADER_PAUSE: Duration = Duration::from_millis(20);
+
+/// The number of not-yet-visible entries above which additions are refused. Revocations never are.
+const PENDING_MAX: u64 = 10_000;
+
+/// How long an addition may wait in the leader's fair queue before it is refused.
+const TURN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a bulk deletion waits in the queue before it proceeds anyway. Other removals never wait.
+const URGENT_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// How long an acknowledged write may hold its permits while it is not yet visible.
+const VISIBLE_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// Limits on writes in flight (proposed and not yet visible). A new write waits behind all of them, so a tenant gets
+/// few slots while others are writing too.
+const WRITERS: Places = Places { all: 256, alone: 192, shared: 16 };
+
+/// The multiplier for these limits in wide-area clusters, where network latency dominates.
+const WIDE_AREA: usize = 8;
+
+/// Returns the limits on writes in flight for a group's timing.
+pub(crate) fn places(timing: Timing) -> Places {
+    let times = if timing.heartbeat > Timing::LAN.heartbeat { WIDE_AREA } else { 1 };
+    Places { all: WRITERS.all * times, alone: WRITERS.alone * times, shared: WRITERS.shared * times }
+}
+
+/// An applied write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Written {
+    /// Its revision.
+    pub revision: Revision,
+    /// Its outcome.
+    pub outcome: Outcome,
+    /// The acknowledgement level that it reached.
+    pub acked: Acked,
+}
+
+/// Why a write failed or has an unknown outcome.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum WriteError {
+    /// The state machine refused it. Nothing was changed.
+    #[error("{refusal}")]
+    Refused {
+        /// The revision at which it was refused.
+        revision: Revision,
+        /// The reason.
+        refusal: Refusal,
+    },
+    /// No leader was found in time. Nothing was changed; a retry is safe.
+    #[error("no leader was found before the deadline: the cluster has lost its majority or is electing a leader")]
+    NoLeader,
+    /// There is no leader because this node belongs to no cluster. Nothing was changed.
+    #[error("this node has no leader: {}", ReadError::NoCluster)]
+    NoCluster,
+    /// It may have been applied, or may be applied later. A retry with the same idempotency key is safe.
+    #[error("the outcome is unknown: {0}; try again with the same idempotency key")]
+    Unknown(String),
+    /// A disk is nearly full, and the remaining space is reserved for revocations. Nothing was changed; a retry is
+    /// safe, and helps once there is space.
+    #[error(
+        "node {} has {} bytes of disk left, and {} are reserved so that revocations still succeed: free some \
+         space; until then only revocations and deletions are accepted",
+        .0.node, .0.free_bytes, .0.reserve_bytes
+    )]
+    LowDisk(LowDisk),
+    /// The write depends on the time, which is unconfirmed. Nothing was changed; a retry is safe, and helps once it is
+    /// confirmed.
+    #[error(
+        "the clocks are {0} ms apart from each other or from the log, so time-limited access cannot be \
+         granted: correct them; if they are right, run `cluster reset-time`"
+    )]
+    ClockDeviates(i64),
+    /// Too many entries are waiting to become visible. Nothing was changed; a retry is safe, and helps once the lagging
+    /// lease holder has caught up or lost its lease.
+    #[error(
+        "{0} entries are waiting to become visible, and the limit is {PENDING_MAX}: until there are fewer, \
+         only revocations and deletions are accepted; see `cluster status` for the lagging node"
+    )]
+    TooManyPending(u64),
+    /// The tenant has exhausted a quota, and the write adds data. Nothing was changed.
+    #[error(transparent)]
+    OverQuota(#[from] OverQuota),
+    /// The tenant has too many writes in flight. Nothing was changed; a retry is safe, and helps once there are fewer.
+    #[error(transparent)]
+    Crowded(#[from] Overloaded),
+    /// The write may revoke access, so it must not be acknowledged while a node may still serve the old state. Nothing
+    /// was changed.
+    #[error(
+        "`ack = quorum` is for writes that only add: revocations, deletions and updates are acknowledged once \
+         no node can serve the old state; omit it"
+    )]
+    AckTooEarly,
+    /// The caller lost a required right while the write was in flight. Nothing was changed.
+    #[error("{0}")]
+    RightLost(String),
+    /// Concurrent revocations repeatedly invalidated the caller's authorization. Nothing was changed; a retry is safe.
+    #[error(
+        "concurrent revocations repeatedly forced the caller's rights and access to be checked again: retry \
+         the request"
+    )]
+    RightsChanging,
+    /// This node cannot accept the write. Nothing was changed; a retry at another node is safe.
+    #[error("this node cannot accept the write: {0}")]
+    Failed(String),
+}
+
+/// The result of one attempt.
+enum Attempt {
+    Done(Proposed),
+    /// It was not proposed, and may be tried again.
+    NotProposed,
+    Unknown(String),
+    Failed(WriteError),
+}
+
+impl Node {
+    /// Executes a write through the leader. A write with an idempotency key is retried while its outcome is unknown.
+    pub fn write(&self, draft: WriteRequest, deadline: Instant) -> BoxFuture<'_, Result<Written, WriteError>> {
+        // Boxed so that it is compiled here, and not again in every method of every interface.
+        self.execute_write(draft, deadline).boxed()
+    }
+
+    async fn execute_write(&self, mut draft: WriteRequest, deadline: Instant) -> Result<Written, WriteError> {
+        if draft.ack == Ack::Quorum && draft.action.adds() != Adds::Only {
+            return Err(WriteError::AckTooEarly);
+        }
+        self.charge(&draft.tenant, Load::Write(draft.action.adds()))?;
+        if self.faults.has(Fault::FilterByTaker) {
+            draft.action = self.by_ids(&draft.tenant, draft.action);
+        }
+        let mut unknown = None;
+        loop {
+            match self.attempt(&draft, deadline).await {
+                Attempt::Done(Proposed { reply: Reply { revision, result }, acked }) => {
+                    return match result {
+                        Ok(outcome) => Ok(Written { revision, outcome, acked }),
+                        Err(refusal) => Err(WriteError::Refused { revision, refusal }),
+                    };
+                }
+                // An earlier attempt with an unknown outcome may still have been applied.
+                Attempt::Failed(error) => return Err(unknown.map_or(error, WriteError::Unknown)),
+                Attempt::NotProposed => {}
+                Attempt::Unknown(why) if draft.idempotency_key.is_none() => return Err(WriteError::Unknown(why)),
+                Attempt::Unknown(why) => {
+                    unknown = Some(why);
+                    draft.idempotency_key.take_if(|_| self.faults.has(Fault::RetryWithoutKey));
+                }
+            }
+            if Instant::now() + LEADER_PAUSE >= deadline {
+                if self.cluster().is_none() {
+                    return Err(WriteError::NoCluster);
+                }
+                return Err(unknown.map_or(WriteError::NoLeader, WriteError::Unknown));
+            }
+            tokio::time::sleep(LEADER_PAUSE).await;
+        }
+    }
+
+    /// Replaces a revocation filter with the ids of the grants that currently match on this node.
+    fn by_ids(&self, tenant: &TenantId, action: Action) -> Action {
+        let Action::RevokeByFilter(filter) = &action else { return action };
+        let found = self
+            .reader
+            .present()
+            .and_then(|present| present.grants(tenant, filter, true, None, limit::ENDED_BY_FILTER_MAX));
+        found.map_or(action, |page| Action::RevokeGrants(page.items.into_iter().map(|grant| grant.id).collect()))
+    }
+
+    async fn attempt(&self, draft: &WriteRequest, deadline: Instant) -> Attempt {
+        let Some((leader, peer)) = self.group.leader() else { return Attempt::NotProposed };
+        if leader == self.id() {
+            return match tokio::time::timeout_at(deadline, self.write_as_leader(draft.clone(), None)).await {
+                Ok(answer) => attempt(answer),
+                Err(_) => Attempt::Unknown("the deadline expired".to_owned()),
+            };
+        }
+        self.points.wait(Point::WriteForwardBeforeSend).await;
+        let ticket = self.entropy.bytes();
+        let awaited = match draft.ack {
+            Ack::Everywhere => self.group.await_direct(&peer, ticket),
+            Ack::Quorum => None,
+        };
+        let message = Message::Write(Box::new(draft.clone()), awaited.as_ref().map(|_| ticket));
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        let message = codec::encode(&message);
+        let called = if message.len() > SMALL_WRITE_BYTES_MAX {
+            self.group.enqueue(leader, &peer, Traffic::LargeWrites, message, timeout)
+        } else if draft.action.adds() == Adds::Not {
+            self.group.call(leader, &peer, message, timeout)
+        } else {
+            self.group.enqueue(leader, &peer, Traffic::Writes, message, timeout)
+        };
+        // Spawned so that the call continues if the write is acknowledged directly while the leader is still processing
+        // it.
+        let mut called = tokio::spawn(called);
+        let answered = async {
+            match awaited {
+                Some(mut awaited) => awaited.answered().await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            proposed = answered => {
+                self.points.pass(Point::LeaseDirectBeforeAnswer);
+                Attempt::Done(proposed)
+            }
+            called = &mut called => {
+                self.points.pass(Point::WriteForwardAnswered);
+                match called {
+                    Ok(called) => attempt_elsewhere(called),
+                    Err(error) => Attempt::Unknown(error.to_string()),
+                }
+            }
+            // A partitioned leader never responds. The new leader can determine the outcome from the idempotency key.
+            () = self.group.until_other_leader(leader), if draft.idempotency_key.is_some() => {
+                Attempt::Unknown("another node became the leader while the write was in flight".to_owned())
+            }
+        }
+    }
+
+    /// Stamps and proposes a write, if this node leads.
+    pub(crate) async fn write_as_leader(&self, draft: WriteRequest, taken_by: Option<(NodeId, Ticket)>) -> Answer {
+        let adds = draft.action.adds() != Adds::Not;
+        if let Some(low) = self.low_disk().filter(|_| adds) {
+            return Answer::LowDisk(low);
+        }
+        let (place, permit) = match self.admit_write(&draft).await {
+            Ok(admitted) => admitted,
+            Err(Overloaded(tenant)) => return Answer::Crowded(tenant),
+        };
+        match self.over_quota(&draft) {
+            Ok(None) => {}
+            Ok(Some(over)) => return Answer::OverQuota(over),
+            Err(error) => return Answer::Failed(error.to_string()),
+        }
+        let clock = match self.clock_for(&draft.action).await {
+            Ok(clock) => clock,
+            Err(by_ms) => return Answer::ClockDeviates(by_ms),
+        };
+        let pending = self.group.newest().pending();
+        if pending > PENDING_MAX && adds {
+            return Answer::TooManyPending(pending);
+        }
+        let version = match self.version_to_propose() {
+            Ok(Some(version)) => version,
+            Ok(None) => return Answer::NotLeader,
+            Err(error) => return Answer::Failed(error.to_string()),
+        };
+        let needed = draft.since();
+        if needed > version {
+            return Answer::Failed(format!(
+                "it needs version {needed}, and the active version of the cluster is {version}: upgrade every \
+                 node"
+            ));
+        }
+        let ack = draft.ack;
+        let envelope = draft.stamp(version, clock, self.entropy.bytes(), self.entropy.bytes());
+        self.points.wait(Point::WriteBeforePropose).await;
+        let mut proposing = Proposing { group: &self.group, permit: Some(permit) };
+        let proposed = self.group.propose(&envelope, ack, taken_by).await;
+        let permit = proposing.permit.take().expect("INVARIANT: it was set above");
+        self.points.wait(Point::WriteBeforeAnswer).await;
+        match proposed {
+            Ok(proposed) => {
+                match proposed.acked {
+                    Acked::Everywhere { .. } => permit.visible(),
+                    // The write delays later ones until it is visible, even though it is acknowledged earlier.
+                    Acked::Quorum => hold_until_visible(&self.group, proposed.reply.revision.0, place, permit),
+                }
+                Answer::Wrote(proposed)
+            }
+            Err(ProposeError::NotLeader { .. }) => Answer::NotLeader,
+            // On a stopping node it is also unknown whether the entry is in the log.
+            Err(ProposeError::Unknown | ProposeError::Stopped) => Answer::Unknown,
+        }
+    }
+
+    /// Waits until a write may be proposed. Only writes that add can be refused.
+    async fn admit_write(&self, draft: &WriteRequest) -> Result<(Option<Place>, Permit), Overloaded> {
+        let (tenant, turn, bytes) = (&draft.tenant, draft.action.turn(), codec::encode(draft).len());
+        if !turn.urgent {
+            let deadline = Instant::now() + TURN_TIMEOUT;
+            let place = self.writers.enter(tenant, turn, deadline).await?;
+            let permit = self.write_budget.acquire(tenant, bytes, deadline).await;
+            return Ok((Some(place), permit.ok_or_else(|| Overloaded(tenant.clone()))?));
+        }
+        let is_bulk = turn.places > 1;
+        let place =
+            if is_bulk { self.writers.enter(tenant, turn, Instant::now() + URGENT_TIMEOUT).await.ok() } else { None };
+        Ok((place, self.write_budget.take(bytes)))
+    }
+
+    /// Returns the leader's client address, as known to this node.
+    pub fn leader_address(&self) -> Option<String> {
+        self.group.leader().map(|(_, peer)| peer.client)
+    }
+
+    /// Returns the leader, as known to this node.
+    pub fn leader(&self) -> Option<NodeId> {
+        self.group.leader().map(|(leader, _)| leader)
+    }
+}
+
+/// Holds the permit of a proposal in progress. If the caller stops waiting, the entry still occupies the links, and its retries must
+/// not pile up behind it.
+struct Proposing<'a> {
+    group: &'a Arc<Group>,
+    permit: Option<Permit>,
+}
+
+impl Drop for Proposing<'_> {
+    fn drop(&mut self) {
+        if let Some(permit) = self.permit.take().filter(|_| tokio::runtime::Handle::try_current().is_ok()) {
+            hold_until_visible(self.group, self.group.status().last_log.unwrap_or(0), None, permit);
+        }
+    }
+}
+
+fn hold_until_visible(group: &Arc<Group>, index: u64, place: Option<Place>, permit: Permit) {
+    let group = Arc::clone(group);
+    tokio::spawn(async move {
+        // An error means a timeout, or that the node is stopping.
+        if group.wait_published(index, Instant::now() + VISIBLE_TIMEOUT).await.is_ok() {
+            permit.visible();
+        }
+        drop(place);
+    });
+}
+
+fn attempt_elsewhere(called: Result<Vec<u8>, CallError>) -> Attempt {
+    match called {
+        Ok(answer) => match codec::decode(&answer) {
+            Ok(answer) => attempt(answer),
+            Err(error) => Attempt::Unknown(error.to_string()),
+        },
+        Err(CallError::Transport(TransportError::Refused { .. })) => Attempt::NotProposed,
+        Err(error) => Attempt::Unknown(error.to_string()),
+    }
+}
+
+fn attempt(answer: Answer) -> Attempt {
+    match answer {
+        Answer::Wrote(proposed) => Attempt::Done(proposed),
+        Answer::NotLeader => Attempt::NotProposed,
+        Answer::Unknown => Attempt::Unknown("the leader changed while the write was in flight".to_owned()),
+        Answer::Failed(why) => Attempt::Failed(WriteError::Failed(why)),
+        Answer::LowDisk(low) => Attempt::Failed(WriteError::LowDisk(low)),
+        Answer::TooManyPending(pending) => Attempt::Failed(WriteError::TooManyPending(pending)),
+        Answer::ClockDeviates(by_ms) => Attempt::Failed(WriteError::ClockDeviates(by_ms)),
+        Answer::OverQuota(over) => Attempt::Failed(WriteError::OverQuota(over)),
+        Answer::Crowded(tenant) => Attempt::Failed(WriteError::Crowded(Overloaded(tenant))),
+        Answer::Administered(_)
+        | Answer::About(_)
+        | Answer::MayLead(_)
+        | Answer::Reaches(_)
+        | Answer::Proofs(_)
+        | Answer::StateHash(_)
+        | Answer::Replication(_) => Attempt::Unknown("the leader sent an unexpected response".to_owned()),
+    }
+}

@@ -1,0 +1,503 @@
+//! Write requests, before the leader stamps them.
+
+use std::collections::BTreeSet;
+
+use portcullis_consensus::Ack;
+use portcullis_machine::command::{
+    AdmitByToken, AdmitNode, Annotated, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken, CreateLock,
+    CreateRole, CreateTenant, CreateWebhook, DeleteLock, DeleteRelationships, DeleteRole, DeleteTenant, DeleteTuples,
+    DeleteWebhook, DropAuthority, End, EraseSubject, Initialise, InstallAuthority, RaiseAlert, RaiseVersion,
+    RedeliverEvents, ResetTime, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey,
+    SetLeaderPreference, SetNotBefore, SetRisk, SettleLeases, Update, UpdateRole, WitnessHead, WriteRelationships,
+    WriteSchema,
+};
+use portcullis_machine::elevation::{Elevation, RoleContents, WriteRole};
+use portcullis_machine::{Command, Envelope, Idempotency, Precondition, Stamp, Target, since};
+use portcullis_model::{
+    Actor, Alert, Authority, Clock, ClusterId, Context, Fingerprint, GrantFilter, GrantId, IdempotencyKey, JoinTokenId,
+    LockId, LockTarget, NodeId, Object, PermissionPattern, Reason, RelationshipFilter, RoleId, Subject, TenantId,
+    Timestamp, TupleFilter, Verdict, Verified, limit,
+};
+use portcullis_storage::codec;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::write::fair_queue::Turn;
+
+/// The number of updates that delay other writers about as much as one single-update write.
+const UPDATES_IN_PLACE: usize = 64;
+
+/// The digest of every alert. The idempotency key fully identifies an alert, and nodes may report different counts.
+pub(crate) const ALERT_DIGEST: [u8; 32] = [0; 32];
+
+/// A write request as submitted by the caller.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriteRequest {
+    /// The tenant.
+    pub tenant: TenantId,
+    /// The caller.
+    pub actor: Actor,
+    /// The caller's reason for the write.
+    pub reason: Option<Reason>,
+    /// The key that makes retries safe.
+    pub idempotency_key: Option<IdempotencyKey>,
+    /// Conditions that must hold for the write to apply.
+    pub preconditions: Vec<Precondition>,
+    /// When the write is acknowledged.
+    pub ack: Ack,
+    /// The operation.
+    pub action: Action,
+}
+
+/// The operation of a write. It becomes a [`Command`] once the leader has filled in the missing values.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Action {
+    /// Sets the cluster id and admits the first node.
+    Initialise(ClusterId, NodeId),
+    /// Admits a node.
+    AdmitNode(NodeId),
+    /// Retires a node id permanently.
+    RetireNode(NodeId),
+    /// Raises the active version.
+    RaiseVersion(u32),
+    /// Creates a tenant.
+    CreateTenant(TenantId),
+    /// Deletes a tenant.
+    DeleteTenant(TenantId),
+    /// Creates a role.
+    CreateRole {
+        /// Its id.
+        id: RoleId,
+        /// The permissions that it names.
+        permissions: BTreeSet<PermissionPattern>,
+        /// The roles that it inherits.
+        inherits: BTreeSet<RoleId>,
+    },
+    /// Changes a role.
+    UpdateRole {
+        /// Its id.
+        id: RoleId,
+        /// Its new permissions.
+        permissions: BTreeSet<PermissionPattern>,
+        /// Its new inherited roles.
+        inherits: BTreeSet<RoleId>,
+    },
+    /// Deletes a role.
+    DeleteRole(RoleId),
+    /// Grants a role.
+    CreateGrant {
+        /// Its id; the leader generates one if `None`.
+        id: Option<GrantId>,
+        /// The grantee.
+        subject: Subject,
+        /// The role.
+        role: RoleId,
+        /// The object that the grant applies to.
+        scope: Object,
+        /// The start time.
+        start: Option<Timestamp>,
+        /// The expiry.
+        end: End,
+    },
+    /// Revokes grants.
+    RevokeGrants(BTreeSet<GrantId>),
+    /// Revokes the grants that match.
+    RevokeByFilter(GrantFilter),
+    /// Updates relationships.
+    WriteRelationships(Vec<Update>),
+    /// Deletes the relationships that match.
+    DeleteRelationships(RelationshipFilter),
+    /// Changes how leases are granted.
+    ConfigureLeases(ConfigureLeases),
+    /// Records that all leases of the previous configuration have ended.
+    SettleLeases {
+        /// The index of the entry that changed the configuration.
+        changed_at: u64,
+    },
+    /// Writes the tenant's schema.
+    WriteSchema(String),
+    /// Deletes relationships that match.
+    DeleteTuples(DeleteTuples),
+    /// Wraps another action with metadata.
+    Annotated(Context, Box<Action>),
+    /// Installs a new CA for node certificates.
+    InstallAuthority(Box<Authority>),
+    /// Stops trusting a CA.
+    DropAuthority(Fingerprint),
+    /// Creates a join token.
+    CreateJoinToken(CreateJoinToken),
+    /// Revokes a join token.
+    RevokeJoinToken(JoinTokenId),
+    /// Admits a node with a join token.
+    AdmitByToken(AdmitByToken),
+    /// Changes a tenant's quotas.
+    ConfigureTenant(ConfigureTenant),
+    /// Invalidates a caller's credentials issued before a given time.
+    SetNotBefore(SetNotBefore),
+    /// Performs an elevation step, such as requesting, approving, granting or relinquishing a role.
+    Elevate {
+        /// The step.
+        step: Box<Elevation>,
+        /// Whether the created record already has an id; otherwise the leader generates one.
+        is_named: bool,
+    },
+    /// Locks a subject or an object.
+    CreateLock {
+        /// Its id; the leader generates one if `None`.
+        id: Option<LockId>,
+        /// The locked subject or object.
+        target: LockTarget,
+        /// The expiry.
+        end: End,
+    },
+    /// Deletes a lock.
+    DeleteLock(LockId),
+    /// Creates a webhook.
+    CreateWebhook(Box<CreateWebhook>),
+    /// Deletes a webhook.
+    DeleteWebhook(DeleteWebhook),
+    /// Redelivers a webhook's dead letters.
+    RedeliverEvents(RedeliverEvents),
+    /// Rotates the key that signs audit log heads.
+    RotateSigningKey(RotateSigningKey),
+    /// Erases a subject from the history.
+    EraseSubject(EraseSubject),
+    /// Records an alert from a detection rule.
+    RaiseAlert(Alert),
+    /// Records the head of another audit log.
+    WitnessHead(WitnessHead),
+    /// Sets a subject's risk score.
+    SetRisk(SetRisk),
+    /// Sets the regions in which the leader should be.
+    SetLeaderPreference(SetLeaderPreference),
+    /// Sets the time of the log to the confirmed time.
+    ResetTime,
+}
+
+/// Whether an action adds data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Adds {
+    /// It only adds, so delayed visibility is harmless.
+    Only,
+    /// It adds, and may also revoke access.
+    Also,
+    /// It does not add, or must be applied even when space is low.
+    Not,
+}
+
+impl WriteRequest {
+    /// Builds the command envelope with the values that the leader chooses.
+    pub(crate) fn stamp(self, version: u32, clock: Clock, salt: [u8; 16], new_id: [u8; 16]) -> Envelope {
+        let digest = self.digest();
+        let idempotency = self.idempotency_key.map(|key| Idempotency { key, digest });
+        let mut preconditions = self.preconditions;
+        if self.ack == Ack::Quorum && version >= since::SCHEMAS {
+            // Whether an addition revokes access depends on the schema at apply time.
+            preconditions.push(Precondition::OnlyAdds);
+        }
+        Envelope {
+            version,
+            tenant: self.tenant,
+            actor: self.actor,
+            reason: self.reason,
+            idempotency,
+            preconditions,
+            stamp: Stamp::from(clock),
+            salt,
+            command: self.action.command(new_id),
+        }
+    }
+
+    /// Returns the minimum cluster version that this write requires.
+    pub(crate) fn since(&self) -> u32 {
+        let is_qualified = |update: &Update| matches!(update, Update::CreateQualified(_) | Update::TouchQualified(_));
+        let (of_metadata, action) = match &self.action {
+            Action::Annotated(_, action) => (since::TUPLE_FILTERS, &**action),
+            action => (1, action),
+        };
+        let is_if_absent = |update: &Update| matches!(update, Update::CreateIfAbsent(_));
+        let of_action = match action {
+            Action::WriteRelationships(updates) if updates.iter().any(is_if_absent) => since::CREATE_IF_ABSENT,
+            Action::WriteRelationships(updates) if updates.iter().any(is_qualified) => since::SCHEMAS,
+            Action::WriteSchema(_) => since::SCHEMAS,
+            Action::DeleteTuples(_) | Action::Annotated(..) => since::TUPLE_FILTERS,
+            Action::InstallAuthority(_)
+            | Action::DropAuthority(_)
+            | Action::CreateJoinToken(_)
+            | Action::RevokeJoinToken(_)
+            | Action::AdmitByToken(_) => since::TRUST,
+            Action::ConfigureTenant(_) => since::QUOTAS,
+            Action::SetNotBefore(_) => since::CALLERS,
+            Action::Elevate { .. } | Action::CreateLock { .. } | Action::DeleteLock(_) => since::ELEVATION,
+            Action::CreateWebhook(_) | Action::DeleteWebhook(_) | Action::RedeliverEvents(_) => since::WEBHOOKS,
+            Action::RotateSigningKey(_) => since::SIGNING_KEYS,
+            Action::EraseSubject(_) => since::PSEUDONYMS,
+            Action::RaiseAlert(_) => since::ALERTS,
+            Action::WitnessHead(_) => since::WITNESSED_HEADS,
+            Action::SetRisk(_) => since::RISK_SCORES,
+            Action::SetLeaderPreference(_) => since::LEADER_PREFERENCE,
+            Action::ResetTime => since::TIME_RESET,
+            _ => 1,
+        };
+        let of_precondition = |precondition: &Precondition| match precondition {
+            Precondition::Exists(Target::Tuples(_))
+            | Precondition::Missing(Target::Tuples(_))
+            | Precondition::At(Target::Tuples(_), _) => since::TUPLE_FILTERS,
+            Precondition::HoldingsSince(..) => since::HOLDINGS,
+            Precondition::Exists(_)
+            | Precondition::Missing(_)
+            | Precondition::At(..)
+            | Precondition::OnlyAdds
+            | Precondition::RightsSince(_) => 1,
+        };
+        let of_preconditions = self.preconditions.iter().map(of_precondition).max().unwrap_or(1);
+        let of_actor = match self.actor.verified {
+            Verified::Internal | Verified::Assumed => 1,
+            Verified::ApiKey(_) | Verified::Certificate | Verified::Token => since::CALLERS,
+        };
+        of_action.max(of_metadata).max(of_preconditions).max(of_actor)
+    }
+
+    /// Hashes the request for idempotency. Excludes the idempotency key and the caller, which identify the record.
+    fn digest(&self) -> [u8; 32] {
+        if matches!(self.action, Action::RaiseAlert(_)) {
+            return ALERT_DIGEST;
+        }
+        // The revisions at which the caller's rights and holdings were checked are not part of the request.
+        let asked = |precondition: &&Precondition| {
+            !matches!(precondition, Precondition::RightsSince(_) | Precondition::HoldingsSince(..))
+        };
+        let preconditions: Vec<&Precondition> = self.preconditions.iter().filter(asked).collect();
+        let request = codec::encode(&(&self.actor.on_behalf_of, &self.reason, preconditions, &self.action));
+        Sha256::digest(request).into()
+    }
+}
+
+impl Action {
+    /// Returns an all-or-nothing delete of the matching relationships, in the oldest encoding that can express it.
+    pub fn delete(filter: TupleFilter) -> Self {
+        match filter.simple() {
+            Some(simple) => Self::DeleteRelationships(simple),
+            None => Self::DeleteTuples(DeleteTuples { filter, most: limit::ENDED_BY_FILTER_MAX as u64, partly: false }),
+        }
+    }
+
+    /// Attaches metadata for watchers.
+    #[must_use]
+    pub fn annotated(self, metadata: Context) -> Self {
+        if metadata.is_empty() { self } else { Self::Annotated(metadata, Box::new(self)) }
+    }
+
+    /// Returns whether the action may create a grant.
+    pub(crate) fn may_grant(&self) -> bool {
+        match self {
+            Self::CreateGrant { .. } => true,
+            Self::Elevate { step, .. } => {
+                matches!(**step, Elevation::Grant(_) | Elevation::Request(_)) || elevates(step) != Adds::Not
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns whether the action adds data.
+    pub(crate) fn adds(&self) -> Adds {
+        match self {
+            Self::CreateTenant(_) | Self::CreateRole { .. } | Self::CreateGrant { .. } | Self::CreateWebhook(_) => {
+                Adds::Only
+            }
+            Self::WriteRelationships(updates) => {
+                // A touch may add a caveat or expiry to an existing relationship.
+                let may_remove = |update: &Update| matches!(update, Update::Delete(_) | Update::TouchQualified(_));
+                let is_removal = |update: &Update| matches!(update, Update::Delete(_));
+                match (updates.iter().any(may_remove), updates.iter().all(is_removal)) {
+                    (false, _) => Adds::Only,
+                    (true, false) => Adds::Also,
+                    (true, true) => Adds::Not,
+                }
+            }
+            Self::Elevate { step, .. } => elevates(step),
+            // A schema or risk score change may allow either less or more.
+            Self::WriteSchema(_) | Self::SetRisk(_) => Adds::Also,
+            Self::Annotated(_, action) => action.adds(),
+            // A role update may remove permissions.
+            Self::UpdateRole { .. }
+            | Self::Initialise(..)
+            | Self::AdmitNode(_)
+            | Self::RetireNode(_)
+            | Self::RaiseVersion(_)
+            | Self::DeleteTenant(_)
+            | Self::DeleteRole(_)
+            | Self::RevokeGrants(_)
+            | Self::RevokeByFilter(_)
+            | Self::DeleteRelationships(_)
+            | Self::DeleteTuples(_)
+            | Self::ConfigureLeases(_)
+            | Self::SettleLeases { .. }
+            | Self::InstallAuthority(_)
+            | Self::DropAuthority(_)
+            | Self::CreateJoinToken(_)
+            | Self::RevokeJoinToken(_)
+            | Self::AdmitByToken(_)
+            | Self::ConfigureTenant(_)
+            | Self::SetNotBefore(_)
+            | Self::CreateLock { .. }
+            | Self::DeleteLock(_)
+            | Self::DeleteWebhook(_)
+            | Self::RedeliverEvents(_)
+            | Self::RotateSigningKey(_)
+            | Self::EraseSubject(_)
+            | Self::RaiseAlert(_)
+            | Self::SetLeaderPreference(_)
+            | Self::ResetTime
+            | Self::WitnessHead(_) => Adds::Not,
+        }
+    }
+
+    /// Returns the write's weight and priority in the leader's fair queue: large writes weigh more, and revocations go
+    /// first.
+    pub(crate) fn turn(&self) -> Turn {
+        match self {
+            Self::Annotated(_, action) => action.turn(),
+            Self::WriteRelationships(updates) => {
+                Turn { places: 1 + updates.len() / UPDATES_IN_PLACE, urgent: self.adds() == Adds::Not }
+            }
+            _ => Turn { places: 1, urgent: self.adds() == Adds::Not },
+        }
+    }
+
+    fn command(self, new_id: [u8; 16]) -> Command {
+        match self {
+            Self::Initialise(cluster, node) => Command::Initialise(Initialise { cluster, node }),
+            Self::AdmitNode(node) => Command::AdmitNode(AdmitNode { node }),
+            Self::RetireNode(node) => Command::RetireNode(RetireNode { node }),
+            Self::RaiseVersion(version) => Command::RaiseVersion(RaiseVersion { version }),
+            Self::CreateTenant(id) => Command::CreateTenant(CreateTenant { id }),
+            Self::DeleteTenant(id) => Command::DeleteTenant(DeleteTenant { id }),
+            Self::CreateRole { id, permissions, inherits } => {
+                Command::CreateRole(CreateRole { id, permissions, inherits })
+            }
+            Self::UpdateRole { id, permissions, inherits } => {
+                Command::UpdateRole(UpdateRole { id, permissions, inherits })
+            }
+            Self::DeleteRole(id) => Command::DeleteRole(DeleteRole { id }),
+            Self::CreateGrant { id, subject, role, scope, start, end } => {
+                let id = id.unwrap_or_else(|| made_id('g', new_id));
+                Command::CreateGrant(Box::new(CreateGrant { id, subject, role, scope, start, end }))
+            }
+            Self::RevokeGrants(ids) => Command::RevokeGrants(RevokeGrants { ids }),
+            Self::RevokeByFilter(filter) => Command::RevokeByFilter(RevokeByFilter { filter }),
+            Self::WriteRelationships(updates) => Command::WriteRelationships(WriteRelationships { updates }),
+            Self::DeleteRelationships(filter) => Command::DeleteRelationships(DeleteRelationships { filter }),
+            Self::ConfigureLeases(change) => Command::ConfigureLeases(change),
+            Self::SettleLeases { changed_at } => Command::SettleLeases(SettleLeases { changed_at }),
+            Self::WriteSchema(text) => Command::WriteSchema(WriteSchema { text }),
+            Self::DeleteTuples(command) => Command::DeleteTuples(command),
+            Self::Annotated(metadata, action) => {
+                Command::Annotated(Annotated { metadata, command: Box::new(action.command(new_id)) })
+            }
+            Self::InstallAuthority(authority) => Command::InstallAuthority(InstallAuthority { authority: *authority }),
+            Self::DropAuthority(fingerprint) => Command::DropAuthority(DropAuthority { fingerprint }),
+            Self::CreateJoinToken(command) => Command::CreateJoinToken(command),
+            Self::RevokeJoinToken(id) => Command::RevokeJoinToken(RevokeJoinToken { id }),
+            Self::AdmitByToken(command) => Command::AdmitByToken(command),
+            Self::ConfigureTenant(command) => Command::ConfigureTenant(command),
+            Self::SetNotBefore(command) => Command::SetNotBefore(command),
+            Self::Elevate { step, is_named: true } => Command::Elevate(*step),
+            Self::Elevate { step, is_named: false } => {
+                let letter = match *step {
+                    Elevation::Request(_) => 'r',
+                    Elevation::CreateReview(_) => 'v',
+                    _ => 'g',
+                };
+                Command::Elevate(step.named(made_id(letter, new_id)))
+            }
+            Self::CreateLock { id, target, end } => {
+                Command::CreateLock(CreateLock { id: id.unwrap_or_else(|| lock_id(new_id)), target, end })
+            }
+            Self::DeleteLock(id) => Command::DeleteLock(DeleteLock { id }),
+            Self::CreateWebhook(command) => Command::CreateWebhook(command),
+            Self::DeleteWebhook(command) => Command::DeleteWebhook(command),
+            Self::RedeliverEvents(command) => Command::RedeliverEvents(command),
+            Self::RotateSigningKey(command) => Command::RotateSigningKey(command),
+            Self::EraseSubject(command) => Command::EraseSubject(command),
+            Self::RaiseAlert(alert) => Command::RaiseAlert(RaiseAlert { alert }),
+            Self::WitnessHead(command) => Command::WitnessHead(command),
+            Self::SetRisk(command) => Command::SetRisk(command),
+            Self::SetLeaderPreference(command) => Command::SetLeaderPreference(command),
+            Self::ResetTime => Command::ResetTime(ResetTime),
+        }
+    }
+}
+
+/// Returns whether an elevation step adds data.
+fn elevates(step: &Elevation) -> Adds {
+    match step {
+        Elevation::Grant(_)
+        | Elevation::CreateReview(_)
+        | Elevation::WriteRole(WriteRole { role: RoleContents::New(_), .. }) => Adds::Only,
+        Elevation::PutEntitlement(_) | Elevation::Request(_) | Elevation::Extend(_) => Adds::Also,
+        Elevation::Review(review) if review.verdict == Verdict::Approve => Adds::Also,
+        Elevation::Review(_)
+        | Elevation::DeleteEntitlement(_)
+        | Elevation::Close(_)
+        | Elevation::ExpireRequests(_)
+        | Elevation::End(_)
+        | Elevation::Revoke(_)
+        | Elevation::Separate(_)
+        | Elevation::Join(_)
+        | Elevation::WriteRole(_)
+        | Elevation::RegisterExternal(_)
+        | Elevation::ChangeContract(_)
+        | Elevation::RemoveExternal(_)
+        | Elevation::DecideReview(_)
+        | Elevation::EndReview(_)
+        | Elevation::CompleteReview(_) => Adds::Not,
+    }
+}
+
+/// Builds a grant, request or access review id from random bytes: a letter, `-` and 32 hexadecimal digits.
+fn made_id(letter: char, random: [u8; 16]) -> GrantId {
+    let id = format!("{letter}-{:032x}", u128::from_be_bytes(random));
+    GrantId::new(&id).expect("INVARIANT: the id matches the grammar")
+}
+
+/// A lock id from random bytes: `l-` and 32 hexadecimal digits.
+fn lock_id(random: [u8; 16]) -> LockId {
+    let id = format!("l-{:032x}", u128::from_be_bytes(random));
+    LockId::new(&id).expect("INVARIANT: the id matches the grammar")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn draft(key: &str, reason: &str) -> WriteRequest {
+        WriteRequest {
+            tenant: TenantId::default_tenant(),
+            actor: Actor { caller: "user:admin".parse().unwrap(), on_behalf_of: None, verified: Verified::Assumed },
+            reason: reason.parse().ok(),
+            idempotency_key: key.parse().ok(),
+            preconditions: Vec::new(),
+            ack: Ack::Everywhere,
+            action: Action::CreateGrant {
+                id: None,
+                subject: "user:alice".parse().unwrap(),
+                role: "viewer".parse().unwrap(),
+                scope: "folder:q3".parse().unwrap(),
+                start: None,
+                end: End::Never,
+            },
+        }
+    }
+
+    #[test]
+    fn a_retry_is_the_same_request_whatever_the_leader_adds() {
+        let clock = Clock { reading: Timestamp(5), error_ms: 1 };
+        let first = draft("k", "audit").stamp(1, clock, [1; 16], [1; 16]);
+        let retry = draft("k", "audit").stamp(1, clock, [2; 16], [2; 16]);
+        assert_ne!(first.command, retry.command);
+        assert_eq!(first.idempotency, retry.idempotency);
+        let other = draft("k", "another reason").stamp(1, clock, [1; 16], [1; 16]);
+        assert_ne!(first.idempotency, other.idempotency);
+    }
+}

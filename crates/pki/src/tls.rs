@@ -1,0 +1,157 @@
+//! Authenticated TLS connections. Only TLS 1.3 is supported.
+//!
+//! A node's credentials can be replaced while connections are open; each new connection uses the current ones.
+
+mod peers;
+
+use std::fmt;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::sign::CertifiedKey;
+use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
+
+use crate::NodeCredentials;
+
+pub use peers::{CLUSTERS_DIFFER, Members, PeerRefused};
+
+/// The ALPN protocol for gRPC.
+const H2: &[u8] = b"h2";
+/// The ALPN protocol for HTTP/1.1.
+const HTTP1: &[u8] = b"http/1.1";
+
+/// A node's current TLS credentials.
+#[derive(Clone)]
+pub struct Credentials(Arc<ArcSwap<Held>>);
+
+/// Node credentials in the form that rustls uses.
+struct Held {
+    papers: NodeCredentials,
+    certified: Arc<CertifiedKey>,
+    roots: Arc<RootCertStore>,
+}
+
+/// The reason node credentials cannot be used for TLS.
+#[derive(Debug, thiserror::Error)]
+#[error("the certificates that this node holds cannot be used: {0}")]
+pub struct CredentialsError(#[from] rustls::Error);
+
+impl Credentials {
+    /// Creates TLS credentials from stored node credentials.
+    pub fn new(papers: NodeCredentials) -> Result<Self, CredentialsError> {
+        Ok(Self(Arc::new(ArcSwap::from_pointee(Held::new(papers)?))))
+    }
+
+    /// Replaces the credentials used by new connections.
+    pub fn replace(&self, papers: NodeCredentials) -> Result<(), CredentialsError> {
+        self.0.store(Arc::new(Held::new(papers)?));
+        Ok(())
+    }
+
+    /// Returns a copy of the stored node credentials.
+    pub fn papers(&self) -> NodeCredentials {
+        self.0.load().papers.clone()
+    }
+
+    /// Returns the server configuration for peers. It accepts only nodes of this cluster that `members` approves.
+    pub fn accept_peers(&self, members: Members) -> Result<Arc<ServerConfig>, CredentialsError> {
+        peers::accept(self, members).map(Arc::new)
+    }
+
+    /// Returns the client configuration for connecting to a peer. The server must be that node.
+    pub fn connect_peer(&self, node: portcullis_model::NodeId) -> Result<Arc<ClientConfig>, CredentialsError> {
+        peers::connect(self, node).map(Arc::new)
+    }
+
+    /// Returns the server configuration for gRPC clients. A client certificate is optional, but must be signed by a CA
+    /// in `theirs` if presented.
+    pub fn accept_clients(&self, theirs: &[CertificateDer<'static>]) -> Result<Arc<ServerConfig>, CredentialsError> {
+        self.accept(&[H2], theirs)
+    }
+
+    /// Returns the server configuration for HTTP clients, which present no certificate.
+    pub fn accept_http(&self) -> Result<Arc<ServerConfig>, CredentialsError> {
+        self.accept(&[HTTP1], &[])
+    }
+
+    fn accept(
+        &self,
+        protocols: &[&[u8]],
+        theirs: &[CertificateDer<'static>],
+    ) -> Result<Arc<ServerConfig>, CredentialsError> {
+        let builder =
+            ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&rustls::version::TLS13])?;
+        let builder = if theirs.is_empty() {
+            builder.with_no_client_auth()
+        } else {
+            builder.with_client_cert_verifier(verifier(theirs)?)
+        };
+        let mut config = builder.with_cert_resolver(Arc::new(self.clone()));
+        config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
+        Ok(Arc::new(config))
+    }
+
+    fn held(&self) -> Arc<Held> {
+        self.0.load_full()
+    }
+}
+
+impl Held {
+    fn new(papers: NodeCredentials) -> Result<Self, CredentialsError> {
+        let provider = provider();
+        let private = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(papers.reveal_private().to_vec()));
+        // Send the CA twice: cross-signed, for peers that trust only its predecessor, and self-signed, for clients that
+        // pin its fingerprint.
+        let chain = [&papers.certificate, &papers.cross_certificate].into_iter().chain(papers.authorities.iter().rev());
+        let chain = chain.filter(|der| !der.is_empty()).cloned().map(CertificateDer::from).collect();
+        let certified = CertifiedKey::new(chain, provider.key_provider.load_private_key(private)?);
+        certified.keys_match()?;
+        let mut roots = RootCertStore::empty();
+        for authority in &papers.authorities {
+            roots.add(CertificateDer::from(authority.clone()))?;
+        }
+        Ok(Self { papers, certified: Arc::new(certified), roots: Arc::new(roots) })
+    }
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Credentials({})", self.0.load().papers.name)
+    }
+}
+
+impl ResolvesServerCert for Credentials {
+    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(Arc::clone(&self.0.load().certified))
+    }
+}
+
+/// Describes a handshake error.
+pub fn explain(error: &rustls::Error) -> String {
+    match error {
+        rustls::Error::InvalidCertificate(CertificateError::Other(why)) => why.0.to_string(),
+        error => error.to_string(),
+    }
+}
+
+/// Returns a verifier for optional client certificates.
+fn verifier(authorities: &[CertificateDer<'static>]) -> Result<Arc<dyn ClientCertVerifier>, CredentialsError> {
+    let mut roots = RootCertStore::empty();
+    for authority in authorities {
+        roots.add(authority.clone())?;
+    }
+    let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider()).allow_unauthenticated();
+    builder.build().map_err(|error| CredentialsError(rustls::Error::General(error.to_string())))
+}
+
+/// Returns the cryptography provider used for all connections.
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
+
+#[cfg(test)]
+mod tests;

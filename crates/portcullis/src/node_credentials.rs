@@ -1,0 +1,139 @@
+//! Obtains the node credentials for a TLS cluster: reads them from the data folder, creates them for a new cluster, or
+//! receives them by joining.
+
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context, anyhow, bail};
+use portcullis_client::{Client, Options, Trust, v1};
+use portcullis_machine::VERSION_SUPPORTED;
+use portcullis_model::{Authority, ClusterId, Fingerprint};
+use portcullis_node::Config;
+use portcullis_pki::{ClusterKey, JoinSecret, NodeCredentials, NodeName, PendingKey};
+use portcullis_server::renew;
+
+use crate::settings::Settings;
+
+/// Timeout of one join attempt.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the node credentials, or `None` without TLS.
+pub(crate) async fn get(settings: &Settings, config: &Config) -> anyhow::Result<Option<NodeCredentials>> {
+    let data_dir = &config.data_dir;
+    if !settings.tls.value {
+        if NodeCredentials::are_in(data_dir) {
+            bail!("the node in `{}` belongs to a cluster with TLS: start it with `--tls`", data_dir.display());
+        }
+        return Ok(None);
+    }
+    if let Some(papers) = NodeCredentials::read(data_dir)? {
+        if papers.name.node != config.id {
+            bail!(
+                "the certificate in `{}` belongs to node {}, but this is node {}: give the node its own data \
+                 folder",
+                data_dir.display(),
+                papers.name.node,
+                config.id
+            );
+        }
+        if let Some(path) = &settings.authority_file.value {
+            warn_of_other_authority(path, &papers);
+        }
+        return Ok(Some(papers));
+    }
+    if data_dir.join("log").exists() {
+        bail!(
+            "the node in `{}` belongs to a cluster without TLS: start it without `--tls`, or join a TLS \
+             cluster with an unused id and an empty data folder",
+            data_dir.display()
+        );
+    }
+    let papers = match settings.join.value.as_slice() {
+        [] if settings.join_token_file.value.is_some() => bail!(
+            "`--join-token-file` is given without `--join`, so this node would create a new cluster: add `--join HOST:PORT`, \
+             or leave out the token"
+        ),
+        [] => {
+            let cluster = ClusterId(rand::random());
+            let own = settings.authority_file.value.as_deref().map(|path| {
+                std::fs::read_to_string(path)
+                    .with_context(|| format!("authority-file: cannot read `{}`", path.display()))
+            });
+            let own = own.transpose()?;
+            let papers = NodeCredentials::found(cluster, config.id, &hosts(config), own.as_deref(), SystemTime::now());
+            let papers = papers.context("cannot create the certificate authority")?;
+            tracing::info!(%cluster, "created the certificate authority for a new cluster, which is not yet initialised");
+            papers
+        }
+        endpoints => join(settings.join_token_file.value.as_deref(), config, endpoints).await?,
+    };
+    papers.write(data_dir)?;
+    Ok(Some(papers))
+}
+
+/// Warns if `authority-file` does not hold an authority that the node already trusts. Only a first start reads that file.
+fn warn_of_other_authority(path: &Path, papers: &NodeCredentials) {
+    let compact = |pem: &str| pem.split_whitespace().collect::<String>();
+    let given = compact(&std::fs::read_to_string(path).unwrap_or_default());
+    if !papers.authorities.iter().any(|authority| given.contains(&compact(&portcullis_pki::pem(authority)))) {
+        tracing::warn!(
+            file = %path.display(),
+            "`authority-file` has no effect: this data folder already has another certificate authority"
+        );
+    }
+}
+
+/// The hosts that the node's certificate names.
+pub(crate) fn hosts(config: &Config) -> Vec<String> {
+    renew::hosts([config.peer.as_str(), &config.client])
+}
+
+/// Retries the join request, with a join token, until the cluster admits this node.
+async fn join(token_file: Option<&Path>, config: &Config, endpoints: &[String]) -> anyhow::Result<NodeCredentials> {
+    let path = token_file.ok_or_else(|| {
+        anyhow!(
+            "there is no join token: create one with `cluster join-token create`, save it to a file, and pass \
+             `--join-token-file FILE`"
+        )
+    })?;
+    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read `{}`", path.display()))?;
+    let secret: JoinSecret = text.trim().parse().with_context(|| format!("`{}`", path.display()))?;
+    let applicant = PendingKey::of(&config.data_dir)?;
+    let trust = Some(Trust::Fingerprint(secret.authority()));
+    let options = Options { timeout: JOIN_TIMEOUT, trust, ..Options::new(endpoints.iter().cloned()) };
+    let client = Client::new(options)?;
+    let request = v1::JoinRequest {
+        id: config.id.0,
+        peer: config.peer.clone(),
+        client: config.client.clone(),
+        region: config.region.as_ref().map(ToString::to_string).unwrap_or_default(),
+        command_version: VERSION_SUPPORTED,
+        // Stable across restarts: a repeated request with the same token and private key comes from the same node.
+        idempotency_key: format!("join-{}-{}", secret.id(), config.id),
+        token: secret.reveal(),
+        certificate_request: applicant.request.clone(),
+    };
+    loop {
+        match client.join(request.clone()).await {
+            Ok(answer) => return admitted(applicant, answer, config).context("the cluster's answer"),
+            Err(error) if error.kind() == portcullis_client::Kind::Unavailable => {
+                tracing::warn!(%error, "cannot join the cluster yet");
+            }
+            Err(error) => return Err(error).context("the cluster refused to admit this node"),
+        }
+    }
+}
+
+fn admitted(applicant: PendingKey, answer: v1::JoinResponse, config: &Config) -> anyhow::Result<NodeCredentials> {
+    let cluster: ClusterId = answer.cluster_id.parse()?;
+    let authority = |authority: v1::Authority| {
+        let v1::Authority { fingerprint, certificate, cross_certificate } = authority;
+        let fingerprint: Fingerprint = fingerprint.parse()?;
+        anyhow::Ok(Authority { fingerprint, certificate, cross_certificate, sealed_key: Vec::new() })
+    };
+    let authorities: Vec<Authority> = answer.authorities.into_iter().map(authority).collect::<Result<_, _>>()?;
+    let key = ClusterKey::from_bytes(&answer.cluster_key).ok_or_else(|| anyhow!("the cluster key is invalid"))?;
+    let name = NodeName { cluster, node: config.id };
+    tracing::info!(%cluster, "let in");
+    Ok(applicant.admitted(name, answer.certificate, &authorities, key))
+}

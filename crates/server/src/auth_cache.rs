@@ -1,0 +1,70 @@
+//! Per-connection auth cache. Most calls on a connection present the same credential and require the same permissions,
+//! so only the changes since the last call need to be checked.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use portcullis_node::{Admission, CachedAdmission, Node};
+use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
+
+use crate::callers::{AS, AUTHORIZATION, RequiredPermissions};
+
+/// The last successful authorization on a connection.
+#[derive(Clone, Default)]
+pub(crate) struct AuthCache(Arc<Mutex<Option<Last>>>);
+
+#[derive(Clone)]
+struct Last {
+    presented: Presented,
+    needed: RequiredPermissions,
+    found: CachedAdmission,
+}
+
+/// The identity metadata of a call. Together with the connection's certificate, it fully identifies the caller.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Presented {
+    credential: Option<MetadataValue<Ascii>>,
+    on_behalf_of: Option<MetadataValue<Ascii>>,
+}
+
+impl Presented {
+    pub(crate) fn new(metadata: &MetadataMap) -> Self {
+        Self { credential: metadata.get(AUTHORIZATION).cloned(), on_behalf_of: metadata.get(AS).cloned() }
+    }
+}
+
+impl AuthCache {
+    /// Reuses the cached authorization if the caller and the required permissions are the same and it cannot have been
+    /// invalidated.
+    pub(crate) fn admit<E>(
+        &self,
+        node: &Node,
+        presented: &Presented,
+        needed: impl FnOnce() -> Result<RequiredPermissions, E>,
+    ) -> Result<Option<Admission>, E> {
+        let Some(last) = self.last().clone().filter(|last| last.presented == *presented) else { return Ok(None) };
+        let needed = needed()?;
+        let admission =
+            Some(&last).filter(|last| last.needed == needed).and_then(|last| node.admit_cached(&last.found));
+        if let Some(admission) = &admission {
+            self.remember(presented.clone(), needed, admission);
+        }
+        Ok(admission)
+    }
+
+    /// Caches a successful authorization.
+    pub(crate) fn remember(&self, presented: Presented, needed: RequiredPermissions, admission: &Admission) {
+        *self.last() = admission.remembered().map(|found| Last { presented, needed, found });
+    }
+
+    fn last(&self) -> MutexGuard<'_, Option<Last>> {
+        self.0.lock().expect("INVARIANT: nothing panics while holding the auth cache")
+    }
+}
+
+impl fmt::Debug for AuthCache {
+    /// Omits the contents, which may include a secret.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Familiar(…)")
+    }
+}

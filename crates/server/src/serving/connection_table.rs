@@ -1,0 +1,127 @@
+//! A listener's connection table, which enforces the connection limit.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use tokio::time::Instant;
+
+use super::account::Account;
+use crate::meter;
+
+/// One in this many connections is evicted at a time, because finding the longest idle ones scans the whole table.
+const MAKES_ROOM: usize = 64;
+
+/// All connections of a listener.
+pub(crate) struct ConnectionTable {
+    listener: &'static str,
+    most: usize,
+    inside: Mutex<Inside>,
+}
+
+#[derive(Default)]
+struct Inside {
+    next: u64,
+    accounts: HashMap<u64, Arc<Account>>,
+}
+
+/// A connection's slot in the table, released on drop.
+pub(crate) struct Slot {
+    crowd: Arc<ConnectionTable>,
+    id: u64,
+    pub(crate) account: Arc<Account>,
+}
+
+impl ConnectionTable {
+    pub(crate) fn new(listener: &'static str, most: usize) -> Arc<Self> {
+        Arc::new(Self { listener, most, inside: Mutex::default() })
+    }
+
+    /// Admits a connection. If the table is full, evicts connections that never made a call, then those idle longest.
+    /// Returns `None` if every connection has a call in flight.
+    pub(crate) fn admit(self: &Arc<Self>, account: Arc<Account>) -> Option<Slot> {
+        let mut inside = self.inside();
+        if inside.accounts.len() >= self.most && inside.evict_idle(self.most / MAKES_ROOM + 1) == 0 {
+            meter::connection_closed(self.listener, "refused");
+            return None;
+        }
+        let id = inside.next;
+        inside.next += 1;
+        inside.accounts.insert(id, Arc::clone(&account));
+        meter::connections(self.listener, inside.accounts.len());
+        Some(Slot { crowd: Arc::clone(self), id, account })
+    }
+
+    fn inside(&self) -> MutexGuard<'_, Inside> {
+        self.inside.lock().expect("INVARIANT: nothing panics while holding the connections")
+    }
+}
+
+impl Inside {
+    /// Evicts up to `wanted` idle connections and returns how many it evicted.
+    fn evict_idle(&mut self, wanted: usize) -> usize {
+        let now = Instant::now();
+        let resting = |(id, account): (&u64, &Arc<Account>)| {
+            let (has_called, rested) = account.rests(now)?;
+            Some((has_called, Reverse(rested), *id))
+        };
+        let mut resting: Vec<_> = self.accounts.iter().filter_map(resting).collect();
+        if resting.len() > wanted {
+            resting.select_nth_unstable(wanted);
+            resting.truncate(wanted);
+        }
+        for (_, _, id) in &resting {
+            if let Some(account) = self.accounts.remove(id) {
+                account.leave();
+            }
+        }
+        resting.len()
+    }
+}
+
+impl Slot {
+    pub(crate) fn listener(&self) -> &'static str {
+        self.crowd.listener
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let mut inside = self.crowd.inside();
+        inside.accounts.remove(&self.id);
+        meter::connections(self.crowd.listener, inside.accounts.len());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures::FutureExt;
+
+    use super::super::limits::Limits;
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_connections_are_evicted_when_the_table_is_full() {
+        let limits = Arc::new(Limits::of_clients());
+        let crowd = ConnectionTable::new("test", 3);
+        let admit = || crowd.admit(Account::open(Arc::clone(&limits)));
+        let leaves = |place: &Slot| place.account.close_requested().now_or_never().is_some();
+        let (busy, rested, new) = (admit().unwrap(), admit().unwrap(), admit().unwrap());
+        let _call = busy.account.begin_call();
+        drop(rested.account.begin_call());
+        tokio::time::advance(Duration::from_secs(1)).await;
+
+        let fourth = admit().unwrap();
+        assert!(leaves(&new) && !leaves(&rested) && !leaves(&busy), "one that never had a call goes first");
+        let call = fourth.account.begin_call();
+        let fifth = admit().unwrap();
+        assert!(leaves(&rested) && !leaves(&busy));
+        let other = fifth.account.begin_call();
+        assert!(admit().is_none(), "all have calls");
+        drop((call, other));
+        assert!(admit().is_some());
+        assert!(!leaves(&busy));
+    }
+}

@@ -1,0 +1,100 @@
+//! Periodically runs the detection rules over denials and changes, and raises the resulting alerts.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use portcullis_model::{Revision, Timestamp};
+use portcullis_node::{Node, ViewError, WriteError};
+use portcullis_signals::{Denial, Detector, Raised};
+use tokio::time::{Instant, MissedTickBehavior};
+
+use super::Shared;
+use super::activity::deeds;
+use crate::meter;
+
+/// Interval between scans.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// Number of past changes that a new leader replays to rebuild the detector's state.
+const BACK_MAX: u64 = 50_000;
+/// Maximum age of a change that can raise an alert, in milliseconds. Older alerts were raised by an earlier leader, or
+/// are too late.
+const AGE_MS_MAX: u64 = 60 * 60 * 1_000;
+/// Maximum number of alerts queued while there is no leader. The oldest are dropped first.
+const WAITING_MAX: usize = 1_000;
+/// Timeout for raising one alert.
+const SAY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// State kept between scans.
+struct Scanner {
+    detector: Detector,
+    /// The last revision that was scanned.
+    reached: Revision,
+    waiting: VecDeque<Raised>,
+}
+
+/// Scans periodically until the node is dropped.
+pub(super) async fn run_scanner(node: Weak<Node>, shared: Arc<Shared>) {
+    let mut looks = tokio::time::interval(LOOK_EVERY);
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let detector = Detector::new(&shared.rules);
+    let mut looking = Scanner { detector, reached: Revision(0), waiting: VecDeque::new() };
+    loop {
+        looks.tick().await;
+        let Some(node) = node.upgrade() else { return };
+        let at = node.wall().reading;
+        for (tenant, subject, resource) in shared.denials.take() {
+            let raised = looking.detector.denied(&Denial { at, tenant, subject, resource });
+            looking.waiting.extend(raised);
+        }
+        if node.runs_detection_rules()
+            && let Err(error) = looking.follow(&node, at).await
+        {
+            tracing::warn!(%error, "failed to scan changes for alerts, will retry");
+        }
+        looking.say(&node).await;
+    }
+}
+
+impl Scanner {
+    /// Scans all currently visible changes. Later ones are left to the next scan.
+    async fn follow(&mut self, node: &Arc<Node>, now: Timestamp) -> Result<(), ViewError> {
+        let upto = node.visible();
+        self.reached = self.reached.max(Revision(upto.0.saturating_sub(BACK_MAX)));
+        while self.reached < upto {
+            let (changes, reached) = node.changes(self.reached).await?;
+            let expansions = node.expansions(&changes).await?;
+            for (change, expansion) in changes.iter().zip(expansions) {
+                for deed in deeds(change, expansion) {
+                    let raised = self.detector.done(&deed);
+                    self.waiting.extend(raised.into_iter().filter(|_| now < change.at.plus_ms(AGE_MS_MAX)));
+                }
+            }
+            self.reached = reached;
+        }
+        Ok(())
+    }
+
+    /// Raises the queued alerts. Those that cannot be raised yet stay queued.
+    async fn say(&mut self, node: &Node) {
+        while self.waiting.len() > WAITING_MAX {
+            self.waiting.pop_front();
+        }
+        while let Some(Raised { tenant, alert }) = self.waiting.front().filter(|_| node.can_alert()) {
+            let rule = alert.rule;
+            match node.raise(tenant, alert.clone(), Instant::now() + SAY_TIMEOUT).await {
+                Ok(true) => {
+                    meter::alert_raised(rule);
+                    tracing::info!(%tenant, %rule, "an alert was raised");
+                }
+                Ok(false) => {}
+                // The tenant was deleted.
+                Err(WriteError::Refused { refusal, .. }) => {
+                    tracing::info!(%tenant, %rule, %refusal, "dropping an alert that was refused");
+                }
+                Err(error) => return tracing::info!(%tenant, %rule, %error, "failed to raise an alert, will retry"),
+            }
+            self.waiting.pop_front();
+        }
+    }
+}

@@ -1,0 +1,241 @@
+//! The in-memory index that checks read: persistent maps that share structure between versions.
+//!
+//! A clone is cheap and immutable, so a published version can be read while the next is built. The index is never
+//! written to disk. It is derived from the rows of the state store and rebuilt at startup.
+//!
+//! It holds the data that determines decisions: roles, active grants and relationships. Queries about scheduled or
+//! ended grants, and about the users of a role, read the rows instead. So do queries about the relationships of a
+//! tenant that was spilled for lack of memory.
+
+mod hash_index;
+mod links;
+mod locks;
+mod names;
+mod overlay;
+mod qualifiers;
+mod roles;
+mod set;
+mod tenant;
+mod usage;
+mod vector;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use foldhash::fast::FixedState;
+use imbl::shared_ptr::DefaultSharedPtr;
+use portcullis_model::{
+    Grant, Lock, LockId, Object, Quotas, Relationship, Risk, Role, RoleId, TenantId, Timestamp, Tuple, Webhook,
+    WebhookId,
+};
+use portcullis_schema::Schema;
+
+pub(crate) use overlay::Names;
+pub use overlay::{IndexedSnapshot, Overlaid, PendingOverlay, TenantOverlay};
+pub use tenant::TenantIndex;
+pub use usage::Usage;
+pub(crate) use usage::UsageDelta;
+
+/// A persistent map with a fixed hasher, so that iteration order is the same in every process.
+pub(crate) type Map<K, V> = imbl::GenericHashMap<K, V, FixedState, DefaultSharedPtr>;
+
+/// The webhooks of all tenants.
+pub type Webhooks = BTreeMap<(TenantId, WebhookId), Arc<Webhook>>;
+
+/// The in-memory index of all tenants.
+#[derive(Clone, Debug, Default)]
+pub struct Resident {
+    tenants: Map<TenantId, Arc<TenantIndex>>,
+    /// The estimated memory use of all tenants, in bytes.
+    bytes: u64,
+    /// The number of spilled tenants.
+    spilled: usize,
+    /// The quotas of the tenants that have any. No decision depends on them.
+    quotas: Map<TenantId, Arc<Quotas>>,
+    /// Each caller's not-before time. Credentials issued earlier are invalid.
+    not_before: Map<Object, Timestamp>,
+    /// The webhooks that the leader delivers events to. No decision depends on them. The map is copied when one is
+    /// created or deleted.
+    webhooks: Arc<Webhooks>,
+}
+
+impl Resident {
+    /// A tenant, if it exists.
+    pub fn tenant(&self, tenant: &TenantId) -> Option<&Arc<TenantIndex>> {
+        self.tenants.get(tenant)
+    }
+
+    /// Returns all tenants, in unspecified order.
+    pub fn tenants(&self) -> impl Iterator<Item = &TenantId> {
+        self.tenants.keys()
+    }
+
+    /// Returns the memory use of all tenants in bytes, estimated from counts rather than measured.
+    pub fn bytes_estimate(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns the number of tenants with relationships only on disk.
+    pub fn spilled(&self) -> usize {
+        self.spilled
+    }
+
+    /// Spills the relationships of the tenant that uses the most memory, and returns its ID and its index from before
+    /// the spill. Returns `None` if no tenant has relationships in memory.
+    pub fn spill_largest(&mut self) -> Option<(TenantId, Arc<TenantIndex>)> {
+        let here = self.tenants.iter().filter(|(_, index)| index.relationships() > 0);
+        // Ties go to the first tenant by name, so that the choice does not depend on map order.
+        let (tenant, index) = here.max_by(|(a, this), (b, other)| {
+            this.bytes_estimate().cmp(&other.bytes_estimate()).then_with(|| b.cmp(a))
+        })?;
+        let (tenant, before) = (tenant.clone(), Arc::clone(index));
+        self.spill(&tenant);
+        Some((tenant, before))
+    }
+
+    /// Permanently drops a tenant's relationships from memory, leaving them only on disk.
+    pub(crate) fn spill(&mut self, tenant: &TenantId) {
+        if !self.is_spilled(tenant) {
+            self.change(tenant, TenantIndex::spill);
+            self.spilled += 1;
+        }
+    }
+
+    /// Adds an empty tenant. An existing tenant keeps its contents, as it keeps its rows.
+    pub fn put_tenant(&mut self, tenant: &TenantId) {
+        self.tenants.entry(tenant.clone()).or_default();
+    }
+
+    /// Removes a tenant and its contents.
+    pub fn drop_tenant(&mut self, tenant: &TenantId) {
+        if let Some(dropped) = self.tenants.remove(tenant) {
+            self.bytes -= dropped.bytes_estimate();
+            self.spilled -= usize::from(dropped.is_spilled());
+            self.quotas.remove(tenant);
+            if self.webhooks.keys().any(|(of, _)| of == tenant) {
+                Arc::make_mut(&mut self.webhooks).retain(|(of, _), _| of != tenant);
+            }
+        }
+    }
+
+    /// Adds a role, or replaces it.
+    pub fn put_role(&mut self, tenant: &TenantId, role: &Role) {
+        self.change(tenant, |index| index.put_role(role));
+    }
+
+    /// Removes a role.
+    pub fn delete_role(&mut self, tenant: &TenantId, role: &RoleId) {
+        self.change(tenant, |index| index.delete_role(role));
+    }
+
+    /// Adds or replaces an active grant. Removes a grant in any other state.
+    pub fn put_grant(&mut self, tenant: &TenantId, grant: &Grant) {
+        self.change(tenant, |index| index.put_grant(grant));
+    }
+
+    /// Adds a lock.
+    pub fn put_lock(&mut self, tenant: &TenantId, lock: &Lock) {
+        self.change(tenant, |index| index.put_lock(lock));
+    }
+
+    /// Removes a lock.
+    pub fn delete_lock(&mut self, tenant: &TenantId, lock: &LockId) {
+        self.change(tenant, |index| index.delete_lock(lock));
+    }
+
+    /// Sets a subject's risk score.
+    pub fn put_risk(&mut self, tenant: &TenantId, risk: &Risk) {
+        self.change(tenant, |index| index.put_risk(risk));
+    }
+
+    /// Removes a subject's risk score.
+    pub fn delete_risk(&mut self, tenant: &TenantId, subject: &Object) {
+        self.change(tenant, |index| index.delete_risk(subject));
+    }
+
+    /// Adds a relationship with its qualifier, replacing any existing version.
+    pub fn put_tuple(&mut self, tenant: &TenantId, tuple: &Tuple) {
+        if !self.is_spilled(tenant) {
+            self.change(tenant, |index| index.put_tuple(tuple));
+        }
+    }
+
+    /// Sets or replaces a tenant's schema.
+    pub fn put_schema(&mut self, tenant: &TenantId, schema: &Schema) {
+        self.change(tenant, |index| index.put_schema(schema));
+    }
+
+    /// Invalidates a caller's credentials that were issued before `time`.
+    pub fn put_not_before(&mut self, subject: &Object, time: Timestamp) {
+        self.not_before.insert(subject.clone(), time);
+    }
+
+    /// Removes a caller's not-before time.
+    pub fn remove_not_before(&mut self, subject: &Object) {
+        self.not_before.remove(subject);
+    }
+
+    /// Returns a caller's not-before time, if it has one.
+    pub fn not_before(&self, subject: &Object) -> Option<Timestamp> {
+        self.not_before.get(subject).copied()
+    }
+
+    /// Sets a tenant's quotas.
+    pub fn put_quotas(&mut self, tenant: &TenantId, quotas: &Quotas) {
+        if quotas.is_empty() {
+            self.quotas.remove(tenant);
+        } else {
+            self.quotas.insert(tenant.clone(), Arc::new(quotas.clone()));
+        }
+    }
+
+    /// Returns a tenant's quotas, if it has any.
+    pub fn quotas(&self, tenant: &TenantId) -> Option<&Quotas> {
+        if self.quotas.is_empty() { None } else { self.quotas.get(tenant).map(|quotas| &**quotas) }
+    }
+
+    /// Adds a webhook, or replaces it.
+    pub fn put_webhook(&mut self, tenant: &TenantId, webhook: &Webhook) {
+        let key = (tenant.clone(), webhook.id.clone());
+        Arc::make_mut(&mut self.webhooks).insert(key, Arc::new(webhook.clone()));
+    }
+
+    /// Removes a webhook.
+    pub fn delete_webhook(&mut self, tenant: &TenantId, webhook: &WebhookId) {
+        Arc::make_mut(&mut self.webhooks).remove(&(tenant.clone(), webhook.clone()));
+    }
+
+    /// Returns the webhooks of all tenants. The `Arc` stays the same until a webhook is created, changed or deleted.
+    pub fn webhooks(&self) -> &Arc<Webhooks> {
+        &self.webhooks
+    }
+
+    /// Applies a usage change to a tenant, if it still exists.
+    pub(crate) fn count(&mut self, tenant: &TenantId, UsageDelta { gained, lost }: UsageDelta) {
+        if let Some(index) = self.tenants.get_mut(tenant) {
+            let index = Arc::make_mut(index);
+            index.usage = index.usage.plus(gained).minus(lost);
+        }
+    }
+
+    /// Removes a relationship.
+    pub fn delete_relationship(&mut self, tenant: &TenantId, relationship: &Relationship) {
+        if !self.is_spilled(tenant) {
+            self.change(tenant, |index| index.delete_relationship(relationship));
+        }
+    }
+
+    fn is_spilled(&self, tenant: &TenantId) -> bool {
+        self.spilled > 0 && self.tenant(tenant).is_some_and(|index| index.is_spilled())
+    }
+
+    fn change(&mut self, tenant: &TenantId, change: impl FnOnce(&mut TenantIndex)) {
+        let index = self.tenants.get_mut(tenant).expect("INVARIANT: effects are for tenants that exist");
+        let before = index.bytes_estimate();
+        change(Arc::make_mut(index));
+        self.bytes = self.bytes + index.bytes_estimate() - before;
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,319 @@
+//! The pending-write overlay: rows that log entries which are not yet visible may add or remove.
+//!
+//! The overlay is built once for a tenant and the entries after a version, and is layered over that version by
+//! [`IndexedSnapshot::with_overlay`]. Rows that may be removed or added contribute only to the upper bound of a decision. So the
+//! true decision lies between the bounds, whichever entries become visible and whatever their effects turn out to be.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use foldhash::fast::FixedState;
+use portcullis_eval::{
+    Bounds, GrantHandle, GrantRow, LockHandle, LockRow, NodeKey, ObjectKey, RelationKey, RoleKey, Snapshot, TypeKey,
+};
+use portcullis_machine::{Touch, WriteSet};
+use portcullis_model::{
+    GrantFilter, GrantId, Object, RelationName, Relationship, RoleId, Subject, TenantId, TupleFilter, TypeName,
+};
+
+use super::Resident;
+use super::tenant::TenantIndex;
+
+mod overlaid;
+
+pub use overlaid::{IndexedSnapshot, Overlaid};
+
+/// The effect that pending entries after a version may have on one tenant.
+#[derive(Debug, Default)]
+pub struct PendingOverlay {
+    tenant: Option<TenantOverlay>,
+    /// Whether a pending write may affect any row.
+    everything: bool,
+}
+
+/// The rows of one tenant that pending writes may affect.
+#[derive(Debug, Default)]
+pub struct TenantOverlay {
+    /// Whether the tenant itself may be added or removed, or a pending write to it is not declared precisely enough.
+    whole: bool,
+    /// Whether the schema may change or unspecified rows may be added, in which case no decision can be bounded.
+    unknown: bool,
+    roles: BTreeSet<RoleId>,
+    risks: BTreeSet<Object>,
+    removed: Removed,
+    pub(crate) added: Added,
+}
+
+#[derive(Debug, Default)]
+struct Removed {
+    /// Relationships, as (subject, userset).
+    edges: BTreeSet<(NodeKey, NodeKey)>,
+    relationships: Vec<TupleFilter>,
+    grants: BTreeSet<GrantHandle>,
+    filters: Vec<Selected>,
+    locks: BTreeSet<LockHandle>,
+}
+
+/// A grant filter, resolved to index keys.
+#[derive(Debug)]
+struct Selected {
+    subject: Option<NodeKey>,
+    role: Option<RoleKey>,
+    scope: Option<ObjectKey>,
+}
+
+/// Rows that may be added. Names unknown to the index get keys after the index's own. For a spilled tenant, so do the
+/// names in rows that may be removed, because its index holds very few names.
+#[derive(Debug, Default)]
+pub(crate) struct Added {
+    pub(crate) objects: Names,
+    /// The type of each of `objects`.
+    types_of: Vec<TypeKey>,
+    pub(crate) types: Names,
+    pub(crate) relations: Names,
+    ids: Vec<GrantId>,
+    role_ids: Vec<RoleId>,
+    /// Relationships, indexed from subject to userset and from userset to subject.
+    up: BTreeSet<(NodeKey, NodeKey)>,
+    down: BTreeSet<(NodeKey, NodeKey)>,
+    grants: Vec<GrantRow>,
+    locks: Vec<LockRow>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Names {
+    names: Vec<Arc<str>>,
+    /// The position of each of `names`. A map, because a bulk load adds thousands at a time.
+    places: HashMap<Arc<str>, u32, FixedState>,
+}
+
+impl PendingOverlay {
+    /// Builds a tenant's overlay from the write sets of the entries after a version. A footprint is `None` if the
+    /// entry's write set is unknown.
+    pub fn new<'a>(
+        resident: &Resident,
+        tenant: &TenantId,
+        footprints: impl Iterator<Item = Option<&'a WriteSet>>,
+    ) -> Self {
+        let mut doubts = Self::default();
+        let index = resident.tenant(tenant).map(AsRef::as_ref);
+        for footprint in footprints {
+            let Some(footprint) = footprint else {
+                doubts.everything = true;
+                continue;
+            };
+            for touch in footprint.may_remove.iter().filter(|touch| touch.tenant() == tenant) {
+                doubts.tenant.get_or_insert_default().may_remove(index, touch);
+            }
+            for touch in footprint.may_add.iter().filter(|touch| touch.tenant() == tenant) {
+                doubts.tenant.get_or_insert_default().may_add(index, touch);
+            }
+        }
+        doubts
+    }
+
+    /// Whether a pending write may affect any row of any tenant.
+    pub fn is_everything(&self) -> bool {
+        self.everything
+    }
+
+    /// Returns the tenant's overlay, if any pending write affects the tenant.
+    pub fn in_tenant(&self) -> Option<&TenantOverlay> {
+        self.tenant.as_ref()
+    }
+}
+
+impl TenantOverlay {
+    /// Whether a pending write may affect the tenant as a whole, or the set of permissions that its roles name.
+    pub fn is_whole(&self) -> bool {
+        self.whole
+    }
+
+    /// Whether pending writes may affect every decision, regardless of the rows it depends on.
+    pub fn is_unknown(&self) -> bool {
+        self.unknown
+    }
+
+    /// Whether pending writes affect any role.
+    pub fn touches_roles(&self) -> bool {
+        !self.roles.is_empty()
+    }
+
+    fn may_remove(&mut self, index: Option<&TenantIndex>, touch: &Touch) {
+        let Some(index) = index else {
+            // A tenant that does not exist can only lose rows that a pending write adds first, and those are already
+            // uncertain.
+            self.whole = true;
+            return;
+        };
+        match touch {
+            Touch::Tenant(_) | Touch::Lock(..) => self.whole = true,
+            Touch::Schema(_) => self.unknown = true,
+            Touch::Role(_, role) => drop(self.roles.insert(role.clone())),
+            Touch::Grant(_, id) | Touch::WholeGrant { id, .. } => self.removed.grants.extend(index.handle_of(id)),
+            Touch::Grants(_, filter) => self.removed.filters.extend(selected(index, filter)),
+            Touch::Relationship(_, relationship) if index.is_spilled() => {
+                self.removed.edges.insert(self.added.ends(index, relationship));
+            }
+            Touch::Relationship(_, relationship) => self.removed.edges.extend(index.ends(relationship)),
+            Touch::Relationships(_, filter) => self.removed.relationships.push(filter.clone()),
+            Touch::Risk(_, subject) => drop(self.risks.insert(subject.clone())),
+            // A lock removes access by being added.
+            Touch::WholeLock { target, .. } => {
+                let handle = LockHandle(index.locks_end() + number(self.added.locks.len()));
+                let target = self.added.node(index, target.as_subject());
+                self.added.locks.push(LockRow { target, handle, certainty: Bounds::MAYBE });
+            }
+        }
+    }
+
+    fn may_add(&mut self, index: Option<&TenantIndex>, touch: &Touch) {
+        let Some(index) = index else {
+            self.whole = true;
+            return;
+        };
+        match touch {
+            Touch::Tenant(_) => self.whole = true,
+            // These write sets are too imprecise to look up the added rows.
+            Touch::Schema(_) | Touch::Grant(..) | Touch::Grants(..) | Touch::Relationships(..) => self.unknown = true,
+            Touch::Risk(_, subject) => drop(self.risks.insert(subject.clone())),
+            Touch::Lock(_, id) | Touch::WholeLock { id, .. } => self.removed.locks.extend(index.lock_handle(id)),
+            Touch::Role(_, role) => drop(self.roles.insert(role.clone())),
+            Touch::WholeGrant { id, subject, role, scope, .. } => {
+                let handle = GrantHandle(index.grants_end() + number(self.added.ids.len()));
+                self.added.ids.push(id.clone());
+                let row = GrantRow {
+                    handle,
+                    subject: self.added.node(index, subject),
+                    scope: self.added.object(index, scope),
+                    role: self.added.role(index, role),
+                    end: None,
+                    certainty: Bounds::MAYBE,
+                };
+                self.added.grants.push(row);
+            }
+            Touch::Relationship(_, relationship) => {
+                let (subject, userset) = self.added.ends(index, relationship);
+                self.added.up.insert((subject, userset));
+                self.added.down.insert((userset, subject));
+            }
+        }
+    }
+}
+
+impl Names {
+    /// Returns the offset of a name after the index's keys.
+    pub(crate) fn place(&self, name: &str) -> Option<u32> {
+        self.places.get(name).copied()
+    }
+
+    /// Returns the name at an offset.
+    pub(crate) fn name(&self, place: u32) -> Option<&Arc<str>> {
+        self.names.get(place as usize)
+    }
+
+    /// Returns the number of names.
+    pub(crate) fn len(&self) -> u32 {
+        number(self.names.len())
+    }
+
+    /// Returns the offset of a name, adding the name if it is new.
+    pub(crate) fn add(&mut self, name: &str) -> u32 {
+        self.place(name).unwrap_or_else(|| {
+            let (name, place) = (Arc::<str>::from(name), number(self.names.len()));
+            self.names.push(Arc::clone(&name));
+            self.places.insert(name, place);
+            place
+        })
+    }
+}
+
+impl Added {
+    /// Returns the type of the object at an offset.
+    pub(crate) fn type_of(&self, place: u32) -> Option<TypeKey> {
+        self.types_of.get(place as usize).copied()
+    }
+
+    /// Returns the endpoints of a relationship, as (subject, userset).
+    fn ends(&mut self, index: &TenantIndex, relationship: &Relationship) -> (NodeKey, NodeKey) {
+        let Relationship { resource, relation, subject } = relationship;
+        let subject = self.node(index, subject);
+        let userset = NodeKey { relation: self.relation(index, relation), object: self.object(index, resource) };
+        (subject, userset)
+    }
+
+    fn node(&mut self, index: &TenantIndex, subject: &Subject) -> NodeKey {
+        match subject {
+            Subject::Userset { object, relation } => {
+                NodeKey { relation: self.relation(index, relation), object: self.object(index, object) }
+            }
+            Subject::Object(object) => NodeKey::object(self.object(index, object)),
+            Subject::Wildcard(object_type) => {
+                let known = index.wildcard(object_type);
+                NodeKey::object(known.unwrap_or_else(|| self.new_object(index, object_type, &subject.to_string())))
+            }
+        }
+    }
+
+    fn object(&mut self, index: &TenantIndex, object: &Object) -> ObjectKey {
+        let known = index.object(object);
+        known.unwrap_or_else(|| self.new_object(index, &object.object_type, &object.to_string()))
+    }
+
+    fn new_object(&mut self, index: &TenantIndex, object_type: &TypeName, name: &str) -> ObjectKey {
+        let place = self.objects.add(name);
+        if place as usize == self.types_of.len() {
+            let known = index.type_named(object_type.as_str());
+            let object_type =
+                known.unwrap_or_else(|| TypeKey(index.types_end() + self.types.add(object_type.as_str())));
+            self.types_of.push(object_type);
+        }
+        ObjectKey(index.objects_end() + place)
+    }
+
+    fn relation(&mut self, index: &TenantIndex, name: &RelationName) -> RelationKey {
+        let known = index.relation(name.as_str());
+        known.unwrap_or_else(|| RelationKey(index.relations_end() + self.relations.add(name.as_str())))
+    }
+
+    fn role(&mut self, index: &TenantIndex, role: &RoleId) -> RoleKey {
+        if let Some(key) = index.role_key(role) {
+            return key;
+        }
+        let known = self.role_ids.iter().position(|known| known == role);
+        let place = known.unwrap_or_else(|| {
+            self.role_ids.push(role.clone());
+            self.role_ids.len() - 1
+        });
+        RoleKey(index.roles_end() + number(place))
+    }
+}
+
+fn number(count: usize) -> u32 {
+    u32::try_from(count).expect("INVARIANT: the overlay has fewer than 2^32 rows")
+}
+
+/// The filter names something unknown to the index, so no grant matches.
+struct NoneMatches;
+
+fn selected(index: &TenantIndex, filter: &GrantFilter) -> Result<Selected, NoneMatches> {
+    let GrantFilter { subject, role, scope } = filter;
+    Ok(Selected {
+        subject: key_of(subject.as_ref(), |subject| index.subject(subject))?,
+        role: key_of(role.as_ref(), |role| index.role_key(role))?,
+        scope: key_of(scope.as_ref(), |scope| index.object(scope))?,
+    })
+}
+
+/// Resolves an optional filter field to its key.
+fn key_of<T, K>(part: Option<&T>, key: impl Fn(&T) -> Option<K>) -> Result<Option<K>, NoneMatches> {
+    part.map(|given| key(given).ok_or(NoneMatches)).transpose()
+}
+
+impl Selected {
+    fn matches(&self, row: &GrantRow) -> bool {
+        self.subject.is_none_or(|subject| subject == row.subject)
+            && self.scope.is_none_or(|scope| scope == row.scope)
+            && self.role.is_none_or(|role| role == row.role)
+    }
+}

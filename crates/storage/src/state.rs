@@ -1,0 +1,63 @@
+//! The state store: the applied state in RocksDB, and the index for checks in memory.
+//!
+//! One write batch holds the effects of all commands that are applied together, their change records, the state hash
+//! and the log position, so the data on disk is always exactly the state after some command. Batches are not synced.
+//! After a crash, the store reopens at an earlier command and the log is replayed from there. There is a single column
+//! family, so rows reach the disk in a single order.
+//!
+//! INVARIANT: the log is never purged beyond the position that this store has flushed (see [`Store::snapshot`]).
+
+mod access_reviews;
+mod audit;
+mod batch;
+mod changes;
+mod compaction;
+mod db_snapshot;
+mod due;
+mod elevated;
+mod erasure;
+mod folder;
+mod historical;
+mod incoming;
+mod keys;
+mod latest;
+mod load;
+mod machine_state;
+mod measure;
+mod moment;
+mod oldest;
+mod open;
+mod pending;
+mod reader;
+mod reads;
+mod requests;
+mod row;
+mod row_cache;
+mod schemas;
+mod snapshot;
+mod speculative;
+mod spilled;
+mod store;
+mod sum;
+
+pub use changes::{ReadLimits, Record, Records};
+pub use compaction::CompactionRange;
+pub use erasure::{InUse, SubjectRows};
+pub use historical::{HistoricalReader, HistoryError};
+pub use incoming::{Inbox, Incoming, ReceiveError, Received};
+pub use keys::{Key, Keys, Table, place};
+pub use latest::LatestReader;
+pub use moment::{Moment, TimeResets};
+pub use open::{OpenError, Options, Progress};
+pub use reader::{Due, Page, Reader, View};
+pub use reads::StoreError;
+pub use snapshot::{Chunk, Header, Snapshot};
+pub use speculative::SpeculativeState;
+pub use spilled::{Reading, Spilled, Stored};
+pub use store::{ApplyError, InstallError, Store};
+pub use sum::Sum;
+
+#[cfg(test)]
+mod golden_tests;
+#[cfg(test)]
+mod tests;

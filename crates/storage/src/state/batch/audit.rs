@@ -1,0 +1,176 @@
+//! Builds the audit log leaf for each change and appends it to the Merkle tree.
+
+use portcullis_audit::{Leaf, Opening, tree};
+use portcullis_machine::elevation::Put;
+use portcullis_machine::{Change, Effect, WebhookEffect, since};
+use portcullis_model::{Actor, Alert, EventPlace, WebhookId};
+use sha2::{Digest, Sha256};
+
+use super::Batch;
+use super::pseudonyms::{self, Names};
+use crate::codec::DecodeError;
+use crate::state::keys::Table;
+use crate::state::reads::StoreError;
+
+/// The maximum number of effects that a leaf lists. The change record holds all of them.
+const NAMED_MAX: usize = 8;
+
+impl Batch<'_> {
+    /// Appends the leaf for a change after its record has been written.
+    pub(in crate::state) fn evidence(&mut self, change: &Change, version: u32) -> Result<(), StoreError> {
+        let keys = self.keys;
+        let index = self.reads.get::<u64>(&keys.tree_size())?.unwrap_or_default();
+        let record = keys.change(change.revision);
+        let record = self.reads.raw(&record)?.ok_or_else(|| StoreError::damaged(&record, DecodeError::Empty))?;
+        let record = Sha256::digest(&*record);
+        let leaf = self.leaf(index, change, &record, version < since::PSEUDONYMS)?.to_bytes();
+        let kept = |place| {
+            let key = keys.tree_hash(place);
+            self.reads.get(&key)?.ok_or_else(|| StoreError::damaged(&key, DecodeError::Empty))
+        };
+        for (place, hash) in tree::append(index, tree::leaf_hash(&leaf), kept)? {
+            self.put(None, Table::TreeHash, keys.tree_hash(place), &hash)?;
+        }
+        self.put(None, Table::Leaf, keys.leaf(index), &leaf)?;
+        self.put(None, Table::Cluster, keys.tree_size(), &(index + 1))
+    }
+
+    fn leaf(&mut self, index: u64, change: &Change, record: &[u8], tells: bool) -> Result<Leaf, StoreError> {
+        let reason = match change.reason.as_ref().map(ToString::to_string) {
+            Some(reason) if !tells => Some(self.commit_to_reason(index, change, reason)?),
+            reason => reason,
+        };
+        let mut names = Names::new(self, change, tells);
+        let mut touches = change.effects.iter().filter(|effect| is_listed_in_leaf(effect));
+        let count = touches.clone().count() as u64;
+        let first = touches.by_ref().take(NAMED_MAX).map(|effect| touched(effect, &mut names));
+        let first = first.collect::<Result<_, _>>()?;
+        let Actor { caller, on_behalf_of, verified } = &change.actor;
+        let on_behalf_of = on_behalf_of.as_ref().map(|whom| names.actor(&change.actor, whom)).transpose()?;
+        Ok(Leaf {
+            index,
+            revision: change.revision.0,
+            time: change.at.to_string(),
+            tenant: change.tenant.to_string(),
+            caller: names.actor(&change.actor, caller)?.to_string(),
+            on_behalf_of: on_behalf_of.map(|whom| whom.to_string()),
+            verified: verified.to_string(),
+            command: change.command.name().to_owned(),
+            reason,
+            refused: change.result.is_err(),
+            repeats: change.repeats.map(|revision| revision.0),
+            changes: first,
+            changed: count,
+            record: tree::hex(record),
+        })
+    }
+
+    /// Stores a reason outside the leaf, and returns the commitment that replaces it in the leaf.
+    fn commit_to_reason(&mut self, index: u64, change: &Change, reason: String) -> Result<String, StoreError> {
+        let salt = pseudonyms::salt(change.salt, &format!("{index} {reason}"));
+        let opening = Opening::new(&salt, reason, 0);
+        self.put(None, Table::LeafReason, self.keys.leaf_reason(index), &(salt, &opening.value))?;
+        Ok(opening.stands.into_owned())
+    }
+}
+
+/// Whether an effect is listed in the leaf. The state machine's internal bookkeeping is not.
+fn is_listed_in_leaf(effect: &Effect) -> bool {
+    !matches!(
+        effect,
+        Effect::RightsReduced(_) | Effect::HoldingsReduced(..) | Effect::Remember { .. } | Effect::Forget { .. }
+    )
+}
+
+/// Describes an effect for the leaf. This text is hashed and must never change.
+fn touched(effect: &Effect, names: &mut Names<'_, '_>) -> Result<String, StoreError> {
+    Ok(match effect {
+        Effect::Cluster(id) => format!("cluster {id}"),
+        Effect::ActiveVersion(version) => format!("version {version}"),
+        Effect::AdmitNode(node) => format!("node {node} admitted"),
+        Effect::RetireNode(node) => format!("node {node} retired"),
+        Effect::PutTenant(tenant) => format!("tenant {}", tenant.id),
+        Effect::DropTenant(tenant) => format!("tenant {tenant} deleted"),
+        Effect::PutRole { role, .. } => format!("role {}", role.id),
+        Effect::DeleteRole { role, .. } => format!("role {role} deleted"),
+        Effect::PutGrant { grant, .. } => {
+            let state: &str = (&grant.state).into();
+            let (scope, subject) = (names.thing(&grant.scope, &grant.subject)?, names.subject(&grant.subject)?);
+            format!("grant {} of {} on {scope} to {subject}: {state}", grant.id, grant.role)
+        }
+        Effect::PutRelationship { relationship, .. } => format!("relationship {}", names.relationship(relationship)?),
+        Effect::PutTuple { tuple, .. } => format!("relationship {}", names.tuple(tuple)?),
+        Effect::DeleteRelationship { relationship, .. } => {
+            format!("relationship {} deleted", names.relationship(relationship)?)
+        }
+        Effect::PutSchema { .. } => "schema".to_owned(),
+        Effect::PutQuotas { tenant, .. } => format!("quotas of {tenant}"),
+        Effect::PutNotBefore { subject, time } => format!("not before {time} for {}", names.somebody(subject)?),
+        Effect::PutLock { lock, .. } => format!("lock {} on {}", lock.id, names.subject(lock.target.as_subject())?),
+        Effect::DeleteLock { id, target, .. } => {
+            format!("lock {id} on {} deleted", names.subject(target.as_subject())?)
+        }
+        Effect::PutRisk { risk, .. } => format!("risk score of {}: {}", names.somebody(&risk.subject)?, risk.score),
+        Effect::DeleteRisk { subject, .. } => format!("risk score of {} deleted", names.somebody(subject)?),
+        Effect::Leases(_) => "leases".to_owned(),
+        Effect::LeaderPreference(regions) => {
+            format!("leader preference [{}]", regions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
+        }
+        Effect::HistoryFloor(revision) => format!("history before {revision} deleted"),
+        Effect::Trust(_) => "authorities and join tokens".to_owned(),
+        Effect::SigningKeys(keys) => {
+            let signs = keys.keys.last().map(|key| tree::hex(&key.public));
+            format!("signing key {}", signs.unwrap_or_default())
+        }
+        Effect::WitnessHead(head) => {
+            format!("head of {} with {} leaves: {}", head.log, head.size, tree::hex(&head.root))
+        }
+        Effect::Webhook { id, effect, .. } => match effect {
+            WebhookEffect::Put(_) => format!("webhook {id}"),
+            WebhookEffect::Delete => format!("webhook {id} deleted"),
+            WebhookEffect::Told(_) => format!("webhook {id} told"),
+            WebhookEffect::PutLetter(letter) => dead_letter(id, letter.place),
+            WebhookEffect::DeleteLetter(place) => format!("{} deleted", dead_letter(id, *place)),
+        },
+        Effect::Elevation { put, .. } => elevated(put, names)?,
+        Effect::EraseSubject { subject, last: true, .. } => format!("{} erased", names.somebody(subject)?),
+        Effect::EraseSubject { subject, rows, last: false } => {
+            format!("{} erased from {} rows", names.somebody(subject)?, rows.len())
+        }
+        Effect::Alert { alert, .. } => {
+            let Alert { rule, subject, with, times } = &**alert;
+            let with = with.as_ref().map(|with| names.thing(with, subject)).transpose()?;
+            let with = with.map(|with| format!(" with {with}")).unwrap_or_default();
+            format!("alert {rule} about {}{with}, {times} seen", names.subject(subject)?)
+        }
+        Effect::RightsReduced(_) | Effect::HoldingsReduced(..) | Effect::Remember { .. } | Effect::Forget { .. } => {
+            unreachable!("INVARIANT: of these no leaf tells")
+        }
+    })
+}
+
+fn dead_letter(webhook: &WebhookId, EventPlace { revision, effect }: EventPlace) -> String {
+    format!("dead letter {revision}.{effect} of webhook {webhook}")
+}
+
+fn elevated(put: &Put, names: &mut Names<'_, '_>) -> Result<String, StoreError> {
+    Ok(match put {
+        Put::Entitlement(entitlement) => format!("entitlement {}", entitlement.id),
+        Put::NoEntitlement(id) => format!("entitlement {id} deleted"),
+        Put::Request(request) => {
+            let state: &str = (&request.state).into();
+            format!("access request {}: {state}", request.id)
+        }
+        Put::Terms(terms) => format!("terms of grant {}", terms.grant),
+        Put::Separation(separation) => format!("separation {}", separation.id),
+        Put::NoSeparation(id) => format!("separation {id} deleted"),
+        Put::ElevatedOnly(role) => format!("role {role} counts only where it was asked for"),
+        Put::NotElevatedOnly(role) => format!("role {role} counts wherever it was granted"),
+        Put::External(external) => {
+            format!("external subject {} until {}", names.somebody(&external.subject)?, external.until)
+        }
+        Put::NoExternal(subject) => format!("external subject {} deleted", names.somebody(subject)?),
+        Put::AccessReview(review) => format!("access review {}", review.id),
+        Put::ReviewedGrant(item) => format!("grant {} in access review {}", item.grant, item.review),
+    })
+}

@@ -1,0 +1,117 @@
+//! Pseudonyms for subjects in the audit log, which allow a subject to be erased.
+//!
+//! A salt is generated when a subject first appears, and is stored with the name until the subject is erased. A leaf
+//! therefore costs a few point reads, and an erasure deletes two rows regardless of the number of leaves.
+
+use portcullis_audit::{Salt, commit};
+use portcullis_machine::Change;
+use portcullis_model::{Actor, Context, Object, ObjectKey, Relationship, Subject, Tuple, TypeName, Verified};
+use sha2::{Digest, Sha256};
+
+use super::Batch;
+use crate::state::keys::Table;
+use crate::state::reads::StoreError;
+
+/// The object type that is always treated as a person, regardless of the caller's type.
+const PERSON: &str = "user";
+
+/// Chooses the names that a leaf uses for subjects and objects.
+pub(super) struct Names<'a, 'b> {
+    batch: &'a mut Batch<'b>,
+    /// The seed for new salts. `None` at cluster versions without pseudonyms, where leaves contain plain names.
+    salt: Option<Salt>,
+    /// The actor's types. Objects of these types are pseudonymized like people.
+    personal: Vec<TypeName>,
+}
+
+impl<'a, 'b> Names<'a, 'b> {
+    pub(super) fn new(batch: &'a mut Batch<'b>, change: &Change, are_told: bool) -> Self {
+        let Actor { caller, on_behalf_of, .. } = &change.actor;
+        let personal = [Some(caller), on_behalf_of.as_ref()].into_iter().flatten().map(type_of).cloned().collect();
+        Self { batch, salt: (!are_told).then_some(change.salt), personal }
+    }
+
+    /// Returns the name for a caller. A node that acts on its own behalf is not pseudonymized.
+    pub(super) fn actor(&mut self, actor: &Actor, subject: &Subject) -> Result<Subject, StoreError> {
+        if actor.verified == Verified::Internal { Ok(subject.clone()) } else { self.subject(subject) }
+    }
+
+    /// Returns the name for a subject.
+    pub(super) fn subject(&mut self, subject: &Subject) -> Result<Subject, StoreError> {
+        Ok(match subject {
+            Subject::Object(object) => Subject::Object(self.somebody(object)?),
+            Subject::Userset { object, relation } => {
+                Subject::Userset { object: self.somebody(object)?, relation: relation.clone() }
+            }
+            Subject::Wildcard(_) => subject.clone(),
+        })
+    }
+
+    /// Returns the name for a resource. A resource may also be a person, so it is pseudonymized if it has a personal
+    /// type.
+    pub(super) fn thing(&mut self, thing: &Object, beside: &Subject) -> Result<Object, StoreError> {
+        let of = &thing.object_type;
+        let is_personal = of.as_str() == PERSON || of == type_of(beside) || self.personal.contains(of);
+        // A key that looks like a pseudonym is pseudonymized too, so that every apparent pseudonym in a leaf is a real
+        // one.
+        if is_personal || thing.key.is_stand_in() { self.somebody(thing) } else { Ok(thing.clone()) }
+    }
+
+    pub(super) fn relationship(&mut self, relationship: &Relationship) -> Result<Relationship, StoreError> {
+        let Relationship { resource, relation, subject } = relationship;
+        let (resource, subject) = (self.thing(resource, subject)?, self.subject(subject)?);
+        Ok(Relationship { resource, relation: relation.clone(), subject })
+    }
+
+    /// Returns the name for a tuple. The caveat context is dropped, because it may contain personal data.
+    pub(super) fn tuple(&mut self, tuple: &Tuple) -> Result<Tuple, StoreError> {
+        let mut named = Tuple { relationship: self.relationship(&tuple.relationship)?, ..tuple.clone() };
+        if let (Some(_), Some(caveat)) = (self.salt, &mut named.qualifier.caveat) {
+            caveat.context = Context::default();
+        }
+        Ok(named)
+    }
+
+    pub(super) fn somebody(&mut self, object: &Object) -> Result<Object, StoreError> {
+        match self.salt {
+            Some(salt) => self.batch.stand_in(object, salt),
+            None => Ok(object.clone()),
+        }
+    }
+}
+
+fn type_of(subject: &Subject) -> &TypeName {
+    match subject {
+        Subject::Object(object) | Subject::Userset { object, .. } => &object.object_type,
+        Subject::Wildcard(object_type) => object_type,
+    }
+}
+
+impl Batch<'_> {
+    /// Returns the pseudonym of an object, creating one if needed.
+    pub(super) fn stand_in(&mut self, object: &Object, drawn: Salt) -> Result<Object, StoreError> {
+        if let Some(erasure) = self.erasure.as_ref().filter(|erasure| erasure.subject() == object) {
+            return Ok(erasure.stand_in().clone());
+        }
+        let (keys, key) = (self.keys, self.keys.salt_of(object));
+        if let Some(salt) = self.reads.get::<Salt>(&key)? {
+            return Ok(standing(object, &salt));
+        }
+        let salt = salt(drawn, &object.to_string());
+        let stand_in = standing(object, &salt);
+        self.put(None, Table::Salt, key, &salt)?;
+        self.put(None, Table::Named, keys.named(&stand_in.to_string()), &object.to_string())?;
+        Ok(stand_in)
+    }
+}
+
+/// Derives a distinct salt for each value from the random bytes that the leader generated for the command.
+pub(super) fn salt(drawn: Salt, value: &str) -> Salt {
+    let digest = Sha256::new().chain_update(drawn).chain_update(value).finalize();
+    *digest.first_chunk().expect("INVARIANT: SHA-256 has 32 bytes")
+}
+
+fn standing(object: &Object, salt: &Salt) -> Object {
+    let key = ObjectKey::stand_in(&commit(salt, &object.to_string()));
+    Object { object_type: object.object_type.clone(), key }
+}

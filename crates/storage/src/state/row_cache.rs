@@ -1,0 +1,149 @@
+//! An in-memory row cache, for the rows that every command reads and the rows that the current batch of entries has
+//! read.
+//!
+//! A command reads most of its rows more than once. For example, it checks that an ID is new when the command is
+//! evaluated and again when the rows are written. Each RocksDB lookup costs microseconds, even for a row that does not
+//! exist.
+//!
+//! INVARIANT: the cache matches RocksDB. Only the owner of the store reads through it, and updates it with every batch
+//! that it writes.
+
+use std::collections::HashMap;
+use std::sync::Mutex;
+
+use foldhash::fast::FixedState;
+
+use super::keys::{Key, Table};
+use super::pending::{Known, Pending};
+
+/// The size limit of each cache, in bytes. When it is exceeded, that cache is cleared and refilled by later reads.
+const BYTES_MAX: usize = 4 * 1_024 * 1_024;
+
+/// Rows by key.
+#[derive(Default)]
+pub(super) struct RowCache {
+    rows: Mutex<Rows>,
+}
+
+#[derive(Default)]
+struct Rows {
+    /// Rows that every command reads.
+    lasting: Kept,
+    /// Rows read since the last batch was written.
+    passing: Kept,
+}
+
+/// Cached rows. `None` marks a row that is known not to exist.
+#[derive(Default)]
+struct Kept {
+    by_key: HashMap<Key, Option<Vec<u8>>, FixedState>,
+    bytes: usize,
+}
+
+impl RowCache {
+    /// Looks up a row in the cache.
+    pub(super) fn get(&self, key: &Key) -> Known<Vec<u8>> {
+        match self.lock().of(key).by_key.get(key) {
+            Some(Some(value)) => Known::Row(value.clone()),
+            Some(None) => Known::Absent,
+            None => Known::Unknown,
+        }
+    }
+
+    /// Caches the result of a read.
+    pub(super) fn put(&self, key: &Key, value: Option<&[u8]>) {
+        self.lock().of(key).put(key, value);
+    }
+
+    /// Updates the cache after a batch has been written.
+    pub(super) fn settle(&self, written: &Pending) {
+        let mut rows = self.lock();
+        rows.passing = Kept::default();
+        if !written.dropped().is_empty() {
+            rows.lasting = Kept::default();
+        }
+        for (key, value) in written.rows().filter(|(key, _)| is_read_by_all(key)) {
+            rows.lasting.put(key, value);
+        }
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, Rows> {
+        self.rows.lock().expect("INVARIANT: nothing panics while holding the rows")
+    }
+}
+
+impl Rows {
+    fn of(&mut self, key: &Key) -> &mut Kept {
+        if is_read_by_all(key) { &mut self.lasting } else { &mut self.passing }
+    }
+}
+
+impl Kept {
+    fn put(&mut self, key: &Key, value: Option<&[u8]>) {
+        let bytes = |value: Option<&[u8]>| key.as_bytes().len() + value.map_or(0, <[u8]>::len);
+        if self.bytes + bytes(value) > BYTES_MAX {
+            *self = Self::default();
+        }
+        self.bytes += bytes(value);
+        if let Some(old) = self.by_key.insert(key.clone(), value.map(<[u8]>::to_vec)) {
+            self.bytes -= bytes(old.as_deref());
+        }
+    }
+}
+
+/// Whether a row belongs to one of the few tables that all kinds of commands read.
+fn is_read_by_all(key: &Key) -> bool {
+    matches!(
+        Table::of(key.as_bytes()),
+        Some(Table::Cluster | Table::Tenant | Table::Role | Table::Schema | Table::Totals)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use portcullis_model::GroupId;
+
+    use super::*;
+
+    fn key(family: Table, name: &str) -> Key {
+        Key::new(GroupId::FIRST, Some(&"t".parse().unwrap()), family).text(name)
+    }
+
+    fn row(value: &[u8]) -> Known<Vec<u8>> {
+        Known::Row(value.to_vec())
+    }
+
+    #[test]
+    fn written_batch_updates_common_rows_and_evicts_the_rest() {
+        let (hot, mut pending) = (RowCache::default(), Pending::default());
+        let (role, absent, grant) = (key(Table::Role, "r"), key(Table::Role, "s"), key(Table::Grant, "g"));
+        for (key, value) in [(&role, Some(b"1".as_slice())), (&absent, None), (&grant, Some(b"2"))] {
+            assert_eq!(hot.get(key), Known::Unknown);
+            hot.put(key, value);
+            assert_eq!(hot.get(key), value.map_or(Known::Absent, row));
+        }
+        pending.put(role.clone(), Some(b"3".to_vec()));
+        pending.put(grant.clone(), Some(b"4".to_vec()));
+        hot.settle(&pending);
+        assert_eq!([&role, &absent, &grant].map(|key| hot.get(key)), [row(b"3"), Known::Absent, Known::Unknown]);
+        let mut pending = Pending::default();
+        pending.drop_all(Key::tenant(GroupId::FIRST, &"t".parse().unwrap()));
+        pending.put(absent.clone(), Some(b"5".to_vec()));
+        hot.settle(&pending);
+        assert_eq!([&role, &absent].map(|key| hot.get(key)), [Known::Unknown, row(b"5")]);
+    }
+
+    #[test]
+    fn cache_size_is_bounded() {
+        let hot = RowCache::default();
+        let large = vec![0; BYTES_MAX / 3];
+        for name in ["a", "b", "c"] {
+            hot.put(&key(Table::Role, name), Some(&large));
+        }
+        assert!(hot.lock().lasting.bytes <= BYTES_MAX);
+        let known = |name| hot.get(&key(Table::Role, name)) != Known::Unknown;
+        assert_eq!(["a", "b", "c"].map(known), [false, false, true]);
+        hot.put(&key(Table::Role, "c"), None);
+        assert_eq!(hot.lock().lasting.bytes, key(Table::Role, "c").as_bytes().len());
+    }
+}

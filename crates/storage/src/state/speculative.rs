@@ -1,0 +1,78 @@
+//! Speculative apply: computes the outcome of entries that may not be applied yet.
+//!
+//! The outcome of a committed entry depends only on the entries before it, whether or not it is visible. `SpeculativeState`
+//! applies entries to a private overlay on top of the replica's rows, and never exposes that overlay.
+//!
+//! INVARIANT: the overlay holds every row that the entries up to `at` change. Any other row is therefore unchanged in
+//! the replica, even while the replica applies these same entries, but not once it applies later ones.
+
+use std::sync::Arc;
+
+use portcullis_machine::{Applied, Envelope};
+use portcullis_model::Revision;
+
+use super::batch::Batch;
+use super::keys::Table;
+use super::reader::Reader;
+use super::reads::{Reads, StoreError};
+use super::store::ApplyError;
+use super::sum::Sum;
+
+/// The speculative state after some entries.
+pub struct SpeculativeState {
+    reader: Reader,
+    reads: Reads,
+    /// The last entry that is included.
+    at: u64,
+}
+
+impl SpeculativeState {
+    /// Starts from the replica's current state.
+    pub fn begin(reader: &Reader) -> Result<Self, StoreError> {
+        let stored = reader.reads();
+        let mut foresight = Self { reader: reader.clone(), reads: stored.owned(None), at: 0 };
+        foresight.at = foresight.stored_at()?;
+        Ok(foresight)
+    }
+
+    /// The last entry that is included.
+    pub fn at(&self) -> u64 {
+        self.at
+    }
+
+    /// Whether the speculative state is ahead of the replica. Once it is not, it is useless and must not apply further
+    /// entries.
+    pub fn is_ahead(&self) -> Result<bool, StoreError> {
+        Ok(Arc::ptr_eq(&self.reads.db, &self.reader.reads().db) && self.stored_at()? < self.at)
+    }
+
+    /// Speculatively applies the next entry. Returns `None` if the replica has reached that entry meanwhile, in which
+    /// case the replica's outcome is used.
+    ///
+    /// # Panics
+    ///
+    /// If the entry is not the next one.
+    pub fn decide(&mut self, index: u64, envelope: Envelope) -> Result<Option<Applied>, ApplyError> {
+        assert_eq!(index, self.at + 1, "INVARIANT: entries are decided in order");
+        let applied = portcullis_machine::apply(&self.reads, Revision(index), envelope)?;
+        let mut batch = Batch::new(&mut self.reads, Revision(index), Sum::default());
+        batch.change(&applied.change)?;
+        batch.finish();
+        self.at = index;
+        // Check the replica's position last, because only then is it known which state the reads saw.
+        Ok((self.stored_at()? < index).then_some(applied))
+    }
+
+    /// Skips an entry that has no command.
+    pub fn skip(&mut self, index: u64) {
+        assert_eq!(index, self.at + 1, "INVARIANT: entries are decided in order");
+        self.at = index;
+    }
+
+    /// Returns the last entry that the replica has applied or is about to publish.
+    fn stored_at(&self) -> Result<u64, StoreError> {
+        let key = self.reads.keys.global(Table::Meta).text("applied");
+        let stored: Option<(u64, u64)> = Reads::stored(Arc::clone(&self.reads.db), self.reads.keys).get(&key)?;
+        Ok(stored.map_or(0, |(_, index)| index))
+    }
+}
