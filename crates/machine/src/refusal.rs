@@ -247,8 +247,8 @@ pub enum Refusal {
     QualifierNeedsSchema(Box<Tuple>),
     /// A write with early acknowledgement may remove access.
     #[error(
-        "a permission excludes `{object_type}#{relation}`, so adding a relationship to it can remove access: \
-         omit `ack = quorum`"
+        "a permission uses `{object_type}#{relation}` in an exclusion or `.all`, so adding a relationship to \
+         it can remove access: omit `ack = quorum`"
     )]
     MayTakeAway {
         /// The type.
