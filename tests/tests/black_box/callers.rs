@@ -147,7 +147,7 @@ async fn a_caller_cannot_grant_a_role_that_it_has_just_lost() -> anyhow::Result<
         let lost = revoked?.position.unwrap_or_default().revision;
         for (last, refused) in given {
             assert!(last < lost, "round {round}: granted at {last} what was lost at {lost}");
-            assert!(refused.to_string().contains("may not grant what it does not hold"), "{refused}");
+            assert!(refused.to_string().contains("does not hold all of the role"), "{refused}");
         }
     }
     cluster.finish()
@@ -165,7 +165,7 @@ async fn a_caller_cannot_grant_a_role_that_it_does_not_hold() -> anyhow::Result<
     gina.create_grant(requests::grant("held", "user:bob", "viewer", "folder:q3")).await?;
     for (role, scope) in [("editor", "folder:q3"), ("viewer", "folder:q4")] {
         let refused = gina.create_grant(requests::grant("", "user:bob", role, scope)).await.unwrap_err();
-        assert!(refused.to_string().contains("may not grant what it does not hold"), "{refused}");
+        assert!(refused.to_string().contains("does not hold all of the role"), "{refused}");
     }
     // Nor can she make herself an administrator or create a key for one.
     let refused = gina.create_grant(right("user:gina", "admin", "default")).await.unwrap_err();

@@ -185,9 +185,9 @@ async fn wrong_input_is_refused_by_name_and_changes_nothing() -> anyhow::Result<
         ("tenant delete system", &["tenant `system` is built in"]),
         ("tenant get nosuch", &["tenant `nosuch` does not exist", "`tenant list`"]),
         ("tenant quota nosuch --grants 5", &["tenant `nosuch` does not exist"]),
-        ("tenant quota system --grants 5", &["tenant `system` has no quotas", "limit other tenants"]),
+        ("tenant quota system --grants 5", &["tenant `system` cannot have quotas", "set quotas on other tenants"]),
         ("tenant quota default", &["--grants"]),
-        ("tenant quota default --grants many", &["`many` is no limit", "`none`"]),
+        ("tenant quota default --grants many", &["`many` is not a limit", "`none`"]),
         ("grants list --at yesterday", &["`yesterday`", "token"]),
         ("whoami --as bob", &["bob", "`type:id`"]),
         // Values that are too long.
@@ -195,7 +195,7 @@ async fn wrong_input_is_refused_by_name_and_changes_nothing() -> anyhow::Result<
         // Times.
         ("grant user:bob viewer folder:q3 --for -5s", &["-5s", "is not a duration", "`2h`"]),
         ("grant user:bob viewer folder:q3 --for=-5s", &["-5s", "is not a duration", "`2h`"]),
-        ("grant user:bob viewer folder:q3 --for 0s", &["`0s` is not above zero", "`1ms`"]),
+        ("grant user:bob viewer folder:q3 --for 0s", &["`0s` is too short", "`1ms`"]),
         ("grant user:bob viewer folder:q3 --for soon", &["`soon` is not a duration", "`2h`"]),
         ("grant user:bob viewer folder:q3 --until tomorrow", &["tomorrow", "RFC 3339"]),
         ("grant user:bob viewer folder:q3 --until 2020-01-01T00:00:00Z", &["2020-01-01T00:00:00Z", "give a later end"]),
@@ -211,7 +211,7 @@ async fn wrong_input_is_refused_by_name_and_changes_nothing() -> anyhow::Result<
         ("lock add user:eve --id a!b --reason theft", &["a!b", "letters, digits"]),
         ("lock add user:eve", &["--reason <TEXT>"]),
         ("lock add user:eve --reason=", &["--reason <TEXT>"]),
-        ("lock add user:eve --reason theft --for 0s", &["`0s` is not above zero", "`1ms`"]),
+        ("lock add user:eve --reason theft --for 0s", &["`0s` is too short", "`1ms`"]),
         (
             "lock add user:eve --reason theft --until 2020-01-01T00:00:00Z",
             &["2020-01-01T00:00:00Z", "give a later end"],
@@ -270,11 +270,11 @@ async fn oversized_requests_are_refused() -> anyhow::Result<()> {
     let members: Vec<String> = (0..=limit::UPDATES_MAX).map(|nth| format!("group:eng#member@user:u{nth}")).collect();
     let mut args = vec!["relationship", "touch"];
     args.extend(members.iter().map(String::as_str));
-    shell.run(&args).await.assert_refused(&["1001", "the most is 1000", "split the call"]);
+    shell.run(&args).await.assert_refused(&["1001", "the limit of 1000", "split the"]);
     let ids: Vec<String> = (0..=limit::UPDATES_MAX).map(|nth| format!("g{nth}")).collect();
     let mut args = vec!["revoke"];
     args.extend(ids.iter().map(String::as_str));
-    shell.run(&args).await.assert_refused(&["1001 grant ids", "the most is 1000", "split the call"]);
+    shell.run(&args).await.assert_refused(&["1001 grant ids", "the limit of 1000", "split the"]);
 
     let client = cluster.client(1);
     let batch = |count: usize, subject: &str| {

@@ -58,7 +58,7 @@ async fn erasure_removes_a_name_from_every_disk_and_the_audit_log_verifies() -> 
     run(&["relationship", "create", &member]).await?.done();
 
     // Erasure does not implicitly revoke access.
-    run(&["audit", "erase", &subject]).await?.assert_refused(&[&subject, "is not erased as long as it has something"]);
+    run(&["audit", "erase", &subject]).await?.assert_refused(&[&subject, "cannot be erased while it is in use"]);
     run(&["relationship", "delete", &member]).await?.done();
     run(&["revoke", "theirs"]).await?.done();
     assert!(run(&["audit", "tail"]).await?.done().contains(NAME), "the audit log names the subject");

@@ -54,7 +54,7 @@ async fn a_leader_transfers_leadership_before_shutting_down() -> anyhow::Result<
         let stopped = told.elapsed();
         assert!(status.success(), "node {leader} ended with {status}");
         assert!(stopped < STOP, "stopping took {stopped:?}");
-        let kept = cluster.node(leader).log().contains("leadership was not handed over");
+        let kept = cluster.node(leader).log().contains("leadership transfer before shutdown failed");
         assert!(!kept, "node {leader} stopped as the leader");
         assert_ne!(cluster.leader().await?, leader);
         writers.go_on().await?;

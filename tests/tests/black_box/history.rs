@@ -179,10 +179,10 @@ async fn every_node_serves_reads_at_an_earlier_time() -> anyhow::Result<()> {
     let refused = client.list_tenants(tenants).await.unwrap_err();
     assert!(refused.to_string().contains("consistency.at_exact_time"), "{refused}");
     for (time, reason, says) in [
-        (now()?.plus_ms(60_000), "TIME_NOT_OVER", "is not over"),
-        (Timestamp::MAX, "TIME_NOT_OVER", "ask for an earlier time"),
+        (now()?.plus_ms(60_000), "TIME_NOT_OVER", "has not passed yet"),
+        (Timestamp::MAX, "TIME_NOT_OVER", "request an earlier time"),
         (Timestamp::MIN, "TIME_NOT_RETAINED", "history begins at 20"),
-        (early.minus_ms(3_600_000), "TIME_NOT_RETAINED", "ask for that time or a later one"),
+        (early.minus_ms(3_600_000), "TIME_NOT_RETAINED", "request that time or a later one"),
     ] {
         let refused = decision(&client, "plan", &at_time(time)).await.unwrap_err();
         assert_eq!(refused.reason(), reason, "{refused}");
@@ -225,9 +225,9 @@ async fn the_cli_reads_at_a_revision_a_token_or_a_time() -> anyhow::Result<()> {
     }
     assert_eq!(run(&["check", "user:alice", "view", "document:plan"]).await?.status, Some(1));
     for (at, says) in [
-        ("yesterday", "`yesterday` says of no moment: give a revision, the token of an earlier answer, or a time"),
+        ("yesterday", "`yesterday` is not a point in history: use a revision, a consistency token"),
         ("2026-12-01", "for example `2026-12-01T09:00:00Z`"),
-        ("2026-12-01T09:00:00", "says of no moment"),
+        ("2026-12-01T09:00:00", "is not a point in history"),
         ("-5", "unexpected argument"),
         ("9999-01-01T00:00:00Z", "the time 9999-01-01T00:00:00Z is not over"),
         ("1970-01-01T00:00:00Z", "nothing is known of 1970-01-01T00:00:00Z: history begins at "),

@@ -43,12 +43,12 @@ async fn invalid_calls(client: &Client) -> Vec<(Error, [&'static str; 2])> {
     let end = |seconds, nanos| Until::End(portcullis_wire::Timestamp { seconds, nanos });
     let mut refused = Vec::new();
     // Unknown and unspecified enum values.
-    for (operation, says) in [(NO_SUCH, "`99` is not an operation"), (0, "`0` is not an operation")] {
+    for (operation, says) in [(NO_SUCH, "`99` is not a valid operation"), (0, "`0` is not a valid operation")] {
         refused.push((client.write_relationships(write(operation)).await.unwrap_err(), [says, "updates[0].operation"]));
     }
     let ack = grant_with(v1::WriteOptions { ack: NO_SUCH, ..v1::WriteOptions::default() });
-    refused.push((client.create_grant(ack).await.unwrap_err(), ["`99` is not known", "options.ack"]));
-    for (expectation, says) in [(NO_SUCH, "`99` is not an expectation"), (0, "`0` is not an expectation")] {
+    refused.push((client.create_grant(ack).await.unwrap_err(), ["unknown value `99`", "options.ack"]));
+    for (expectation, says) in [(NO_SUCH, "`99` is not a valid expectation"), (0, "`0` is not a valid expectation")] {
         let target = Some(Target::Role("viewer".to_owned()));
         let precondition = v1::Precondition { target, expectation, revision: 0 };
         let options = v1::WriteOptions { preconditions: vec![precondition], ..v1::WriteOptions::default() };
@@ -57,16 +57,16 @@ async fn invalid_calls(client: &Client) -> Vec<(Error, [&'static str; 2])> {
     }
     // Invalid timestamps and non-positive durations.
     for (until, says) in [
-        (duration(-5, 0), ["-5 s 0 ns", "above zero"]),
+        (duration(-5, 0), ["-5 s 0 ns", "positive duration"]),
         (duration(0, 999_999), ["0 s 999999 ns", "at least one millisecond"]),
         (end(0, -1), ["0 s -1 ns", "is not a time"]),
-        (end(i64::MAX, 0), ["9223372036854775807 s", "before year 10000"]),
+        (end(i64::MAX, 0), ["9223372036854775807 s", "years 1 and 9999"]),
     ] {
         refused.push((client.create_grant(grant_until(until)).await.unwrap_err(), says));
     }
     // Missing, malformed and oversized fields.
     let none = v1::CheckRequest { item: None, ..views("alice", "plan") };
-    refused.push((client.check(none).await.unwrap_err(), ["item", "there is none"]));
+    refused.push((client.check(none).await.unwrap_err(), ["item", "a value is required"]));
     let tenant = v1::CheckRequest { tenant: "a!b".to_owned(), ..views("alice", "plan") };
     refused.push((client.check(tenant).await.unwrap_err(), ["tenant", "`a!b`"]));
     let id = "x".repeat(1_025);
@@ -75,7 +75,7 @@ async fn invalid_calls(client: &Client) -> Vec<(Error, [&'static str; 2])> {
     let page = v1::ListGrantsRequest { page_size: 10_001, ..v1::ListGrantsRequest::default() };
     refused.push((client.list_grants(page).await.unwrap_err(), ["`10001` is too large", "10000"]));
     let cursor = v1::ListGrantsRequest { page_token: "nonsense".to_owned(), ..v1::ListGrantsRequest::default() };
-    refused.push((client.list_grants(cursor).await.unwrap_err(), ["`nonsense` is not a cursor", "page before"]));
+    refused.push((client.list_grants(cursor).await.unwrap_err(), ["`nonsense` is not a cursor", "previous page"]));
     let mode = Some(v1::consistency::Mode::AtExact("nonsense".to_owned()));
     let past = v1::CheckRequest { consistency: Some(v1::Consistency { mode }), ..views("alice", "plan") };
     refused.push((client.check(past).await.unwrap_err(), ["consistency.at_exact", "`nonsense`"]));

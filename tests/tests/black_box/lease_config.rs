@@ -135,14 +135,14 @@ async fn an_invalid_lease_configuration_is_refused_and_changes_nothing() -> anyh
             "199 parts per million is outside 200 to 100000",
         ),
         (v1::SetLeaseConfigRequest { drift_ppm: Some(100_001), ..nothing() }, "outside 200 to 100000"),
-        (v1::SetLeaseConfigRequest { roster: Some(only(&[])), ..nothing() }, "the roster names no node"),
-        (v1::SetLeaseConfigRequest { roster: Some(both), ..nothing() }, "either all members or some nodes"),
+        (v1::SetLeaseConfigRequest { roster: Some(only(&[])), ..nothing() }, "the roster is empty"),
+        (v1::SetLeaseConfigRequest { roster: Some(both), ..nothing() }, "either all members or a list of nodes"),
     ] {
         let error = client.set_lease_config(request.clone()).await.expect_err("it makes no sense");
         assert_eq!(error.kind(), Kind::Invalid, "{request:?}: {error}");
         assert!(error.to_string().contains(said), "{request:?}: {error}");
     }
-    for (node, said) in [(9, "no node joined under this id"), (removed, "it was removed; leave it out")] {
+    for (node, said) in [(9, "no node has joined with this id"), (removed, "it was removed: omit it")] {
         let request = v1::SetLeaseConfigRequest { roster: Some(only(&[leader, node])), ..nothing() };
         let error = client.set_lease_config(request).await.expect_err("it makes no sense");
         let begin = format!("node {node} cannot be on the roster");

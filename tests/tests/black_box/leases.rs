@@ -69,7 +69,7 @@ async fn a_killed_holder_stalls_writes_once_and_is_reported() -> anyhow::Result<
     let stalls = format!("portcullis_lease_stalls_total{{group=\"1\",holder=\"{killed}\"}}");
     let stalled = counter(&cluster, leader, &stalls).await?;
     assert!(stalled > 0, "the leader does not say that node {killed} held up a write");
-    assert!(cluster.node(leader).log().contains("a lease holder holds up writes"));
+    assert!(cluster.node(leader).log().contains("a lease holder is blocking writes"));
 
     cluster.client(leader).revoke_grants(requests::revoke("draft")).await?;
     assert_denied(&cluster, &views("alice", "draft")).await;

@@ -68,7 +68,7 @@ async fn the_demo_passes_outside_the_checkout_and_leaves_nothing_behind() -> any
         "ap-southeast",
         "now refuses to answer",
         "killed the leader",
-        "no node said yes",
+        "no node allowed the access",
         "Every node denies",
         "was changed",
     ] {

@@ -18,7 +18,7 @@ async fn a_wiped_node_comes_back_under_a_new_id_only() -> anyhow::Result<()> {
 
     cluster.restart_unready(3)?;
     assert_eq!(cluster.until_ended(3).await?.code(), Some(FAILED));
-    let said = "a node joined under id 3 before: if it lost its data folder, remove it with `cluster remove-node 3`";
+    let said = "a node already joined with id 3: if it lost its data folder, remove it with `cluster remove-node 3`";
     assert!(cluster.node(3).log().contains(said), "{}", cluster.node(3).log());
 
     let client = cluster.client_of_all()?;
@@ -107,7 +107,7 @@ async fn a_join_can_be_retried_only_with_the_same_idempotency_key() -> anyhow::R
     assert_eq!(cluster.client(1).join(request("one")).await?, first);
     for key in ["another", ""] {
         let refused = cluster.client(1).join(request(key)).await.unwrap_err();
-        assert!(refused.to_string().contains("a node joined under id 2 before"), "{refused}");
+        assert!(refused.to_string().contains("a node already joined with id 2"), "{refused}");
     }
     cluster.client(1).remove_node(v1::RemoveNodeRequest { id: 2 }).await?;
     let refused = cluster.client(1).join(request("one")).await.unwrap_err();

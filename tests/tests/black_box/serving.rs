@@ -112,7 +112,7 @@ async fn a_data_folder_of_another_cluster_is_refused() -> anyhow::Result<()> {
     let (data, join) = (folder.path().display().to_string(), cluster.node(1).client_address.clone());
     let before = cluster.agreed_hash().await?;
     let refused = serve(&["--node-id", "1", "--data-dir", &data, "--join", &join]).await;
-    refused.assert_refused(&[&data, &theirs, &join, &own, "an empty one"]);
+    refused.assert_refused(&[&data, &theirs, &join, &own, "an empty folder"]);
     assert_eq!(cluster.agreed_hash().await?, before);
     cluster.finish()
 }

@@ -69,8 +69,8 @@ async fn a_burst_of_denials_is_one_alert_wherever_it_is_seen() -> anyhow::Result
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_rules_keep_a_node_from_starting() -> anyhow::Result<()> {
     for (rules, says) in [
-        ("bursts=1/1m", "`bursts=1/1m` sets no rule: give `RULE=VALUE` or `RULE=off`"),
-        ("probing=lots", "`lots` is no limit: give a count up to 1000"),
+        ("bursts=1/1m", "`bursts=1/1m` is not a valid rule setting: give `RULE=VALUE` or `RULE=off`"),
+        ("probing=lots", "`lots` is not a valid limit: give a count up to 1000"),
     ] {
         shell::run_in(&[], &["config", "--signals", rules]).await?.assert_refused(&[says]);
     }

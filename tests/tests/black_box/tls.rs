@@ -47,7 +47,7 @@ async fn a_join_token_admits_one_node_once() -> anyhow::Result<()> {
     cluster.launch_with_token(3, 1, &token)?;
     let (status, said) = wait_for_exit(&mut cluster, 3).await?;
     assert_eq!(status.code(), Some(FAILED));
-    assert!(said.contains("has let in node 2"), "{said}");
+    assert!(said.contains("was used by node 2"), "{said}");
     assert!(!said.contains(&token), "the token is shown");
     let listed = cluster.client(1).list_join_tokens(v1::ListJoinTokensRequest {}).await?.join_tokens;
     assert_eq!(listed.iter().map(|token| token.used_by).collect::<Vec<_>>(), [2]);
@@ -63,7 +63,7 @@ async fn a_join_token_admits_one_node_once() -> anyhow::Result<()> {
         ..v1::JoinRequest::default()
     };
     let refused = cluster.client(1).join(request).await.unwrap_err();
-    assert!(refused.to_string().contains("was used for another request"), "{refused}");
+    assert!(refused.to_string().contains("was used for a different request"), "{refused}");
 
     // A revoked token, a truncated one, and none.
     let revoked = cluster.client(1).create_join_token(v1::CreateJoinTokenRequest::default()).await?;
@@ -72,7 +72,7 @@ async fn a_join_token_admits_one_node_once() -> anyhow::Result<()> {
     cluster.launch_with_token(4, 1, &revoked.token)?;
     assert!(wait_for_exit(&mut cluster, 4).await?.1.contains("or was revoked"));
     cluster.launch_with_token(5, 1, &token[..50])?;
-    assert!(wait_for_exit(&mut cluster, 5).await?.1.contains("cut off or mistyped"));
+    assert!(wait_for_exit(&mut cluster, 5).await?.1.contains("truncated or mistyped"));
     cluster.launch_flagged(6, Some(1), &["--tls"])?;
     assert!(wait_for_exit(&mut cluster, 6).await?.1.contains("there is no join token"));
     cluster.finish_unchecked();
@@ -166,7 +166,7 @@ async fn a_tls_client_of_a_plaintext_node_gets_a_clear_error() -> anyhow::Result
     let authorities = stranger.path().join("tls/ca.crt").display().to_string();
     let address = &cluster.node(1).client_address;
     let flags = ["--endpoint", address, "--timeout", "2s", "--ca-file", &authorities, "cluster", "status"];
-    run_in(&[], &flags).await?.assert_refused(&["the node does not speak TLS", "leave `--ca-file`"]);
+    run_in(&[], &flags).await?.assert_refused(&["the node does not speak TLS", "omit `--ca-file`"]);
     cluster.finish()
 }
 

@@ -322,15 +322,15 @@ async fn invalid_watches_are_refused_with_a_reason() -> anyhow::Result<()> {
     };
     for (request, reason, says) in [
         (since("nonsense"), "INVALID_FIELD", "since: `nonsense` is not a valid token"),
-        (since(&other_group), "TOKEN_OF_OTHER_GROUP", "the token is of group 7"),
+        (since(&other_group), "TOKEN_OF_OTHER_GROUP", "the token belongs to group 7"),
         (since(&ahead), "NOT_FRESH", "was not visible here by the deadline"),
         (tenant("nobody"), "TENANT_NOT_FOUND", "tenant `nobody` does not exist"),
         (tenant("a!b"), "INVALID_FIELD", "tenant: "),
-        (v1::WatchRequest { kinds: vec![99], ..none() }, "INVALID_FIELD", "kinds[0]: `99` is not a kind"),
+        (v1::WatchRequest { kinds: vec![99], ..none() }, "INVALID_FIELD", "kinds[0]: `99` is not a valid change kind"),
         (v1::WatchRequest { object_types: vec!["A".to_owned()], ..none() }, "INVALID_FIELD", "object_types[0]"),
-        (v1::WatchRequest { object_types: vec![String::new(); 101], ..none() }, "INVALID_FIELD", "the most is 100"),
+        (v1::WatchRequest { object_types: vec![String::new(); 101], ..none() }, "INVALID_FIELD", "the limit of 100"),
         (every(0, 1_000_000), "INVALID_FIELD", "1 ms is out of range"),
-        (every(61, 0), "INVALID_FIELD", "give 100 ms to 60000 ms"),
+        (every(61, 0), "INVALID_FIELD", "from 100 ms to 60000 ms"),
     ] {
         let refused = client.watch(request).message().await.expect_err(says);
         assert_eq!(refused.reason(), reason, "{refused}");
@@ -454,7 +454,7 @@ async fn a_stalled_watcher_is_disconnected_and_can_resume() -> anyhow::Result<()
         }
     };
     assert_eq!(ended.code(), tonic::Code::ResourceExhausted, "{ended}");
-    assert!(ended.message().contains(&format!("watch on from `{token}`")), "{ended}, and the last was {token}");
+    assert!(ended.message().contains(&format!("resume the watch from `{token}`")), "{ended}, and the last was {token}");
     assert!(told.len() < written.len(), "every commit was delivered: {told:?}");
     let rest = commits(&mut client.watch(since(&token)), written.len() - told.len()).await?;
     told.extend(rest.iter().map(|commit| position(commit).revision));
@@ -478,7 +478,7 @@ async fn an_isolated_node_ends_its_watches_as_not_fresh() -> anyhow::Result<()> 
         }
     };
     assert_eq!(ended.reason(), "NOT_FRESH", "{ended}");
-    assert!(ended.to_string().contains("could not prove"), "{ended}");
+    assert!(ended.to_string().contains("unable to confirm"), "{ended}");
     cluster.resume(2)?;
     cluster.resume(3)?;
     cluster.until_ready(1).await?;

@@ -163,7 +163,7 @@ async fn a_rejected_event_becomes_a_dead_letter_and_can_be_redelivered() -> anyh
     .await?;
     let given_up = endpoint.taken();
     assert_eq!(given_up.len(), 2);
-    run(&cluster, &["test", "hook"]).await?.assert_refused(&["was not told: the endpoint answered with status 500"]);
+    run(&cluster, &["test", "hook"]).await?.assert_refused(&["failed: the endpoint answered with status 500"]);
     endpoint.answer(204);
     endpoint.forget();
 
@@ -176,7 +176,7 @@ async fn a_rejected_event_becomes_a_dead_letter_and_can_be_redelivered() -> anyh
     assert!(listed.contains("role.changed") && listed.contains("the endpoint answered with status 500"), "{listed}");
     let (revision, _) = place(given_up[0].header("webhook-id"))?;
     let none = (revision - 1).to_string();
-    run(&cluster, &["redeliver", "hook", &none]).await?.assert_refused(&["keeps no event of revision"]);
+    run(&cluster, &["redeliver", "hook", &none]).await?.assert_refused(&["has no dead letter for revision"]);
     endpoint.forget();
     let again = run(&cluster, &["redeliver", "hook", &revision.to_string()]).await?.done();
     assert_eq!(again, "1 event is told again\n");
@@ -300,7 +300,7 @@ async fn a_grant_reports_which_webhooks_have_not_confirmed_it() -> anyhow::Resul
     let endpoint = Endpoint::open().await?;
     let url = endpoint.url();
     let deaf = ["create", "hook", "--url", &url, "--confirm", "--event", "grant.revoked"];
-    run(&cluster, &deaf).await?.assert_refused(&["has to be told of them: add `grant.created`"]);
+    run(&cluster, &deaf).await?.assert_refused(&["must subscribe to their creation: add `grant.created`"]);
     run(&cluster, &["create", "hook", "--url", &url, "--confirm", "--event", "grant.created"]).await?.done();
     make_viewer(cluster.client(1)).await?;
     let until = async |id: &str, wanted: &str| {

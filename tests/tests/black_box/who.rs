@@ -137,7 +137,7 @@ async fn past_subjects_match_historical_checks() -> anyhow::Result<()> {
     assert_eq!(found(client, too_old).await.unwrap_err().reason(), "TIME_NOT_RETAINED");
     let weak = Some(v1::Consistency { mode: Some(Mode::MinimizeLatency(true)) });
     let refused = found(client, v1::LookupPastSubjectsRequest { last: weak, ..asked }).await.unwrap_err();
-    assert!(refused.to_string().contains("this is no moment"), "{refused}");
+    assert!(refused.to_string().contains("does not identify a point in time"), "{refused}");
     cluster.finish()
 }
 
@@ -214,7 +214,7 @@ async fn the_cli_shows_wildcards_conditions_and_all_types() -> anyhow::Result<()
     let between = run(&["--between", &revision, "now", "-o", "csv"]).await?.done();
     assert!(between.starts_with("subject,from,until,by\n"), "{between}");
     assert_eq!(between.lines().filter(|line| line.starts_with("user:alice")).count(), 2, "{between}");
-    run(&["--between", &revision, "yesterday"]).await?.assert_refused(&["`yesterday` says of no moment"]);
+    run(&["--between", &revision, "yesterday"]).await?.assert_refused(&["`yesterday` is not a point in history"]);
     assert_eq!(client.check(views("alice", "plan")).await?.decision(), Allow);
     cluster.finish()
 }
