@@ -21,7 +21,7 @@ use crate::settings;
 #[derive(Debug, Parser)]
 #[command(name = "portcullis", version, propagate_version = true, max_term_width = 100)]
 pub(crate) struct Cli {
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Global options")]
     pub global: Global,
     #[command(subcommand)]
     pub command: Command,
@@ -35,7 +35,7 @@ pub(crate) struct Global {
         long,
         global = true,
         env = "PORTCULLIS_ENDPOINT",
-        value_name = "HOST:PORT,…",
+        value_name = "HOST:PORT,...",
         value_delimiter = ',',
         default_value = "127.0.0.1:8620"
     )]
@@ -120,7 +120,7 @@ pub(crate) enum Ack {
 /// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Start a temporary cluster and show that revocations take effect on every node, even while nodes fail.
+    /// Show revocations on a temporary cluster: they take effect on every node, even while nodes fail.
     Demo(demo::Flags),
     /// Run a local cluster for development; Ctrl-C stops it.
     Dev(dev::Flags),
@@ -135,7 +135,7 @@ pub(crate) enum Command {
     /// Manage roles.
     #[command(subcommand)]
     Role(role::Command),
-    /// Grant a role to a subject on an object and its descendants, and print the grant's id.
+    /// Grant a role to a subject on an object and its descendants; prints the grant's id.
     Grant(Grant),
     /// List and show grants.
     #[command(subcommand)]
@@ -143,7 +143,7 @@ pub(crate) enum Command {
     /// Manage entitlements: who may request a role, for how long, and who must approve.
     #[command(subcommand)]
     Entitlement(entitlement::Command),
-    /// Manage separation-of-duty rules, which limit the roles that a subject may hold together.
+    /// Manage separation-of-duty rules: they limit the roles that a subject may hold together.
     #[command(subcommand)]
     Sod(sod::Command),
     /// Manage external subjects, their sponsors and their contract end dates.
@@ -191,7 +191,7 @@ pub(crate) enum Command {
     /// Report on standing, requested, unused and orphaned access.
     #[command(subcommand)]
     Report(report::Command),
-    /// Stream committed changes to relationships, grants, roles, locks and the schema; Ctrl-C stops it.
+    /// Stream committed changes: relationships, grants, roles, locks and the schema; Ctrl-C stops it.
     Watch(Watch),
     /// Query, export and verify the audit log.
     #[command(subcommand)]
@@ -199,7 +199,7 @@ pub(crate) enum Command {
     /// Manage webhooks, which deliver change events to HTTP endpoints.
     #[command(subcommand)]
     Webhook(webhook::Command),
-    /// Run validation files (schema, relationships, assertions and expected relations) without a server.
+    /// Run validation files without a server: schema, relationships, assertions and expected relations.
     Validate {
         /// Validation files, in SpiceDB's format.
         #[arg(required = true)]
@@ -231,7 +231,7 @@ pub(crate) enum Command {
     /// Invalidate a caller's certificates and tokens issued before a given time.
     #[command(subcommand)]
     NotBefore(key::NotBefore),
-    /// Print the caller's identity, authentication method and permissions on the tenant.
+    /// Print the caller's identity: its subject, authentication method and permissions on the tenant.
     Whoami,
 }
 

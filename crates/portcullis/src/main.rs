@@ -9,6 +9,7 @@ mod demo;
 mod dev;
 mod failpoints;
 mod hardening;
+mod help;
 mod logging;
 mod mutants;
 mod node_credentials;
@@ -22,7 +23,7 @@ mod version;
 use std::process::ExitCode;
 
 use anyhow::Context;
-use clap::{CommandFactory, FromArgMatches};
+use clap::FromArgMatches;
 use portcullis_node::Node;
 use tokio::runtime::Runtime;
 
@@ -41,7 +42,7 @@ fn main() -> ExitCode {
         eprintln!("error: {misplaced}");
         return ExitCode::from(output::FAILED);
     }
-    let parsed = Cli::command().try_get_matches().and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
+    let parsed = help::command().try_get_matches().and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
     let (cli, matches) = match parsed {
         Ok(parsed) => parsed,
         Err(error) => {
@@ -96,13 +97,13 @@ async fn do_command(global: Global, command: Command) -> anyhow::Result<ExitCode
         Command::Config(flags) => settings::print(flags, global.output),
         Command::Completion { shell } => {
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), "portcullis", &mut script);
+            clap_complete::generate(shell, &mut help::command(), "portcullis", &mut script);
             output::line(String::from_utf8(script)?);
             Ok(ExitCode::SUCCESS)
         }
         Command::Man { folder } => {
             std::fs::create_dir_all(&folder)
-                .and_then(|()| clap_mangen::generate_to(Cli::command(), &folder))
+                .and_then(|()| clap_mangen::generate_to(help::command(), &folder))
                 .with_context(|| format!("cannot write man pages to `{}`: give a writable folder", folder.display()))?;
             Ok(ExitCode::SUCCESS)
         }

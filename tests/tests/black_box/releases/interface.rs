@@ -21,6 +21,9 @@ use crate::shell::run_in;
 
 type Facts = BTreeSet<String>;
 
+/// The headings of a help text that list no commands.
+const OTHER_HEADINGS: [&str; 4] = ["Arguments:", "Options:", "Global options:", "Examples:"];
+
 /// Names a file to which the facts of the binary under test are written, to record a release.
 const RECORD_TO: &str = "PORTCULLIS_RECORD_INTERFACE";
 /// Labels whose values are data.
@@ -101,7 +104,9 @@ async fn commands(facts: &mut Facts) -> anyhow::Result<()> {
     while let Some(path) = waiting.pop() {
         let args: Vec<&str> = path.iter().map(String::as_str).chain(["-h"]).collect();
         let help = run_in(&[], &args).await?.done();
-        for entry in entries(&help, "Commands:") {
+        // The top-level help groups its commands under several headings.
+        let is_group = |line: &&str| line.ends_with(':') && !line.starts_with(' ') && !OTHER_HEADINGS.contains(line);
+        for entry in help.lines().filter(is_group).flat_map(|heading| entries(&help, heading)) {
             let names = entry.split(' ').take(1).chain(listed(&entry, "aliases")).filter(|name| *name != "help");
             waiting.extend(names.map(|name| [path.clone(), vec![name.to_owned()]].concat()));
         }
@@ -136,7 +141,7 @@ fn arguments(help: &str) -> Facts {
             describe(&format!("requires argument {position}"), "");
         }
     }
-    for entry in entries(help, "Options:") {
+    for entry in [entries(help, "Options:"), entries(help, "Global options:")].concat() {
         let names: Vec<&str> = entry.split(' ').take_while(|word| word.starts_with('-')).collect();
         let takes_value = entry.split(' ').nth(names.len()).is_some_and(|word| word.starts_with(['<', '[']));
         for name in names.iter().map(|name| name.trim_end_matches(',')).chain(listed(&entry, "aliases")) {

@@ -1,0 +1,97 @@
+//! The layout of `--help`: commands grouped by task, and examples.
+
+use std::fmt::Write;
+
+use clap::{Command, CommandFactory};
+
+use crate::args::Cli;
+
+/// Every visible command, by task.
+const GROUPS: &[(&str, &[&str])] = &[
+    ("Get started", &["demo", "dev"]),
+    ("Check access", &["check", "lookup", "who", "watch"]),
+    ("Grant and revoke", &["grant", "revoke", "grants", "lock", "relationship"]),
+    ("Model", &["role", "schema", "validate"]),
+    ("Request access", &["request", "review", "renew", "keepalive", "relinquish", "consume"]),
+    ("Govern", &["entitlement", "sod", "external", "risk", "access-review", "report", "audit", "webhook"]),
+    ("Authenticate", &["key", "not-before", "whoami"]),
+    ("Operate", &["serve", "config", "cluster", "tenant", "bench"]),
+    ("Other", &["completion", "man", "version"]),
+];
+
+/// Example command lines. Each is shown in the help of its first word.
+const EXAMPLES: &[&str] = &[
+    "dev",
+    "serve --node-id 1 --data-dir ./node-1",
+    "cluster init",
+    "cluster status",
+    "role create viewer --permission 'document#view'",
+    "grant user:alice viewer folder:q3 --for 2h --reason 'quarterly close'",
+    "check user:alice view document:plan",
+    "revoke GRANT_ID",
+    "revoke --subject user:alice --reason 'left the team'",
+    "lock add user:eve --reason 'stolen laptop' --for 24h",
+    "schema write schema.zed",
+    "relationship create 'document:plan#parent@folder:q3'",
+    "relationship read 'document:plan'",
+    "audit tail",
+];
+
+/// Returns the command line parser with its help.
+pub(crate) fn command() -> Command {
+    let cli = Cli::command();
+    let template = format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{}Options:\n{{options}}\n\nRun `portcullis COMMAND --help` for a command's options.",
+        grouped(&cli)
+    );
+    cli.help_template(template).mut_subcommands(|command| {
+        let own = EXAMPLES.iter().filter(|example| example.split(' ').next() == Some(command.get_name()));
+        let lines: Vec<String> = own.map(|example| format!("  portcullis {example}")).collect();
+        if lines.is_empty() { command } else { command.after_help(format!("Examples:\n{}", lines.join("\n"))) }
+    })
+}
+
+/// Lists the commands under their headings, each with the first clause of its description.
+fn grouped(cli: &Command) -> String {
+    let mut text = String::new();
+    for (heading, names) in GROUPS {
+        let _ = writeln!(text, "{heading}:");
+        for name in *names {
+            let about =
+                cli.find_subcommand(name).and_then(Command::get_about).map(ToString::to_string).unwrap_or_default();
+            let _ = writeln!(text, "  {name:<14} {}", about.split([':', ';', '.']).next().unwrap_or_default());
+        }
+        text.push('\n');
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn every_visible_command_is_in_one_group_and_fits_a_line() {
+        let cli = Cli::command();
+        let visible: BTreeSet<&str> =
+            cli.get_subcommands().filter(|one| !one.is_hide_set()).map(Command::get_name).collect();
+        let mut listed: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
+        listed.sort_unstable();
+        assert_eq!(listed, Vec::from_iter(visible));
+        assert_eq!(grouped(&cli).lines().find(|line| line.len() > 100), None);
+    }
+
+    #[test]
+    fn every_example_parses() {
+        for example in EXAMPLES {
+            // Every second part is quoted.
+            let parts = example.split('\'').enumerate();
+            let words =
+                parts.flat_map(|(nth, part)| if nth % 2 == 0 { part.split_whitespace().collect() } else { vec![part] });
+            let parsed = command().try_get_matches_from(std::iter::once("portcullis").chain(words));
+            assert!(parsed.is_ok(), "{example}: {}", parsed.unwrap_err());
+        }
+    }
+}
