@@ -15,20 +15,30 @@ pub(crate) struct Method {
     path: String,
     /// The request type; unknown for `authzed.api.v1`.
     pub(crate) input: Option<MessageDescriptor>,
+    /// The response type, likewise.
+    pub(crate) output: Option<MessageDescriptor>,
 }
 
 impl Method {
-    /// Returns all methods that are subject to authorization.
-    pub(crate) fn all() -> Vec<Self> {
+    /// Returns the methods of `portcullis.v1`.
+    pub(crate) fn native() -> Vec<Self> {
         let pool = DescriptorPool::decode(portcullis_wire::DESCRIPTORS).unwrap();
         let mut all = Vec::new();
         for service in pool.services().filter(|service| service.package_name() == "portcullis.v1") {
             all.extend(service.methods().map(|method| Self {
                 path: format!("/{}/{}", service.full_name(), method.name()),
                 input: Some(method.input()),
+                output: Some(method.output()),
             }));
         }
-        all.extend(portcullis_wire::authzed::METHODS.lines().map(|path| Self { path: path.to_owned(), input: None }));
+        all
+    }
+
+    /// Returns all methods that are subject to authorization.
+    pub(crate) fn all() -> Vec<Self> {
+        let mut all = Self::native();
+        let authzed = portcullis_wire::authzed::METHODS.lines();
+        all.extend(authzed.map(|path| Self { path: path.to_owned(), input: None, output: None }));
         all.retain(|method| !NOT_BY_RIGHTS.contains(&method.name()));
         all
     }
