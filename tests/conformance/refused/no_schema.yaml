@@ -1,4 +1,4 @@
-# refused: it has no schema
+# refused: the file has no schema
 # A validation file needs a schema, or names one.
 ---
 relationships: |

@@ -1,4 +1,4 @@
-# refused: `document#view` is a permission, which is computed
+# refused: `document#view` is a permission, not a relation
 # What is computed cannot be stored.
 ---
 schema: |

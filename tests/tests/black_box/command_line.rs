@@ -165,8 +165,8 @@ async fn wrong_input_is_refused_by_name_and_changes_nothing() -> anyhow::Result<
             &["tenant `nosuch` does not exist", "tenant create nosuch"],
         ),
         // Objects that already exist or are in use.
-        ("role create viewer --permission document#view", &["role `viewer` exists already", "choose another id"]),
-        ("grant user:bob viewer folder:q3 --id g1", &["grant `g1` exists already", "choose another id"]),
+        ("role create viewer --permission document#view", &["role `viewer` already exists", "choose another id"]),
+        ("grant user:bob viewer folder:q3 --id g1", &["grant `g1` already exists", "choose another id"]),
         ("relationship create document:plan#parent@folder:q3", &["`document:plan#parent@folder:q3` exists", "touch"]),
         ("role delete viewer", &["role `viewer`", "first"]),
         // Malformed values.
@@ -181,7 +181,7 @@ async fn wrong_input_is_refused_by_name_and_changes_nothing() -> anyhow::Result<
         ("relationship touch document:plan#parent@folder:*", &["`document:plan#parent@folder:*`", "parent"]),
         ("role list --tenant a!b", &["tenant", "`a!b`", "letters, digits"]),
         ("tenant create a!b", &["`a!b`", "letters, digits"]),
-        ("tenant create default", &["tenant `default` exists already"]),
+        ("tenant create default", &["tenant `default` already exists"]),
         ("tenant delete system", &["tenant `system` is built in"]),
         ("tenant get nosuch", &["tenant `nosuch` does not exist", "`tenant list`"]),
         ("tenant quota nosuch --grants 5", &["tenant `nosuch` does not exist"]),
@@ -255,7 +255,7 @@ async fn exported_relationships_can_be_imported() -> anyhow::Result<()> {
     // One invalid line prevents the whole import.
     std::fs::write(&file, "group:ops#member@user:alice\ngroup:ops@user:bob\n")?;
     shell.run(&["relationship", "import", &path]).await.assert_refused(&["line 2, `group:ops@user:bob`", "nothing"]);
-    shell.run(&["relationship", "import", "/nosuch"]).await.assert_refused(&["`/nosuch` cannot be read"]);
+    shell.run(&["relationship", "import", "/nosuch"]).await.assert_refused(&["cannot read `/nosuch`"]);
     assert_eq!(shell.line("relationship export").await.done(), exported);
     cluster.finish()
 }
@@ -283,7 +283,7 @@ async fn oversized_requests_are_refused() -> anyhow::Result<()> {
     };
     let refused = client.batch_check(batch(limit::BATCH_CHECKS_MAX + 1, "user:alice")).await.unwrap_err();
     assert_eq!(refused.reason(), "TOO_MANY", "{refused}");
-    assert!(refused.to_string().contains("10001 checks given, the most is 10000: split the call"), "{refused}");
+    assert!(refused.to_string().contains("10001 checks exceed the limit of 10000: split the request"), "{refused}");
     let answered = client.batch_check(batch(limit::BATCH_CHECKS_MAX, "user:alice")).await?;
     assert_eq!(answered.results.len(), limit::BATCH_CHECKS_MAX);
 

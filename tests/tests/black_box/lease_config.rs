@@ -129,7 +129,7 @@ async fn an_invalid_lease_configuration_is_refused_and_changes_nothing() -> anyh
         (v1::SetLeaseConfigRequest { length: millis(60_001), ..nothing() }, "lease length 60.001s is longer than 60s"),
         (v1::SetLeaseConfigRequest { renewal: millis(0), ..nothing() }, "renewal interval 0ns is below 1ms"),
         (v1::SetLeaseConfigRequest { lag: millis(0), ..nothing() }, "lag 0ns is below 1ms"),
-        (v1::SetLeaseConfigRequest { length: Some(negative), ..nothing() }, "-1 s 0 ns is not a duration"),
+        (v1::SetLeaseConfigRequest { length: Some(negative), ..nothing() }, "-1 s 0 ns is not a valid duration"),
         (
             v1::SetLeaseConfigRequest { drift_ppm: Some(199), ..nothing() },
             "199 parts per million is outside 200 to 100000",

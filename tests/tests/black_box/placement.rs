@@ -32,7 +32,7 @@ async fn leadership_follows_the_first_healthy_region() -> anyhow::Result<()> {
         cluster.promote(id).await?;
     }
     assert_eq!(preference(&cluster, 1, &["get"]).await?.done(), "no leader preference\n");
-    preference(&cluster, 1, &["set", "west,west"]).await?.assert_refused(&["`west` is named twice"]);
+    preference(&cluster, 1, &["set", "west,west"]).await?.assert_refused(&["`west` is listed twice"]);
     let set = preference(&cluster, 2, &["set", "north,west,east"]).await?;
     assert!(set.status == Some(0) && set.stderr.contains("region `north` has no voter"), "{set:?}");
     assert_eq!(preference(&cluster, 3, &["get"]).await?.done(), "leader preference: north, west, east\n");

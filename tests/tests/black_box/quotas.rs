@@ -164,7 +164,7 @@ async fn invalid_quotas_are_refused_and_change_nothing() -> anyhow::Result<()> {
     let nothing = || v1::ConfigureTenantRequest { id: TENANT.to_owned(), ..<_>::default() };
     let some = Some(v1::Quotas { grants: Some(1), ..<_>::default() });
     for (request, reason, says) in [
-        (nothing(), "INVALID_FIELD", "quotas: there is none"),
+        (nothing(), "INVALID_FIELD", "quotas: no quota is given"),
         (
             v1::ConfigureTenantRequest { lifted: vec!["grant".to_owned()], ..nothing() },
             "INVALID_FIELD",

@@ -185,7 +185,7 @@ async fn a_tls_node_serves_nothing_in_plaintext() -> anyhow::Result<()> {
     let stranger = run_in(&[("PORTCULLIS_CA_FILE", &path)], &flags).await?;
     stranger.assert_refused(&["signed by an authority that is not trusted", "`tls/ca.crt`"]);
     let nothing = run_in(&[("PORTCULLIS_CA_FILE", "/nowhere")], &flags).await?;
-    nothing.assert_refused(&["--ca-file: `/nowhere` cannot be read"]);
+    nothing.assert_refused(&["--ca-file: cannot read `/nowhere`"]);
     // Not even an HTTP error is sent in plaintext.
     let mut stream = TcpStream::connect(&address).await?;
     stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await?;

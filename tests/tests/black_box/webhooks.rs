@@ -148,7 +148,7 @@ async fn a_rejected_event_becomes_a_dead_letter_and_can_be_redelivered() -> anyh
     let url = endpoint.url();
     let create = ["create", "hook", "--url", &url, "--event", "role.changed", "--event", "grant.created"];
     let secret = run(&cluster, &create).await?.done().trim().to_owned();
-    run(&cluster, &create).await?.assert_refused(&["webhook `hook` exists already"]);
+    run(&cluster, &create).await?.assert_refused(&["webhook `hook` already exists"]);
     let tested = run(&cluster, &["test", "hook"]).await?.done();
     assert!(tested.starts_with("webhook hook has taken event test-"), "{tested}");
     let test = endpoint.taken().pop().context("nothing was sent")?;

@@ -110,7 +110,7 @@ async fn a_rolled_back_or_rewritten_log_raises_an_alarm() -> anyhow::Result<()> 
     let ran = run_witness(&cluster, witnesses[1].path(), &key, &["-o", "json"]).await?;
     assert_eq!(ran.status, Some(1), "{ran:?}");
     let cried: Value = serde_json::from_str(ran.stdout.trim_end())?;
-    assert!(cried["alarm"].as_str().is_some_and(|alarm| alarm.contains("written anew")), "{cried}");
+    assert!(cried["alarm"].as_str().is_some_and(|alarm| alarm.contains("rewritten or forked")), "{cried}");
     let evidence: Value = serde_json::from_slice(&fs::read(cried["evidence"].as_str().unwrap_or_default())?)?;
     assert!(evidence["kept"]["treeSize"].as_u64() >= Some(size), "{evidence}");
     assert!(evidence["shown"].as_str().is_some_and(|shown| shown.starts_with("portcullis/")), "{evidence}");
@@ -154,7 +154,7 @@ async fn a_new_witness_detects_tampering_from_heads_kept_by_another_cluster() ->
     make_roles(&cluster, "other", 40).await?;
     let ran = run_witness(&cluster, tempfile::tempdir()?.path(), &key, &publish).await?;
     assert_eq!(ran.status, Some(1), "{ran:?}");
-    assert!(ran.stdout.contains("ALARM: ") && ran.stdout.contains("written anew"), "{ran:?}");
+    assert!(ran.stdout.contains("ALARM: ") && ran.stdout.contains("rewritten or forked"), "{ran:?}");
     assert_eq!(kept().await?, [size]);
     let tail = run_in(&[("PORTCULLIS_ENDPOINT", &keeper.node(1).client_address)], &["audit", "tail"]).await?;
     assert!(tail.stdout.contains("WitnessHead  refused"), "{tail:?}");
