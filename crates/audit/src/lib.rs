@@ -8,6 +8,8 @@
 //! erased.
 //!
 //! This crate is pure. The caller stores the hashes.
+//!
+//! This crate is internal: its API may change in any release.
 
 pub mod export;
 mod head;

@@ -8,6 +8,8 @@
 //! and all such parameters are reported together. A failed evaluation is an [`Error`], never an allow.
 //!
 //! `docs/caveats.md` describes the language, the conversions and the differences from other implementations.
+//!
+//! This crate is internal: its API may change in any release.
 
 pub mod limit;
 

@@ -296,8 +296,14 @@ impl Client {
     ///
     /// Panics if called outside a tokio runtime.
     #[must_use]
-    pub fn anew(&self) -> Self {
+    pub fn with_new_connections(&self) -> Self {
         Self { nodes: Arc::new(self.nodes.iter().map(Node::with_new_connection).collect()), ..self.clone() }
+    }
+
+    /// The earlier name of [`Client::with_new_connections`].
+    #[must_use]
+    pub fn anew(&self) -> Self {
+        self.with_new_connections()
     }
 
     /// Temporarily deprioritizes a node that failed after it had responded.

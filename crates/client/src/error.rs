@@ -24,6 +24,11 @@ pub enum Kind {
     Internal,
 }
 
+impl Kind {
+    /// The standard name of [`Kind::TooMuch`].
+    pub const RESOURCE_EXHAUSTED: Self = Self::TooMuch;
+}
+
 /// The reason a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {

@@ -4,6 +4,21 @@
 //! retries on another node with jittered backoff until the call's deadline. Most writes carry an idempotency key so
 //! that a retry is not applied twice; those that return a new secret or rotate a key do not, and document how they
 //! behave on retry. A decision that arrives more than `max_decision_age` after its request was sent is discarded.
+//!
+//! ```no_run
+//! use std::time::Duration;
+//!
+//! use portcullis_client::{Client, Options};
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let client = Client::new(Options::new(["127.0.0.1:8620"]))?;
+//! let grant = client.grant("user:alice", "viewer", "document:plan", Some(Duration::from_secs(3_600))).await?;
+//! assert!(client.is_allowed("user:alice", "view", "document:plan").await?);
+//! client.revoke(&grant).await?;
+//! assert!(!client.is_allowed("user:alice", "view", "document:plan").await?);
+//! # Ok(())
+//! # }
+//! ```
 
 mod age;
 mod calls;
@@ -14,6 +29,7 @@ mod endpoints;
 mod error;
 mod identity;
 mod plain;
+mod shortcuts;
 mod tls;
 mod watch;
 mod write;
@@ -25,3 +41,6 @@ pub use error::{Error, Kind};
 pub use portcullis_wire::v1;
 pub use tls::{TlsError, Trust};
 pub use watch::Watch;
+
+/// The standard name of [`Trust`].
+pub type TrustBundle = Trust;

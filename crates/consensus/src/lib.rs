@@ -3,6 +3,8 @@
 //! This crate connects the state machine in `machine`, the stores in `storage`, and the network behind [`Transport`].
 //! Reads never use openraft's own read index or leader lease, which serve stale reads over a pipelined stream or after
 //! a restart; see [`read_index`].
+//!
+//! This crate is internal: its API may change in any release.
 
 mod backstep;
 pub mod clock;

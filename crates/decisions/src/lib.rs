@@ -8,6 +8,8 @@
 //! If the queue is full, the decision is dropped and counted, and the count is logged as an entry.
 //!
 //! Apart from the files and the writer thread, this crate is pure.
+//!
+//! This crate is internal: its API may change in any release.
 
 mod chain;
 mod entry;

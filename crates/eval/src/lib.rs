@@ -14,6 +14,8 @@
 //! anything that may have expired. If the bounds agree, the result is final.
 //!
 //! The crate uses no disks, threads, transport or clocks: the time and the deadline are arguments.
+//!
+//! This crate is internal: its API may change in any release.
 
 mod bounds;
 mod budget;

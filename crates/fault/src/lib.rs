@@ -5,6 +5,8 @@
 //!
 //! INVARIANT: a build without debug assertions cannot enable a mutant or observe a failpoint. The `planted-faults`
 //! feature does not compile in such a build.
+//!
+//! This crate is internal: its API may change in any release.
 
 mod fault;
 mod plan;

@@ -43,6 +43,8 @@
 //! * RFC 5280 (certificates); the standards
 //!   [SPIFFE-ID](https://github.com/spiffe/spiffe/blob/main/standards/SPIFFE-ID.md) and
 //!   [X509-SVID](https://github.com/spiffe/spiffe/blob/main/standards/X509-SVID.md).
+//!
+//! This crate is internal: its API may change in any release.
 
 pub mod api_key;
 pub mod certificate;

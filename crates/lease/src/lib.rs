@@ -12,6 +12,8 @@
 //! Leader and holder are plain values. They take messages, log events and clock readings, and return messages and
 //! decisions. The crate reads no clock, does no I/O and depends on no consensus library, so the model checker can drive
 //! the same types that run in production.
+//!
+//! This crate is internal: its API may change in any release.
 
 mod agreement;
 mod clock;

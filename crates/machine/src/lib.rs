@@ -6,6 +6,8 @@
 //!
 //! INVARIANT: a command changes only what its [`WriteSet`] declares. [`apply`] asserts this in every build, because
 //! readers rely on the declared write sets of pending commands.
+//!
+//! This crate is internal: its API may change in any release.
 
 mod administrators;
 mod apply;

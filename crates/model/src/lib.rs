@@ -71,3 +71,22 @@ pub use tuple::{CaveatUse, Qualifier, Tuple, TupleError};
 pub use value::{Context, ContextError, Double, Value};
 pub use webhook::{DeadLetter, EventKind, EventKindError, EventPlace, Webhook, WebhookId, WebhookProgress, WebhookUrl};
 pub use witnessed_head::WitnessedHead;
+
+/// The standard name of [`Alternative`].
+pub type ApprovalRule = Alternative;
+/// The standard name of [`Authority`].
+pub type CertificateAuthority = Authority;
+/// The standard name of [`Token`].
+pub type ConsistencyToken = Token;
+/// The standard name of [`Span`].
+pub type DurationLimits = Span;
+/// The standard name of [`Terms`].
+pub type GrantConstraints = Terms;
+/// The standard name of [`Narrowed`].
+pub type NarrowingPolicy = Narrowed;
+/// The standard name of [`Fate`].
+pub type ReviewOutcome = Fate;
+/// The standard name of [`Which`].
+pub type SubjectIdSelector = Which;
+/// The standard name of [`Trust`].
+pub type TrustBundle = Trust;

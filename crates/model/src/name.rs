@@ -275,6 +275,11 @@ impl ObjectKey {
         Self(std::iter::once('~').chain(digits).collect::<String>().into())
     }
 
+    /// The standard name of [`ObjectKey::stand_in`].
+    pub fn pseudonym(bytes: &[u8; STAND_IN_BYTES]) -> Self {
+        Self::stand_in(bytes)
+    }
+
     /// Returns whether this ID is a pseudonym.
     pub fn is_stand_in(&self) -> bool {
         is_stand_in(&self.0)

@@ -2,6 +2,8 @@
 //!
 //! A node owns its data folder, its Raft group member and its clocks. Checks and lists are served from the local
 //! replica, at a version that meets the requested freshness (`read::view`). Writes are forwarded to the leader.
+//!
+//! This crate is internal: its API may change in any release.
 
 mod admin;
 mod auth;

@@ -7,6 +7,8 @@
 //!
 //! A certificate only identifies a node. Membership is checked against the state, so a node's certificate is useless
 //! once the node has been removed.
+//!
+//! This crate is internal: its API may change in any release.
 
 pub mod authority;
 pub mod tls;

@@ -9,6 +9,8 @@
 //!
 //! The crate has no knowledge of stored relationships, time or transport. Caveat bodies are CEL: this crate finds where
 //! they end and passes them to `portcullis_caveat` to compile.
+//!
+//! This crate is internal: its API may change in any release.
 
 pub mod limit;
 

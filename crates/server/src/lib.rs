@@ -2,6 +2,8 @@
 //!
 //! There is one file per service. A service parses the request, calls the node and converts the result; it makes no
 //! decisions itself.
+//!
+//! This crate is internal: its API may change in any release.
 
 mod access_requests;
 mod access_reviews;

@@ -5,6 +5,8 @@
 //!
 //! After a restart, or on another node, it may see the same events and raise the same alerts again. The receiver
 //! deduplicates [`Alert`](portcullis_model::Alert)s by what they refer to.
+//!
+//! This crate is internal: its API may change in any release.
 
 mod detector;
 mod event;

@@ -4,6 +4,8 @@
 //! it. The [`state`] holds the result of applying commands. It is not synced, because it can be rebuilt from the log.
 //! The [`resident`] index is the part of the state that checks read. It is kept in memory and published atomically with
 //! every applied batch.
+//!
+//! This crate is internal: its API may change in any release.
 
 pub mod codec;
 pub mod golden;

@@ -6,6 +6,8 @@
 //!
 //! INVARIANT: an event leaves an outbox only when it is delivered or dead-lettered, and [`Outbox::take_progress`] never
 //! returns a position after an event that is neither. Resuming from a recorded position therefore misses no event.
+//!
+//! This crate is internal: its API may change in any release.
 
 mod address;
 mod outbox;

@@ -14,6 +14,7 @@ mod to_model;
 pub use access_review::*;
 pub use elevation::*;
 pub use error::{Domain, FieldError};
+pub use from_model::shown as read_position;
 pub use from_model::*;
 pub use prost_types::{Duration, Timestamp};
 pub use to_model::*;

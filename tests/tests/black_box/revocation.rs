@@ -98,3 +98,17 @@ pub(crate) fn touch(relationships: &[&str]) -> v1::WriteRelationshipsRequest {
     let updates = relationships.iter().map(update).collect();
     v1::WriteRelationshipsRequest { updates, ..v1::WriteRelationshipsRequest::default() }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_one_line_calls_grant_check_and_revoke() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let client = cluster.client(1);
+    make_viewer(client).await?;
+    let grant = client.grant("user:alice", "viewer", "document:plan", Some(std::time::Duration::from_hours(1))).await?;
+    assert!(client.is_allowed("user:alice", "view", "document:plan").await?);
+    client.revoke(&grant).await?;
+    assert!(!client.is_allowed("user:alice", "view", "document:plan").await?);
+    let endless = client.grant("user:alice", "viewer", "document:plan", Some(std::time::Duration::MAX)).await;
+    assert_eq!(endless.unwrap_err().kind(), portcullis_client::Kind::Invalid);
+    cluster.finish()
+}

@@ -27,7 +27,7 @@ pub(super) fn checks(world: &Dataset) -> Call {
 /// One check per call, each on a new connection.
 pub(super) fn first_checks(world: &Dataset) -> Call {
     let check = checks(world);
-    Arc::new(move |client: Client, nth: u64| check(client.anew(), nth))
+    Arc::new(move |client: Client, nth: u64| check(client.with_new_connections(), nth))
 }
 
 /// One batch of checks per call.

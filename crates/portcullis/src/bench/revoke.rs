@@ -89,7 +89,7 @@ pub(super) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<()> {
             let caller = locate(&client, control::call(endpoint, &Request::Describe).await?).await?;
             let measured = if scenario == Scenario::BesideImport {
                 // On a shared connection, revocations would wait for the import's flow control.
-                beside_import(&client.anew(), &mut grants, flags.period).await?
+                beside_import(&client.with_new_connections(), &mut grants, flags.period).await?
             } else {
                 measure(&mut grants, scenario, flags.period).await?
             };
