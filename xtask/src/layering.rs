@@ -35,18 +35,10 @@ const USES: &[(&str, &[&str])] = &[
     ("portcullis-node", &["portcullis-eval", "portcullis-machine", "portcullis-storage", "portcullis-consensus"]),
     ("portcullis-wire", &["portcullis-model"]),
     ("portcullis-pki", &["portcullis-model"]),
-    (
-        "portcullis-server",
-        &[
-            "portcullis-node",
-            "portcullis-wire",
-            "portcullis-pki",
-            "portcullis-identity",
-            "portcullis-webhook",
-            "portcullis-decisions",
-            "portcullis-signals",
-        ],
-    ),
+    ("portcullis-transport", &["portcullis-node", "portcullis-wire", "portcullis-pki", "portcullis-identity"]),
+    ("portcullis-service", &["portcullis-transport", "portcullis-webhook", "portcullis-decisions"]),
+    ("portcullis-api-grpc", &["portcullis-service"]),
+    ("portcullis-server", &["portcullis-api-grpc", "portcullis-signals"]),
     ("portcullis-client", &["portcullis-wire", "portcullis-model"]),
     ("portcullis", &["portcullis-server", "portcullis-client"]),
     ("xtask", &[]),
@@ -58,6 +50,15 @@ const USES: &[(&str, &[&str])] = &[
     ("portcullis-jepsen", &["portcullis-client", "portcullis-fault"]),
     // The crates that parse external input.
     ("portcullis-fuzz", &["portcullis-schema", "portcullis-identity", "portcullis-pki", "portcullis-wire"]),
+];
+
+/// Crates that a crate must not depend on directly, and so cannot name, even if [`USES`] reaches them. A trailing `*`
+/// matches any suffix.
+const DENIED: &[(&str, &[&str])] = &[
+    // An adapter that reached the node could skip authorization, the decision log or the response guard.
+    ("portcullis-api-grpc", &["portcullis-node", "portcullis-consensus", "portcullis-storage"]),
+    // The service layer is shared by all protocols.
+    ("portcullis-service", &["tonic*"]),
 ];
 
 /// Pure crates, which take time, randomness and input as arguments.
@@ -119,13 +120,25 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("prost*", &["portcullis-wire", "portcullis-fuzz", "portcullis-tests"]),
     ("protox*", &["portcullis-wire"]),
     // The harness calls another system, which the client library does not support.
-    ("tonic*", &["portcullis-wire", "portcullis-server", "portcullis-client", "portcullis-tests", "portcullis-jepsen"]),
+    (
+        "tonic*",
+        &[
+            "portcullis-wire",
+            "portcullis-transport",
+            "portcullis-api-grpc",
+            "portcullis-server",
+            "portcullis-client",
+            "portcullis-tests",
+            "portcullis-jepsen",
+        ],
+    ),
 ];
 
 /// Checks the dependency graph and the sources of the pure crates.
 pub(crate) fn check(metadata: &Metadata, tree: &Tree) -> Result<Vec<Finding>> {
     let graph = Graph::of(metadata)?;
     let mut findings = edges(&graph, USES);
+    findings.extend(denied(&graph, DENIED));
     findings.extend(owners(&graph, OWNERS));
     findings.extend(purity(&graph, PURE, IMPURE));
     findings.extend(sources::check(tree, PURE, PARTLY_PURE));
@@ -166,6 +179,20 @@ fn closure<'a>(table: &BTreeMap<&str, &'a [&'a str]>, name: &str) -> BTreeSet<&'
         }
     }
     reached
+}
+
+/// Checks direct dependencies, of any kind, against the denial list.
+fn denied(graph: &Graph, denied: &[(&str, &[&str])]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for package in graph.members() {
+        let Some((_, patterns)) = denied.iter().find(|(name, _)| *name == package.name) else { continue };
+        for (_, other) in graph.dependencies(package) {
+            if patterns.iter().any(|pattern| matches(pattern, &other.name)) {
+                findings.push(finding(package, &format!("must not name {}", other.name)));
+            }
+        }
+    }
+    findings
 }
 
 /// Checks direct dependencies, of any kind, on external crates that have an owner.
@@ -247,6 +274,20 @@ mod tests {
     }
 
     #[test]
+    fn adapters_cannot_name_the_node_and_the_service_cannot_name_tonic() {
+        let found = denied(&graph(&[("portcullis-api-grpc", NORMAL, "portcullis-node")]), DENIED);
+        assert_eq!(texts(&found), ["portcullis-api-grpc must not name portcullis-node"]);
+        for (from, kind, to, expected) in [
+            ("portcullis-api-grpc", DEV, "portcullis-consensus", 1),
+            ("portcullis-api-grpc", NORMAL, "portcullis-service", 0),
+            ("portcullis-service", NORMAL, "tonic-types", 1),
+            ("portcullis-service", NORMAL, "portcullis-node", 0),
+        ] {
+            assert_eq!(denied(&graph(&[(from, kind, to)]), DENIED).len(), expected, "{from} -> {to}");
+        }
+    }
+
+    #[test]
     fn a_crate_outside_the_table_is_found() {
         let found = edges(&graph(&[("portcullis-new", NORMAL, "serde")]), USES);
         assert!(found[0].text.contains("portcullis-new is not in the table"));
@@ -259,6 +300,7 @@ mod tests {
             assert!(!closure(&table, name).contains(name), "{name} reaches itself");
             assert!(uses.iter().all(|used| table.contains_key(used)), "{name} uses an unknown crate");
         }
+        assert!(DENIED.iter().all(|(name, _)| table.contains_key(name)));
         assert!(PURE.iter().all(|name| table.contains_key(name)));
         assert!(PARTLY_PURE.iter().all(|(name, _)| table.contains_key(name) && !PURE.contains(name)));
     }

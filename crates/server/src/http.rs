@@ -1,5 +1,6 @@
 //! The HTTP listener: liveness, readiness and metrics.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -8,13 +9,10 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::routing::get;
 use metrics_exporter_prometheus::PrometheusHandle;
 use portcullis_consensus::LeaseStatus;
-use portcullis_model::{Right, TenantId};
-use portcullis_node::Node;
+use portcullis_node::{Node, TypeErased};
+use portcullis_service::{Code, Request, Service};
 use tokio::time::Instant;
-use tonic::metadata::MetadataMap;
-use tonic::{Code, Extensions, Request};
 
-use crate::callers::{AuthGate, RequiredPermissions};
 use crate::{ready, replication, tenant_metrics};
 
 /// Timeout for authorizing a metrics request.
@@ -22,20 +20,21 @@ const ADMITTED_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 struct Watched {
-    gate: AuthGate,
+    node: TypeErased<Arc<Node>>,
+    service: Service,
     metrics: PrometheusHandle,
 }
 
-pub(crate) fn router(gate: AuthGate, metrics: PrometheusHandle) -> Router {
+pub(crate) fn router(node: &Arc<Node>, service: Service, metrics: PrometheusHandle) -> Router {
     Router::new()
         .route("/livez", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
         .route("/metrics", get(show_metrics))
-        .with_state(Watched { gate, metrics })
+        .with_state(Watched { node: Arc::clone(node).into(), service, metrics })
 }
 
 async fn ready(State(watched): State<Watched>) -> (StatusCode, String) {
-    match ready::look(&watched.gate.node).await {
+    match ready::look(&watched.node).await {
         Ok(()) => (StatusCode::OK, "ok\n".to_owned()),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
     }
@@ -43,18 +42,17 @@ async fn ready(State(watched): State<Watched>) -> (StatusCode, String) {
 
 /// Serves the metrics to callers with `read` on the `system` tenant.
 async fn show_metrics(State(watched): State<Watched>, headers: HeaderMap) -> Result<String, (StatusCode, String)> {
-    let request = Request::from_parts(MetadataMap::from_headers(headers), Extensions::default(), ());
-    let needed = || Ok(RequiredPermissions { rights: &[Right::Read], tenant: TenantId::system() });
-    let admitted = watched.gate.admit(&request, needed, Instant::now() + ADMITTED_WITHIN).await;
-    admitted.map_err(|status| {
-        let code = match status.code() {
+    let request = Request { headers, connection: None, message: () };
+    let admitted = watched.service.authorize_monitoring(&request, Instant::now() + ADMITTED_WITHIN).await;
+    admitted.map_err(|error| {
+        let code = match error.details().code {
             Code::Unauthenticated => StatusCode::UNAUTHORIZED,
             Code::PermissionDenied => StatusCode::FORBIDDEN,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        (code, format!("{}\n", status.message()))
+        (code, format!("{error}\n"))
     })?;
-    Ok(metrics(&watched.gate.node, &watched.metrics))
+    Ok(metrics(&watched.node, &watched.metrics))
 }
 
 fn metrics(node: &Node, recorded: &PrometheusHandle) -> String {

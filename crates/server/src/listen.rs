@@ -1,37 +1,16 @@
 //! Starting and stopping the listeners.
 
-mod cluster_identity;
-
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt};
 use metrics_exporter_prometheus::PrometheusHandle;
 use portcullis_decisions::Log;
-use portcullis_model::limit;
 use portcullis_node::Node;
 use portcullis_pki::tls::{Credentials, Members};
-use portcullis_wire::peer::peer_server::PeerServer;
-use portcullis_wire::v1::access_requests_server::AccessRequestsServer;
-use portcullis_wire::v1::access_reviews_server::AccessReviewsServer;
-use portcullis_wire::v1::audit_server::AuditServer;
-use portcullis_wire::v1::authorization_server::AuthorizationServer;
-use portcullis_wire::v1::cluster_server::ClusterServer;
-use portcullis_wire::v1::credentials_server::CredentialsServer;
-use portcullis_wire::v1::entitlements_server::EntitlementsServer;
-use portcullis_wire::v1::external_subjects_server::ExternalSubjectsServer;
-use portcullis_wire::v1::grants_server::GrantsServer;
-use portcullis_wire::v1::locks_server::LocksServer;
-use portcullis_wire::v1::relationships_server::RelationshipsServer;
-use portcullis_wire::v1::risk_scores_server::RiskScoresServer;
-use portcullis_wire::v1::roles_server::RolesServer;
-use portcullis_wire::v1::schemas_server::SchemasServer;
-use portcullis_wire::v1::separations_server::SeparationsServer;
-use portcullis_wire::v1::tenants_server::TenantsServer;
-use portcullis_wire::v1::watch_server::WatchServer;
-use portcullis_wire::v1::webhooks_server::WebhooksServer;
+use portcullis_service::{Callers, Dependencies, EventSender, Service, Webhooks};
+use portcullis_transport::{require_own_cluster, serve_clients, serve_http, serve_peer_listener};
 use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -39,18 +18,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
 
-use crate::callers::{AuthGate, Callers};
-use crate::connection::{Accepted, Connection};
-use crate::serving::{self, Limits, Sources};
 use crate::signals::Signals;
-use crate::transport::PEER_MESSAGE_BYTES_MAX;
-use crate::watch as watching;
-use crate::webhooks::{self, EventSender, Webhooks};
-use crate::{
-    access_requests, access_reviews, audit, authorization, authzed, cluster, credentials, entitlements,
-    external_subjects, grants, http, locks, peer, ready, relationships, risk_scores, roles, schemas, separations,
-    tenants, tls,
-};
+use crate::{http, ready, webhook_delivery};
 
 /// Grace period for in-flight calls at shutdown. Clients retry aborted calls on another node.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -175,26 +144,24 @@ impl Listeners {
         clients: &Handle,
         serving: &Serving,
     ) -> std::io::Result<Running> {
-        let router = http::router(gate(node, serving), metrics);
         let secured = secured(node, serving)?;
         let (peers, callers, watchers) = secured.map_or((None, None, None), |[a, b, c]| (Some(a), Some(b), Some(c)));
-        let peer = Served::start("peer", |stopped| {
-            let services = peer_services(node, serving.credentials.is_some(), stopped.clone());
-            serve_grpc("peer", self.peer, peers, Limits::of_peers(), services, stopped)
-        });
+        let peer = Served::start("peer", |stopped| serve_peer_listener(node, self.peer, peers, stopped));
         let _within = clients.enter();
-        webhooks::start_delivery(node, &post(node, serving));
+        webhook_delivery::start_delivery(node, &post(node, serving));
         serving.signals.run_scanner(node);
         let (client, http) = (handed_over(self.client)?, handed_over(self.http)?);
         Ok(Running {
             served: [
                 Served::start("client", |stopped| {
-                    let services = cluster_identity::guard(node, client_services(node, serving, &stopped));
-                    let limits = Limits { of_source: serving.source_connections.get(), ..Limits::of_clients() };
-                    serve_grpc("client", client, callers, limits, services, stopped)
+                    let services = client_services(node, serving, &stopped);
+                    serve_clients(client, callers, serving.source_connections, services, stopped)
                 }),
                 peer,
-                Served::start("http", |stopped| serve_http(http, watchers, router, stopped)),
+                Served::start("http", |stopped| {
+                    let router = http::router(node, service(node, serving, &stopped), metrics);
+                    serve_http(http, watchers, router, stopped)
+                }),
             ],
         })
     }
@@ -260,127 +227,27 @@ fn secured(node: &Arc<Node>, serving: &Serving) -> std::io::Result<Option<[Arc<S
 fn client_services(node: &Arc<Node>, serving: &Serving, stopped: &watch::Receiver<bool>) -> Routes {
     let (health, health_service) = tonic_health::server::health_reporter();
     node.spawn_essential("readiness", Box::pin(ready::report(Arc::downgrade(node), health)));
-    let reflection = tonic_reflection::server::Builder::configure()
-        .register_encoded_file_descriptor_set(portcullis_wire::DESCRIPTORS)
-        .build_v1()
-        .expect("INVARIANT: the build wrote these descriptors");
-    let most = limit::MESSAGE_BYTES_MAX;
-    let gate = gate(node, serving);
-    let routes = authzed::add_to(Routes::new(health_service), &gate, serving.authzed_key.as_deref(), stopped);
-    routes
-        .add_service(reflection)
-        .add_service(
-            AuthorizationServer::new(authorization::Service { gate: gate.clone() }).max_decoding_message_size(most),
-        )
-        .add_service(
-            RelationshipsServer::new(relationships::Service { gate: gate.clone() }).max_decoding_message_size(most),
-        )
-        .add_service(RolesServer::new(roles::Service { gate: gate.clone() }).max_decoding_message_size(most))
-        .add_service(SchemasServer::new(schemas::Service { gate: gate.clone() }).max_decoding_message_size(most))
-        .add_service(GrantsServer::new(grants::Service { gate: gate.clone() }).max_decoding_message_size(most))
-        .add_service(
-            EntitlementsServer::new(entitlements::Service { gate: gate.clone() }).max_decoding_message_size(most),
-        )
-        .add_service(
-            ExternalSubjectsServer::new(external_subjects::Service { gate: gate.clone() })
-                .max_decoding_message_size(most),
-        )
-        .add_service(
-            SeparationsServer::new(separations::Service { gate: gate.clone() }).max_decoding_message_size(most),
-        )
-        .add_service(
-            AccessRequestsServer::new(access_requests::Service { gate: gate.clone() }).max_decoding_message_size(most),
-        )
-        .add_service(
-            AccessReviewsServer::new(access_reviews::Service { gate: gate.clone() }).max_decoding_message_size(most),
-        )
-        .add_service(LocksServer::new(locks::Service { gate: gate.clone() }).max_decoding_message_size(most))
-        .add_service(RiskScoresServer::new(risk_scores::Service { gate: gate.clone() }).max_decoding_message_size(most))
-        .add_service(TenantsServer::new(tenants::Service { gate: gate.clone() }).max_decoding_message_size(most))
-        .add_service(
-            WatchServer::new(watching::Service { gate: gate.clone(), stopped: stopped.clone() })
-                .max_decoding_message_size(most),
-        )
-        .add_service(
-            CredentialsServer::new(credentials::Service { gate: gate.clone() }).max_decoding_message_size(most),
-        )
-        .add_service(
-            WebhooksServer::new(webhooks::Service { gate: gate.clone(), post: post(node, serving) })
-                .max_decoding_message_size(most),
-        )
-        .add_service(
-            AuditServer::new(audit::Service { gate: gate.clone(), credentials: serving.credentials.clone() })
-                .max_decoding_message_size(most),
-        )
-        .add_service(
-            ClusterServer::new(cluster::Service { gate: gate.clone(), credentials: serving.credentials.clone() })
-                .max_decoding_message_size(most),
-        )
+    let (service, authzed_key) = (service(node, serving, stopped), serving.authzed_key.as_deref());
+    require_own_cluster(node, portcullis_api_grpc::add_to(Routes::new(health_service), &service, authzed_key))
 }
 
 fn post(node: &Arc<Node>, serving: &Serving) -> EventSender {
     EventSender::new(node, serving.webhooks.clone(), serving.credentials.clone())
 }
 
-fn gate(node: &Arc<Node>, serving: &Serving) -> AuthGate {
-    AuthGate {
-        node: Arc::clone(node).into(),
+fn service(node: &Arc<Node>, serving: &Serving, stopped: &watch::Receiver<bool>) -> Service {
+    let dependencies = Dependencies {
         callers: serving.callers.clone(),
+        credentials: serving.credentials.clone(),
         decisions: serving.decisions.clone(),
-        signals: serving.signals.clone(),
-    }
-}
-
-fn peer_services(node: &Arc<Node>, proves: bool, stopped: watch::Receiver<bool>) -> Routes {
-    let service = PeerServer::new(peer::Service { node: Arc::clone(node).into(), stopped, proves })
-        .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
-    Routes::new(service)
-}
-
-/// Serves peers over connections from a source other than [`Listeners`]. Ends on `stopped`, or when the stream and all
-/// open connections have ended.
-pub fn serve_peers<C, I>(node: &Arc<Node>, connections: C, stopped: watch::Receiver<bool>) -> JoinHandle<()>
-where
-    C: Stream<Item = std::io::Result<I>> + Send + 'static,
-    I: Connection,
-{
-    let connections = connections.map(|connection| connection.map(|connection| Accepted(Box::new(connection))));
-    let services = peer_services(node, false, stopped.clone());
-    serving::serve_grpc("peer", connections, Limits::of_peers(), services, stopped)
-}
-
-pub(crate) fn serve_grpc(
-    name: &'static str,
-    listener: TcpListener,
-    secured: Option<Arc<ServerConfig>>,
-    limits: Limits,
-    services: Routes,
-    stopped: watch::Receiver<bool>,
-) -> JoinHandle<()> {
-    let sources = Sources::new(name, limits.of_source);
-    match secured {
-        Some(config) => {
-            serving::serve_grpc(name, tls::accept(name, listener, sources, config), limits, services, stopped)
-        }
-        None => serving::serve_grpc(name, serving::accept(listener, sources), limits, services, stopped),
-    }
+        denials: serving.signals.denials(),
+        post: post(node, serving),
+        stopped: stopped.clone(),
+    };
+    Service::new(node, dependencies)
 }
 
 /// Moves a listener from the runtime that opened it to the current runtime.
 fn handed_over(listener: TcpListener) -> std::io::Result<TcpListener> {
     TcpListener::from_std(listener.into_std()?)
-}
-
-fn serve_http(
-    listener: TcpListener,
-    secured: Option<Arc<ServerConfig>>,
-    router: axum::Router,
-    stopped: watch::Receiver<bool>,
-) -> JoinHandle<()> {
-    let sources = Sources::new("http", Limits::of_http().of_source);
-    match secured {
-        Some(config) => serving::serve_http("http", tls::accept("http", listener, sources, config), router, stopped),
-        None => serving::serve_http("http", serving::accept(listener, sources), router, stopped),
-    }
 }

@@ -9,15 +9,10 @@ use portcullis_node::Node;
 use portcullis_pki::tls::Credentials;
 use tokio::time::MissedTickBehavior;
 
-use crate::join_tokens;
+pub use portcullis_service::hosts;
 
 /// How often the node checks the trusted certificate authorities and its certificate's expiry.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-
-/// Returns the hosts to list in the certificate of a node with these `host:port` addresses.
-pub fn hosts<'a>(addresses: impl IntoIterator<Item = &'a str>) -> Vec<String> {
-    join_tokens::hosts(addresses)
-}
 
 /// Keeps renewing a node's credentials until the node is dropped. New credentials are written to the data folder before
 /// any connection uses them.

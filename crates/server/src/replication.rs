@@ -1,10 +1,9 @@
-//! Replication progress and alarms, as a `GetReplicationStatus` response and as metrics.
+//! Replication progress and alarms, as metrics.
 
 use std::fmt::Write;
 
 use portcullis_consensus::PeerProgress;
 use portcullis_node::ReplicationReport;
-use portcullis_wire::{self as wire, v1};
 
 /// The name of a gauge, and its value for a peer if it has one.
 type Gauge = (&'static str, fn(&PeerProgress) -> Option<String>);
@@ -14,23 +13,6 @@ const GAUGES: [Gauge; 3] = [
     ("portcullis_peer_acknowledged_index", |peer| Some(peer.acknowledged.to_string())),
     ("portcullis_peer_behind_bytes", |peer| Some(peer.behind_bytes.to_string())),
 ];
-
-pub(crate) fn response(report: &ReplicationReport) -> v1::GetReplicationStatusResponse {
-    let progress = &report.progress;
-    let peer = |peer: &PeerProgress| v1::PeerReplication {
-        id: peer.id.0,
-        round_trip: peer.round_trip.and_then(|time| wire::Duration::try_from(time).ok()),
-        acknowledged: peer.acknowledged,
-        behind_entries: progress.last_log.saturating_sub(peer.acknowledged),
-        behind_bytes: peer.behind_bytes,
-    };
-    v1::GetReplicationStatusResponse {
-        leader: progress.leader.0,
-        last_log: progress.last_log,
-        committed: progress.committed,
-        peers: progress.peers.iter().map(peer).collect(),
-    }
-}
 
 /// Renders the metrics in Prometheus' text format. They bypass the recorder, which would keep the last values of a former leader
 /// or a removed peer.

@@ -5,16 +5,13 @@
 //! only once.
 
 mod activity;
-mod denials;
 mod scan;
 
 use std::sync::Arc;
 
-use portcullis_model::TenantId;
-use portcullis_node::{Answer, CheckQuery, Decision, Node, Served};
+use portcullis_node::Node;
+use portcullis_service::Denials;
 use portcullis_signals::Rules;
-
-use denials::Denials;
 
 /// A node's detection rules and queued denials. The default has no rules and no overhead.
 #[derive(Clone, Default)]
@@ -22,25 +19,19 @@ pub struct Signals(Option<Arc<Shared>>);
 
 struct Shared {
     rules: Rules,
-    denials: Denials,
+    denials: Arc<Denials>,
 }
 
 impl Signals {
     /// Creates a detector that applies `rules` once the node is serving.
     pub fn new(rules: Rules) -> Self {
-        let denials = Denials::new(rules.denials_max());
+        let denials = Arc::new(Denials::new(rules.denials_max()));
         Self(Some(Arc::new(Shared { rules, denials })))
     }
 
-    /// Records a denial. Never blocks, and costs one comparison for an allow.
-    #[inline]
-    pub(crate) fn note(&self, tenant: &TenantId, question: &CheckQuery, answer: &Answer, served: &Served) {
-        if answer.decision == Decision::Deny
-            && let Some(shared) = &self.0
-            && served.as_of().is_none()
-        {
-            shared.denials.note(tenant, &question.subject, &question.resource);
-        }
+    /// Returns the queue to which checks add their denials, if there are rules.
+    pub(crate) fn denials(&self) -> Option<Arc<Denials>> {
+        self.0.as_ref().map(|shared| Arc::clone(&shared.denials))
     }
 
     /// Starts the scanning task, which runs until the node is dropped.

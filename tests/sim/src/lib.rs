@@ -8,7 +8,7 @@
 //! links instead ([`bulk`]).
 //!
 //! Two things are not covered. A power loss only truncates files ([`disk`]). Clients call the node directly and not
-//! through its listener, so the revalidation of a response before it is sent (`crates/server/src/response_guard.rs`) is not
+//! through its listener, so the revalidation of a response before it is sent (`crates/transport/src/response_guard.rs`) is not
 //! exercised.
 
 pub mod bandwidth;

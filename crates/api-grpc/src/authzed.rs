@@ -1,0 +1,128 @@
+//! `authzed.api.v1`, the SpiceDB-compatible API.
+//!
+//! Calls are served by the same service functions as those of `portcullis.v1`, for the tenant in the `portcullis-tenant`
+//! metadata or else the default tenant. `docs/spicedb.md` lists the differences from SpiceDB.
+
+mod bulk;
+mod check;
+mod error;
+mod expand;
+mod lookup;
+mod permissions;
+mod read;
+mod reflect;
+mod schema;
+mod trace;
+mod watching;
+mod write;
+
+use std::sync::Arc;
+
+use portcullis_model::{TenantId, Token, limit};
+use portcullis_service::{
+    Call, Code, Error, Freshness, Request, RequiresPermissions, Service, TENANT_HEADER, error as native, node_freshness,
+};
+use portcullis_wire::authzed::server::experimental_service_server::ExperimentalServiceServer;
+use portcullis_wire::authzed::server::permissions_service_server::PermissionsServiceServer;
+use portcullis_wire::authzed::server::schema_service_server::SchemaServiceServer;
+use portcullis_wire::authzed::server::watch_service_server::WatchServiceServer;
+use portcullis_wire::authzed::{self as wire, v1};
+use portcullis_wire::tenant;
+use tonic::service::Routes;
+use tonic::{Response, Status};
+
+use crate::convert::{self, Respond};
+use crate::status;
+
+/// Prefix of the `authorization` metadata value.
+const BEARER: &str = "Bearer ";
+
+/// The SpiceDB-compatible services of one node.
+#[derive(Clone)]
+struct Front {
+    service: Service,
+    /// The preshared key that callers must present, if one is configured.
+    key: Option<Arc<str>>,
+}
+
+/// Adds the SpiceDB-compatible services to `routes`.
+pub(crate) fn add_to(routes: Routes, service: &Service, key: Option<&str>) -> Routes {
+    let front = || Front { service: service.clone(), key: key.map(Arc::from) };
+    let most = limit::MESSAGE_BYTES_MAX;
+    routes
+        .add_service(PermissionsServiceServer::new(front()).max_decoding_message_size(most))
+        .add_service(SchemaServiceServer::new(front()).max_decoding_message_size(most))
+        .add_service(WatchServiceServer::new(front()).max_decoding_message_size(most))
+        .add_service(ExperimentalServiceServer::new(front()).max_decoding_message_size(most))
+}
+
+impl Front {
+    /// Verifies the preshared key and returns the call and its tenant.
+    async fn call<T: RequiresPermissions>(&self, request: tonic::Request<T>) -> Result<(Call<T>, TenantId), Status> {
+        let request = convert::request(request);
+        let tenant = self.tenant(&request).map_err(status::of)?;
+        Ok((Call::new(&self.service, request).await.map_err(status::of)?, tenant))
+    }
+
+    /// Like `call`, for streaming methods.
+    async fn streamed<T: RequiresPermissions>(&self, request: Request<T>) -> Result<(Call<T>, TenantId), Status> {
+        let tenant = self.tenant(&request).map_err(status::of)?;
+        Ok((Call::streamed(&self.service, request).await.map_err(status::of)?, tenant))
+    }
+
+    /// Verifies the preshared key and returns the request's tenant.
+    fn tenant<T>(&self, request: &Request<T>) -> Result<TenantId, Error> {
+        let headers = &request.headers;
+        if let Some(key) = &self.key {
+            let given = headers.get("authorization").and_then(|value| value.to_str().ok());
+            let given = given.and_then(|given| given.strip_prefix(BEARER));
+            let given = given.ok_or_else(|| {
+                Error::without_reason(Code::Unauthenticated, "missing preshared key: send it as a bearer token")
+            })?;
+            if !is_same(given.as_bytes(), key.as_bytes()) {
+                return Err(Error::without_reason(
+                    Code::PermissionDenied,
+                    "the bearer token does not match this server's preshared key",
+                ));
+            }
+        }
+        let named = headers.get(TENANT_HEADER).map(|value| value.to_str().unwrap_or("?")).unwrap_or_default();
+        tenant(named).map_err(native::field)
+    }
+}
+
+/// The result of a gRPC method.
+type Reply<T> = Result<Response<T>, Status>;
+
+/// Converts a method's result, with errors in SpiceDB's terms.
+fn reply<T>(result: Result<impl Respond<T>, Error>) -> Reply<T> {
+    result.map(Respond::respond).map_err(error::status)
+}
+
+/// Compares two keys in a time that does not depend on where they differ.
+fn is_same(one: &[u8], other: &[u8]) -> bool {
+    one.len() == other.len() && one.iter().zip(other).fold(0, |differs, (a, b)| differs | (a ^ b)) == 0
+}
+
+/// Converts a consistency token.
+#[expect(clippy::unnecessary_wraps, reason = "the response fields are optional")]
+fn token(token: Token) -> Option<v1::ZedToken> {
+    Some(wire::zed_token(token.group, token.revision))
+}
+
+/// Parses the requested consistency.
+fn freshness(given: Option<&v1::Consistency>) -> Result<Freshness, Error> {
+    Ok(node_freshness(wire::freshness(given).map_err(native::field)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_identical_keys_match() {
+        for (one, other, expected) in [("", "", true), ("a", "a", true), ("a", "b", false), ("a", "ab", false)] {
+            assert_eq!(is_same(one.as_bytes(), other.as_bytes()), expected);
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Checks.
+
+use portcullis_eval::Step;
+use portcullis_model::TenantId;
+use portcullis_schema::Schema;
+use portcullis_service::{
+    Answer, Basis, Call, CheckError, CheckQuery, Decision, Error, Guarded, Service, error as native,
+};
+use portcullis_wire::authzed::{self as wire, v1};
+use portcullis_wire::{FieldError, wire_timestamp};
+use tonic::Status;
+use v1::check_bulk_permissions_pair::Response as Pair;
+use v1::check_permission_response::Permissionship;
+
+use super::{error, freshness, token, trace};
+
+pub(super) async fn one(
+    service: &Service,
+    call: Call<v1::CheckPermissionRequest>,
+    tenant: TenantId,
+) -> Result<Guarded<v1::CheckPermissionResponse>, Error> {
+    let message = &call.message;
+    let question = CheckQuery {
+        subject: field(wire::subject("subject", message.subject.as_ref()))?,
+        permission: field(portcullis_wire::field("permission", &message.permission))?,
+        resource: field(wire::object("resource", message.resource.as_ref()))?,
+        context: field(wire::context("context", message.context.as_ref()))?,
+    };
+    let freshness = freshness(message.consistency.as_ref())?;
+    let respond = |basis: Basis<'_>, question: &CheckQuery, answer: &Answer, step: Option<&Step>| {
+        check_known(basis.schema(), question)?;
+        let expires = step.filter(|_| answer.is_guarded()).and_then(|step| step.expires);
+        let traced = step.filter(|_| message.with_tracing);
+        Ok(v1::CheckPermissionResponse {
+            checked_at: token(basis.token()),
+            permissionship: permissionship(answer).into(),
+            partial_caveat_info: missing(answer),
+            debug_trace: traced.map(|step| trace::debug(basis.schema(), message.subject.as_ref(), step)),
+            optional_expires_at: expires.map(wire_timestamp),
+        })
+    };
+    service.decide_traced(&call, (tenant, question, freshness), message.with_tracing, respond).await
+}
+
+pub(super) async fn many(
+    call: Call<v1::CheckBulkPermissionsRequest>,
+    tenant: TenantId,
+) -> Result<Guarded<v1::CheckBulkPermissionsResponse>, Error> {
+    let items = &call.message.items;
+    if call.message.with_tracing {
+        return Err(native::invalid("with_tracing", "bulk checks cannot be traced: call `CheckPermission`"));
+    }
+    let parse = |(nth, item)| self::item(item).map_err(|error| error.within(&format!("items[{nth}]")));
+    let questions: Vec<CheckQuery> = field(items.iter().enumerate().map(parse).collect())?;
+    let freshness = freshness(call.message.consistency.as_ref())?;
+    let decided = call.decide_all((tenant, questions, freshness), |basis, questions, answers| {
+        let results = items.iter().zip(questions).zip(answers);
+        let pairs = results.map(|((item, question), answer)| v1::CheckBulkPermissionsPair {
+            request: Some(item.clone()),
+            response: Some(pair(basis, question, answer)),
+        });
+        v1::CheckBulkPermissionsResponse { checked_at: token(basis.token()), pairs: pairs.collect() }
+    });
+    decided.await
+}
+
+fn pair(basis: Basis<'_>, question: &CheckQuery, answer: &Result<Answer, CheckError>) -> Pair {
+    let answer = answer.as_ref().map_err(|error| basis.error(error));
+    match answer.and_then(|answer| check_known(basis.schema(), question).map(|()| answer)) {
+        Ok(answer) => Pair::Item(v1::CheckBulkPermissionsResponseItem {
+            permissionship: permissionship(answer).into(),
+            partial_caveat_info: missing(answer),
+            debug_trace: None,
+        }),
+        Err(problem) => failed(&error::status(problem)),
+    }
+}
+
+fn item(item: &v1::CheckBulkPermissionsRequestItem) -> Result<CheckQuery, FieldError> {
+    Ok(CheckQuery {
+        subject: wire::subject("subject", item.subject.as_ref())?,
+        permission: portcullis_wire::field("permission", &item.permission)?,
+        resource: wire::object("resource", item.resource.as_ref())?,
+        context: wire::context("context", item.context.as_ref())?,
+    })
+}
+
+/// Rejects types and permissions that are not in the schema. A successful check implies that the permission is in the
+/// schema, unless only a role names it.
+fn check_known(schema: Option<&Schema>, question: &CheckQuery) -> Result<(), Error> {
+    error::check_member(schema, &question.resource.object_type, question.permission.as_str())?;
+    error::check_subject(schema, &question.subject)
+}
+
+fn field<T>(field: Result<T, FieldError>) -> Result<T, Error> {
+    field.map_err(native::field)
+}
+
+fn permissionship(answer: &Answer) -> Permissionship {
+    match answer.decision {
+        Decision::Allow => Permissionship::HasPermission,
+        Decision::Deny => Permissionship::NoPermission,
+        Decision::Conditional(_) => Permissionship::ConditionalPermission,
+    }
+}
+
+fn missing(answer: &Answer) -> Option<v1::PartialCaveatInfo> {
+    match &answer.decision {
+        Decision::Conditional(missing) => wire::partial(missing.iter()),
+        Decision::Allow | Decision::Deny => None,
+    }
+}
+
+/// Converts the error of one item of a bulk check.
+#[expect(clippy::default_trait_access, reason = "the type cannot be named outside the crate that defines the messages")]
+fn failed(status: &Status) -> Pair {
+    let mut answered = Pair::Error(Default::default());
+    if let Pair::Error(error) = &mut answered {
+        error.code = status.code() as i32;
+        status.message().clone_into(&mut error.message);
+    }
+    answered
+}

@@ -1,0 +1,66 @@
+//! Reading relationships.
+
+use portcullis_model::{RelationName, TenantId, TupleFilter, limit};
+use portcullis_schema::Schema;
+use portcullis_service::{Call, Code, Error, Freshness, Place, Reading, Stream, error as native};
+use portcullis_wire::authzed::{self as wire, v1};
+
+use super::{error, freshness, token};
+
+pub(super) async fn relationships(
+    call: Call<v1::ReadRelationshipsRequest>,
+    tenant: TenantId,
+) -> Result<Stream<v1::ReadRelationshipsResponse>, Error> {
+    let message = &call.message;
+    let filter = wire::filter("relationship_filter", message.relationship_filter.as_ref());
+    let filter = filter.map_err(native::field)?;
+    if filter == TupleFilter::default() {
+        return Err(native::invalid(
+            "relationship_filter",
+            "the filter matches every relationship: set at least one field",
+        ));
+    }
+    check_filter(&call, &tenant, &filter).await?;
+    let from = from(message.consistency.as_ref(), message.optional_cursor.as_ref())?;
+    let most = match message.optional_limit {
+        0 => usize::MAX,
+        most => usize::try_from(most).unwrap_or(usize::MAX),
+    };
+    let reading = Reading::begin(&call, tenant, filter, from, most, limit::PAGE_DEFAULT).await?;
+    Ok(reading.each(|cursors, tuple| v1::ReadRelationshipsResponse {
+        read_at: token(cursors.token),
+        relationship: Some(wire::relationship(tuple)),
+        after_result_cursor: Some(wire::cursor(cursors.after(tuple))),
+    }))
+}
+
+/// Returns the position at which a read starts.
+pub(super) fn from(consistency: Option<&v1::Consistency>, cursor: Option<&v1::Cursor>) -> Result<Place, Error> {
+    let Some(cursor) = cursor else { return Ok(Place::First(freshness(consistency)?)) };
+    Place::parse(&cursor.token).map_err(|problem| error::new(Code::InvalidArgument, "INVALID_CURSOR", problem))
+}
+
+/// Rejects a filter that names a type or relation that is not in the schema.
+///
+/// This node's schema may be older than one acknowledged elsewhere, so a filter is only rejected after a linearizable
+/// read.
+pub(super) async fn check_filter<T>(call: &Call<T>, tenant: &TenantId, filter: &TupleFilter) -> Result<(), Error> {
+    if is_known(call.published_schema(tenant).as_ref(), filter).is_ok() {
+        return Ok(());
+    }
+    call.standing(Freshness::Linearizable).await?;
+    is_known(call.published_schema(tenant).as_ref(), filter)
+}
+
+fn is_known(schema: Option<&Schema>, filter: &TupleFilter) -> Result<(), Error> {
+    match (&filter.resource_type, &filter.relation) {
+        (Some(object_type), Some(relation)) => error::check_member(schema, object_type, relation.as_str())?,
+        (Some(object_type), None) => error::check_type(schema, object_type)?,
+        (None, _) => {}
+    }
+    if let Some(subject) = &filter.subject {
+        let relation: Option<&RelationName> = subject.relation.as_ref().and_then(Option::as_ref);
+        error::check_kind(schema, &subject.object_type, relation)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,130 @@
+//! `SchemaService`.
+
+use portcullis_model::TenantId;
+use portcullis_schema::{Schema, compile, diff};
+use portcullis_service::{Call, Code, Error, error as native};
+use portcullis_wire::authzed::server::schema_service_server::SchemaService;
+use portcullis_wire::authzed::v1;
+use tonic::Request;
+
+use super::{Front, Reply, error, freshness, reflect, reply, token};
+
+#[tonic::async_trait]
+impl SchemaService for Front {
+    async fn read_schema(&self, request: Request<v1::ReadSchemaRequest>) -> Reply<v1::ReadSchemaResponse> {
+        let (call, tenant) = self.call(request).await?;
+        reply(read_schema(call, tenant).await)
+    }
+
+    async fn write_schema(&self, request: Request<v1::WriteSchemaRequest>) -> Reply<v1::WriteSchemaResponse> {
+        let (call, tenant) = self.call(request).await?;
+        reply(write_schema(call, tenant).await)
+    }
+
+    async fn reflect_schema(&self, request: Request<v1::ReflectSchemaRequest>) -> Reply<v1::ReflectSchemaResponse> {
+        let (call, tenant) = self.call(request).await?;
+        reply(reflect_schema(call, tenant).await)
+    }
+
+    async fn computable_permissions(
+        &self,
+        request: Request<v1::ComputablePermissionsRequest>,
+    ) -> Reply<v1::ComputablePermissionsResponse> {
+        let (call, tenant) = self.call(request).await?;
+        reply(computable_permissions(call, tenant).await)
+    }
+
+    async fn dependent_relations(
+        &self,
+        request: Request<v1::DependentRelationsRequest>,
+    ) -> Reply<v1::DependentRelationsResponse> {
+        let (call, tenant) = self.call(request).await?;
+        reply(dependent_relations(call, tenant).await)
+    }
+
+    async fn diff_schema(&self, request: Request<v1::DiffSchemaRequest>) -> Reply<v1::DiffSchemaResponse> {
+        let (call, tenant) = self.call(request).await?;
+        reply(diff_schema(call, tenant).await)
+    }
+}
+
+async fn read_schema(call: Call<v1::ReadSchemaRequest>, tenant: TenantId) -> Result<v1::ReadSchemaResponse, Error> {
+    let (text, read_at) = call.read_schema(&tenant, freshness(None)?).await?;
+    let schema_text = text.ok_or_else(none)?;
+    Ok(v1::ReadSchemaResponse { schema_text, read_at: token(read_at) })
+}
+
+async fn write_schema(call: Call<v1::WriteSchemaRequest>, tenant: TenantId) -> Result<v1::WriteSchemaResponse, Error> {
+    let written = call.write_schema(tenant, call.message.schema.clone()).await?;
+    Ok(v1::WriteSchemaResponse { written_at: token(written) })
+}
+
+async fn reflect_schema(
+    call: Call<v1::ReflectSchemaRequest>,
+    tenant: TenantId,
+) -> Result<v1::ReflectSchemaResponse, Error> {
+    let (schema, read_at) = compiled(&call, call.message.consistency.as_ref(), &tenant).await?;
+    let filters = &call.message.optional_filters;
+    Ok(v1::ReflectSchemaResponse {
+        definitions: reflect::definitions(&schema, filters),
+        caveats: reflect::caveats(&schema, filters),
+        read_at,
+    })
+}
+
+async fn computable_permissions(
+    call: Call<v1::ComputablePermissionsRequest>,
+    tenant: TenantId,
+) -> Result<v1::ComputablePermissionsResponse, Error> {
+    let message = &call.message;
+    let (schema, read_at) = compiled(&call, message.consistency.as_ref(), &tenant).await?;
+    let object_type = portcullis_wire::field("definition_name", &message.definition_name);
+    let object_type = object_type.map_err(native::field)?;
+    error::check_member(Some(&schema), &object_type, &message.relation_name)?;
+    let dependents = schema.dependents(&object_type, &message.relation_name).unwrap_or_default();
+    let wanted = message.optional_definition_name_filter.as_str();
+    let permissions = dependents.iter().filter(|one| one.is_permission && one.object_type.as_str().starts_with(wanted));
+    let permissions = permissions.map(reflect::reference).collect();
+    Ok(v1::ComputablePermissionsResponse { permissions, read_at })
+}
+
+async fn dependent_relations(
+    call: Call<v1::DependentRelationsRequest>,
+    tenant: TenantId,
+) -> Result<v1::DependentRelationsResponse, Error> {
+    let message = &call.message;
+    let (schema, read_at) = compiled(&call, message.consistency.as_ref(), &tenant).await?;
+    let object_type = portcullis_wire::field("definition_name", &message.definition_name);
+    let object_type = object_type.map_err(native::field)?;
+    error::check_member(Some(&schema), &object_type, &message.permission_name)?;
+    if schema.definition(&object_type).is_some_and(|definition| definition.relation(&message.permission_name).is_some())
+    {
+        return Err(native::invalid("permission_name", "a relation has no dependencies: specify a permission"));
+    }
+    let dependencies = schema.dependencies(&object_type, &message.permission_name).unwrap_or_default();
+    let relations = dependencies.iter().map(reflect::reference).collect();
+    Ok(v1::DependentRelationsResponse { relations, read_at })
+}
+
+async fn diff_schema(call: Call<v1::DiffSchemaRequest>, tenant: TenantId) -> Result<v1::DiffSchemaResponse, Error> {
+    let (schema, read_at) = compiled(&call, call.message.consistency.as_ref(), &tenant).await?;
+    let other = compile(&call.message.comparison_schema)
+        .map_err(|problems| error::new(Code::InvalidArgument, "SCHEMA_PARSE_ERROR", problems.to_string()))?;
+    let changes = diff(&schema, &other);
+    let diffs = changes.iter().filter_map(|change| reflect::change(&schema, &other, &change.kind)).collect();
+    Ok(v1::DiffSchemaResponse { diffs, read_at })
+}
+
+async fn compiled<T>(
+    call: &Call<T>,
+    consistency: Option<&v1::Consistency>,
+    tenant: &TenantId,
+) -> Result<(Schema, Option<v1::ZedToken>), Error> {
+    let (text, read_at) = call.read_schema(tenant, freshness(consistency)?).await?;
+    let schema = compile(&text.ok_or_else(none)?).expect("INVARIANT: only valid schemas are stored");
+    Ok((schema, token(read_at)))
+}
+
+fn none() -> Error {
+    Error::without_reason(Code::NotFound, "No schema has been defined; please call WriteSchema to start")
+}

@@ -1,0 +1,100 @@
+//! `WatchService`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use portcullis_machine::Effect;
+use portcullis_model::{GroupId, TenantId, Token, limit};
+use portcullis_service::{
+    Call, ChangeKind, Commit, Error, Service, Stream, WatchEvent, WatchFilter, Watched, error as native,
+};
+use portcullis_wire::FieldError;
+use portcullis_wire::authzed::server::watch_service_server::WatchService;
+use portcullis_wire::authzed::{self as wire, v1};
+use tonic::Request;
+use v1::WatchKind;
+use v1::relationship_update::Operation;
+
+use super::{Front, Reply, reply};
+use crate::convert::Messages;
+
+#[tonic::async_trait]
+impl WatchService for Front {
+    type WatchStream = Messages<v1::WatchResponse>;
+
+    async fn watch(&self, request: Request<v1::WatchRequest>) -> Reply<Self::WatchStream> {
+        let (call, tenant) = self.call(request).await?;
+        reply(watch(&self.service, call, tenant).await)
+    }
+}
+
+async fn watch(
+    service: &Service,
+    call: Call<v1::WatchRequest>,
+    tenant: TenantId,
+) -> Result<Stream<v1::WatchResponse>, Error> {
+    let message = &call.message;
+    let kinds: BTreeSet<WatchKind> = message.optional_update_kinds().collect();
+    let since = message.optional_start_cursor.as_ref();
+    let since = since.map(|since| portcullis_wire::field::<Token>("optional_start_cursor", &since.token)).transpose();
+    let since = since.map_err(native::field)?;
+    let wanted = wanted(message, &kinds).map_err(native::field)?;
+    let watched = Watched { tenant, wanted, checkpoint_every: Duration::from_millis(limit::CHECKPOINT_MS) };
+    let with_checkpoints = kinds.contains(&WatchKind::IncludeCheckpoints);
+    let messages = service.stream_changes(&call, watched, since, move |group, told| {
+        (with_checkpoints || matches!(told, WatchEvent::Commit(_))).then(|| Ok(response(group, told)))
+    });
+    messages.await
+}
+
+fn wanted(message: &v1::WatchRequest, kinds: &BTreeSet<WatchKind>) -> Result<WatchFilter, FieldError> {
+    let mut changes = BTreeSet::new();
+    // A request without update kinds receives relationship updates.
+    if kinds.is_empty() || kinds.contains(&WatchKind::IncludeRelationshipUpdates) {
+        changes.insert(ChangeKind::Relationship);
+    }
+    if kinds.contains(&WatchKind::IncludeSchemaUpdates) {
+        changes.insert(ChangeKind::Schema);
+    }
+    let filter = |(nth, given)| wire::filter(&format!("optional_relationship_filters[{nth}]"), Some(given));
+    Ok(WatchFilter {
+        kinds: changes,
+        types: portcullis_wire::fields("optional_object_types", &message.optional_object_types)?,
+        relationships: message
+            .optional_relationship_filters
+            .iter()
+            .enumerate()
+            .map(filter)
+            .collect::<Result<_, _>>()?,
+    })
+}
+
+fn response(group: GroupId, told: WatchEvent) -> v1::WatchResponse {
+    let changes_through = Some(wire::zed_token(group, told.position()));
+    match told {
+        WatchEvent::Checkpoint(_) => v1::WatchResponse { changes_through, is_checkpoint: true, ..Default::default() },
+        WatchEvent::Commit(Commit { effects, metadata, .. }) => v1::WatchResponse {
+            updates: effects.iter().filter_map(update).collect(),
+            changes_through,
+            optional_transaction_metadata: metadata.as_ref().map(wire::struct_of),
+            schema_updated: effects.iter().any(|effect| matches!(effect, Effect::PutSchema { .. })),
+            is_checkpoint: false,
+            full_revision_metadata: metadata.as_ref().map(wire::struct_of).into_iter().collect(),
+        },
+    }
+}
+
+/// Converts an effect to an update. As in SpiceDB, a creation is reported as a touch.
+fn update(effect: &Effect) -> Option<v1::RelationshipUpdate> {
+    let (operation, relationship) = match effect {
+        Effect::PutRelationship { relationship, .. } => {
+            (Operation::Touch, wire::relationship(&relationship.clone().into()))
+        }
+        Effect::PutTuple { tuple, .. } => (Operation::Touch, wire::relationship(tuple)),
+        Effect::DeleteRelationship { relationship, .. } => {
+            (Operation::Delete, wire::relationship(&relationship.clone().into()))
+        }
+        _ => return None,
+    };
+    Some(v1::RelationshipUpdate { operation: operation.into(), relationship: Some(relationship) })
+}

@@ -1,0 +1,24 @@
+//! The gRPC adapters: `portcullis.v1` and the SpiceDB-compatible `authzed.api.v1`.
+//!
+//! This crate is internal to Portcullis and has no stable API. It converts between tonic's types and those of the
+//! service layer, which authorizes, meters, records and guards.
+//!
+//! INVARIANT: this crate does not depend on the node, so it cannot reach data except through an authorized call.
+//! `xtask/src/layering.rs` enforces this.
+
+mod authzed;
+mod convert;
+mod native;
+mod status;
+
+use portcullis_service::Service;
+use tonic::service::Routes;
+
+/// Adds both APIs and server reflection to `routes`. With `authzed_key`, `authzed.api.v1` requires that preshared key.
+pub fn add_to(routes: Routes, service: &Service, authzed_key: Option<&str>) -> Routes {
+    let reflection = tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(portcullis_wire::DESCRIPTORS)
+        .build_v1()
+        .expect("INVARIANT: the build wrote these descriptors");
+    native::add_to(authzed::add_to(routes, service, authzed_key).add_service(reflection), service)
+}

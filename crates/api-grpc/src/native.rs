@@ -1,0 +1,195 @@
+//! `portcullis.v1`. Each RPC calls the [`Service`] method of the same name.
+
+use portcullis_model::limit;
+use portcullis_service::Service;
+use portcullis_wire::v1;
+use tonic::service::Routes;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::convert::{self, Messages, Respond};
+use crate::status;
+
+struct Native(Service);
+
+/// Implements the listed gRPC services, and defines `add_to`. `streamed` marks a method whose request is a stream.
+macro_rules! services {
+    ($($module:ident::{$api:ident, $server:ident} {
+        $(type $stream:ident = $item:ident;)*
+        $(fn $method:ident($request:ty) -> $response:ty $(, $streamed:ident)?;)+
+    })+) => {
+        /// Adds the services to `routes`.
+        pub(crate) fn add_to(routes: Routes, service: &Service) -> Routes {
+            routes$(.add_service(
+                v1::$module::$server::new(Native(service.clone())).max_decoding_message_size(limit::MESSAGE_BYTES_MAX),
+            ))+
+        }
+
+        $(#[tonic::async_trait]
+        impl v1::$module::$api for Native {
+            $(type $stream = Messages<v1::$item>;)*
+
+            $(async fn $method(&self, request: Request<$request>) -> Result<Response<$response>, Status> {
+                let request = convert::request(request);
+                $(let request = convert::$streamed(request);)?
+                self.0.$method(request).await.map(Respond::respond).map_err(status::of)
+            })+
+        })+
+    };
+}
+
+services! {
+    access_requests_server::{AccessRequests, AccessRequestsServer} {
+        fn create_access_request(v1::CreateAccessRequestRequest) -> v1::CreateAccessRequestResponse;
+        fn get_access_request(v1::GetAccessRequestRequest) -> v1::GetAccessRequestResponse;
+        fn list_access_requests(v1::ListAccessRequestsRequest) -> v1::ListAccessRequestsResponse;
+        fn review_access_request(v1::ReviewAccessRequestRequest) -> v1::ReviewAccessRequestResponse;
+        fn withdraw_access_request(v1::WithdrawAccessRequestRequest) -> v1::WithdrawAccessRequestResponse;
+        fn cancel_access_request(v1::CancelAccessRequestRequest) -> v1::CancelAccessRequestResponse;
+    }
+    access_reviews_server::{AccessReviews, AccessReviewsServer} {
+        fn create_access_review(v1::CreateAccessReviewRequest) -> v1::CreateAccessReviewResponse;
+        fn get_access_review(v1::GetAccessReviewRequest) -> v1::GetAccessReviewResponse;
+        fn list_access_reviews(v1::ListAccessReviewsRequest) -> v1::ListAccessReviewsResponse;
+        fn decide_access_review(v1::DecideAccessReviewRequest) -> v1::DecideAccessReviewResponse;
+        fn complete_access_review(v1::CompleteAccessReviewRequest) -> v1::CompleteAccessReviewResponse;
+        fn cancel_access_review(v1::CancelAccessReviewRequest) -> v1::CancelAccessReviewResponse;
+    }
+    audit_server::{Audit, AuditServer} {
+        type ReadLeavesStream = ReadLeavesResponse;
+        fn get_tree_head(v1::GetTreeHeadRequest) -> v1::GetTreeHeadResponse;
+        fn read_leaves(v1::ReadLeavesRequest) -> Self::ReadLeavesStream;
+        fn prove_inclusion(v1::ProveInclusionRequest) -> v1::ProveInclusionResponse;
+        fn prove_consistency(v1::ProveConsistencyRequest) -> v1::ProveConsistencyResponse;
+        fn list_signing_keys(v1::ListSigningKeysRequest) -> v1::ListSigningKeysResponse;
+        fn rotate_signing_key(v1::RotateSigningKeyRequest) -> v1::RotateSigningKeyResponse;
+        fn erase_subject(v1::EraseSubjectRequest) -> v1::EraseSubjectResponse;
+        fn witness_head(v1::WitnessHeadRequest) -> v1::WitnessHeadResponse;
+        fn list_witnessed_heads(v1::ListWitnessedHeadsRequest) -> v1::ListWitnessedHeadsResponse;
+    }
+    authorization_server::{Authorization, AuthorizationServer} {
+        type LookupResourcesStream = LookupResourcesResponse;
+        type LookupSubjectsStream = LookupSubjectsResponse;
+        type LookupPastSubjectsStream = LookupPastSubjectsResponse;
+        fn lookup_resources(v1::LookupResourcesRequest) -> Self::LookupResourcesStream;
+        fn lookup_subjects(v1::LookupSubjectsRequest) -> Self::LookupSubjectsStream;
+        fn lookup_past_subjects(v1::LookupPastSubjectsRequest) -> Self::LookupPastSubjectsStream;
+        fn check(v1::CheckRequest) -> v1::CheckResponse;
+        fn batch_check(v1::BatchCheckRequest) -> v1::BatchCheckResponse;
+        fn lookup_permissions(v1::LookupPermissionsRequest) -> v1::LookupPermissionsResponse;
+        fn explain(v1::ExplainRequest) -> v1::ExplainResponse;
+    }
+    cluster_server::{Cluster, ClusterServer} {
+        fn init(v1::InitRequest) -> v1::InitResponse;
+        fn status(v1::StatusRequest) -> v1::StatusResponse;
+        fn get_replication_status(v1::GetReplicationStatusRequest) -> v1::GetReplicationStatusResponse;
+        fn join(v1::JoinRequest) -> v1::JoinResponse;
+        fn add_node(v1::AddNodeRequest) -> v1::AddNodeResponse;
+        fn promote_node(v1::PromoteNodeRequest) -> v1::PromoteNodeResponse;
+        fn remove_node(v1::RemoveNodeRequest) -> v1::RemoveNodeResponse;
+        fn transfer_leader(v1::TransferLeaderRequest) -> v1::TransferLeaderResponse;
+        fn state_hash(v1::StateHashRequest) -> v1::StateHashResponse;
+        fn get_lease_config(v1::GetLeaseConfigRequest) -> v1::GetLeaseConfigResponse;
+        fn set_lease_config(v1::SetLeaseConfigRequest) -> v1::SetLeaseConfigResponse;
+        fn get_leader_preference(v1::GetLeaderPreferenceRequest) -> v1::GetLeaderPreferenceResponse;
+        fn set_leader_preference(v1::SetLeaderPreferenceRequest) -> v1::SetLeaderPreferenceResponse;
+        fn reset_time(v1::ResetTimeRequest) -> v1::ResetTimeResponse;
+        fn create_join_token(v1::CreateJoinTokenRequest) -> v1::CreateJoinTokenResponse;
+        fn list_join_tokens(v1::ListJoinTokensRequest) -> v1::ListJoinTokensResponse;
+        fn revoke_join_token(v1::RevokeJoinTokenRequest) -> v1::RevokeJoinTokenResponse;
+        fn rotate_authority(v1::RotateAuthorityRequest) -> v1::RotateAuthorityResponse;
+        fn list_authorities(v1::ListAuthoritiesRequest) -> v1::ListAuthoritiesResponse;
+        fn drop_authority(v1::DropAuthorityRequest) -> v1::DropAuthorityResponse;
+    }
+    credentials_server::{Credentials, CredentialsServer} {
+        fn create_api_key(v1::CreateApiKeyRequest) -> v1::CreateApiKeyResponse;
+        fn list_api_keys(v1::ListApiKeysRequest) -> v1::ListApiKeysResponse;
+        fn rotate_api_key(v1::RotateApiKeyRequest) -> v1::RotateApiKeyResponse;
+        fn revoke_api_key(v1::RevokeApiKeyRequest) -> v1::RevokeApiKeyResponse;
+        fn set_not_before(v1::SetNotBeforeRequest) -> v1::SetNotBeforeResponse;
+        fn who_am_i(v1::WhoAmIRequest) -> v1::WhoAmIResponse;
+    }
+    entitlements_server::{Entitlements, EntitlementsServer} {
+        fn create_entitlement(v1::CreateEntitlementRequest) -> v1::CreateEntitlementResponse;
+        fn get_entitlement(v1::GetEntitlementRequest) -> v1::GetEntitlementResponse;
+        fn list_entitlements(v1::ListEntitlementsRequest) -> v1::ListEntitlementsResponse;
+        fn update_entitlement(v1::UpdateEntitlementRequest) -> v1::UpdateEntitlementResponse;
+        fn delete_entitlement(v1::DeleteEntitlementRequest) -> v1::DeleteEntitlementResponse;
+    }
+    external_subjects_server::{ExternalSubjects, ExternalSubjectsServer} {
+        fn create_external_subject(v1::CreateExternalSubjectRequest) -> v1::CreateExternalSubjectResponse;
+        fn get_external_subject(v1::GetExternalSubjectRequest) -> v1::GetExternalSubjectResponse;
+        fn list_external_subjects(v1::ListExternalSubjectsRequest) -> v1::ListExternalSubjectsResponse;
+        fn update_external_subject(v1::UpdateExternalSubjectRequest) -> v1::UpdateExternalSubjectResponse;
+        fn delete_external_subject(v1::DeleteExternalSubjectRequest) -> v1::DeleteExternalSubjectResponse;
+    }
+    grants_server::{Grants, GrantsServer} {
+        fn create_grant(v1::CreateGrantRequest) -> v1::CreateGrantResponse;
+        fn get_grant(v1::GetGrantRequest) -> v1::GetGrantResponse;
+        fn list_grants(v1::ListGrantsRequest) -> v1::ListGrantsResponse;
+        fn revoke_grants(v1::RevokeGrantsRequest) -> v1::RevokeGrantsResponse;
+        fn revoke_grants_by_filter(v1::RevokeGrantsByFilterRequest) -> v1::RevokeGrantsByFilterResponse;
+        fn renew_grant(v1::RenewGrantRequest) -> v1::RenewGrantResponse;
+        fn keep_grant_alive(v1::KeepGrantAliveRequest) -> v1::KeepGrantAliveResponse;
+        fn relinquish_grant(v1::RelinquishGrantRequest) -> v1::RelinquishGrantResponse;
+        fn consume_grant(v1::ConsumeGrantRequest) -> v1::ConsumeGrantResponse;
+    }
+    locks_server::{Locks, LocksServer} {
+        fn create_lock(v1::CreateLockRequest) -> v1::CreateLockResponse;
+        fn get_lock(v1::GetLockRequest) -> v1::GetLockResponse;
+        fn list_locks(v1::ListLocksRequest) -> v1::ListLocksResponse;
+        fn delete_lock(v1::DeleteLockRequest) -> v1::DeleteLockResponse;
+    }
+    relationships_server::{Relationships, RelationshipsServer} {
+        type ImportRelationshipsStream = ImportRelationshipsResponse;
+        type LoadRelationshipsStream = ImportRelationshipsResponse;
+        type ExportRelationshipsStream = ExportRelationshipsResponse;
+        fn import_relationships(Streaming<v1::ImportRelationshipsRequest>) -> Self::ImportRelationshipsStream, streamed;
+        fn load_relationships(Streaming<v1::LoadRelationshipsRequest>) -> Self::LoadRelationshipsStream, streamed;
+        fn export_relationships(v1::ExportRelationshipsRequest) -> Self::ExportRelationshipsStream;
+        fn write_relationships(v1::WriteRelationshipsRequest) -> v1::WriteRelationshipsResponse;
+        fn delete_relationships(v1::DeleteRelationshipsRequest) -> v1::DeleteRelationshipsResponse;
+        fn read_relationships(v1::ReadRelationshipsRequest) -> v1::ReadRelationshipsResponse;
+    }
+    risk_scores_server::{RiskScores, RiskScoresServer} {
+        fn set_risk_score(v1::SetRiskScoreRequest) -> v1::SetRiskScoreResponse;
+        fn get_risk_score(v1::GetRiskScoreRequest) -> v1::GetRiskScoreResponse;
+        fn list_risk_scores(v1::ListRiskScoresRequest) -> v1::ListRiskScoresResponse;
+        fn delete_risk_score(v1::DeleteRiskScoreRequest) -> v1::DeleteRiskScoreResponse;
+    }
+    roles_server::{Roles, RolesServer} {
+        fn create_role(v1::CreateRoleRequest) -> v1::CreateRoleResponse;
+        fn get_role(v1::GetRoleRequest) -> v1::GetRoleResponse;
+        fn list_roles(v1::ListRolesRequest) -> v1::ListRolesResponse;
+        fn update_role(v1::UpdateRoleRequest) -> v1::UpdateRoleResponse;
+        fn delete_role(v1::DeleteRoleRequest) -> v1::DeleteRoleResponse;
+    }
+    schemas_server::{Schemas, SchemasServer} {
+        fn write_schema(v1::WriteSchemaRequest) -> v1::WriteSchemaResponse;
+        fn read_schema(v1::ReadSchemaRequest) -> v1::ReadSchemaResponse;
+    }
+    separations_server::{Separations, SeparationsServer} {
+        fn create_separation(v1::CreateSeparationRequest) -> v1::CreateSeparationResponse;
+        fn list_separations(v1::ListSeparationsRequest) -> v1::ListSeparationsResponse;
+        fn delete_separation(v1::DeleteSeparationRequest) -> v1::DeleteSeparationResponse;
+    }
+    tenants_server::{Tenants, TenantsServer} {
+        fn create_tenant(v1::CreateTenantRequest) -> v1::CreateTenantResponse;
+        fn list_tenants(v1::ListTenantsRequest) -> v1::ListTenantsResponse;
+        fn get_tenant(v1::GetTenantRequest) -> v1::GetTenantResponse;
+        fn configure_tenant(v1::ConfigureTenantRequest) -> v1::ConfigureTenantResponse;
+        fn delete_tenant(v1::DeleteTenantRequest) -> v1::DeleteTenantResponse;
+    }
+    watch_server::{Watch, WatchServer} {
+        type WatchStream = WatchResponse;
+        fn watch(v1::WatchRequest) -> Self::WatchStream;
+    }
+    webhooks_server::{Webhooks, WebhooksServer} {
+        fn create_webhook(v1::CreateWebhookRequest) -> v1::CreateWebhookResponse;
+        fn get_webhook(v1::GetWebhookRequest) -> v1::GetWebhookResponse;
+        fn list_webhooks(v1::ListWebhooksRequest) -> v1::ListWebhooksResponse;
+        fn delete_webhook(v1::DeleteWebhookRequest) -> v1::DeleteWebhookResponse;
+        fn test_webhook(v1::TestWebhookRequest) -> v1::TestWebhookResponse;
+        fn list_dead_letters(v1::ListDeadLettersRequest) -> v1::ListDeadLettersResponse;
+        fn redeliver_events(v1::RedeliverEventsRequest) -> v1::RedeliverEventsResponse;
+    }
+}

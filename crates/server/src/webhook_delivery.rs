@@ -1,0 +1,338 @@
+//! Webhooks: the leader delivers change events to HTTP endpoints.
+//!
+//! The log serves as the outbox. Each webhook's position in it is part of the replicated state. The leader reads the
+//! visible changes after that position, delivers them, and stores the new position at most once a second. A new leader
+//! resumes from there, so every event is delivered at least once, always with the same id.
+//!
+//! Each webhook has its own task, so a slow endpoint does not delay the others. The webhook's outbox decides what to do
+//! next; the task reads, sends and waits. A separate task stores the progress of all webhooks in the replicated state.
+
+use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::time::Duration;
+
+use futures::FutureExt;
+use portcullis_machine::command::Deliveries;
+use portcullis_machine::{Change, Effect};
+use portcullis_model::{DeadLetter, EventPlace, Revision, TenantId, Webhook, WebhookId};
+use portcullis_node::{Node, ViewError};
+use portcullis_service::{About, EventSender, event, events};
+use portcullis_webhook::{Next, Outbox, Progress, Settled, Waiting};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, MissedTickBehavior};
+
+use crate::meter;
+
+/// How often to check whether this node is the leader and which webhooks exist.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// How often delivery progress is stored. A new leader redelivers the events sent since then.
+const NOTE_EVERY: Duration = Duration::from_secs(1);
+/// Retry delay for a webhook whose change records cannot be read.
+const TRY_AGAIN: Duration = Duration::from_secs(1);
+/// Maximum number of concurrent deliveries across all webhooks. Each uses a connection.
+const UNDER_WAY_MAX: usize = 4_096;
+
+/// Identifies a webhook by tenant and id.
+type Key = (TenantId, WebhookId);
+
+/// Delivery progress that has not been stored yet.
+type Noted = Arc<Mutex<BTreeMap<Key, Deliveries>>>;
+
+/// A pending event: its change and the index of its effect.
+type Event = (Arc<Change>, u32);
+
+/// The handle of a webhook's delivery task. Dropping it stops delivery.
+struct DeliveryHandle {
+    created: Revision,
+    redelivered: watch::Sender<Revision>,
+    /// Time of the oldest undelivered event in Unix milliseconds, or 0 if there is none.
+    waits_since: Arc<AtomicI64>,
+    task: JoinHandle<()>,
+}
+
+impl Drop for DeliveryHandle {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// Starts the tasks that deliver events whenever the node is the leader, until it is dropped.
+pub(crate) fn start_delivery(node: &Arc<Node>, post: &EventSender) {
+    let noted = Noted::default();
+    node.spawn_essential("webhook delivery", Box::pin(look(Arc::downgrade(node), post.clone(), Arc::clone(&noted))));
+    node.spawn_essential("webhook progress", Box::pin(note(Arc::downgrade(node), noted)));
+}
+
+fn every(period: Duration) -> tokio::time::Interval {
+    let mut ticks = tokio::time::interval(period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}
+
+/// Keeps one delivery task running per webhook.
+async fn look(node: Weak<Node>, post: EventSender, noted: Noted) {
+    let mut looks = every(LOOK_EVERY);
+    let mut told: BTreeMap<Key, DeliveryHandle> = BTreeMap::new();
+    let under_way = Arc::new(Semaphore::new(UNDER_WAY_MAX));
+    loop {
+        looks.tick().await;
+        let Some(node) = node.upgrade() else { return };
+        let wanted = node.webhooks_to_deliver();
+        if wanted.is_empty() && !told.is_empty() {
+            // The next leader redelivers events whose progress was not stored.
+            lock(&noted).clear();
+        }
+        told.retain(|key, told| wanted.get(key).is_some_and(|webhook| webhook.created == told.created));
+        for (key, webhook) in &*wanted {
+            let told = told.entry(key.clone()).or_insert_with(|| {
+                let (redelivered, asked) = watch::channel(webhook.redelivered);
+                let waits_since = Arc::new(AtomicI64::new(0));
+                let teller = DeliveryWorker {
+                    node: Arc::clone(&node),
+                    post: post.clone(),
+                    tenant: key.0.clone(),
+                    webhook: Arc::clone(webhook),
+                    noted: Arc::clone(&noted),
+                    under_way: Arc::clone(&under_way),
+                    waits_since: Arc::clone(&waits_since),
+                };
+                DeliveryHandle {
+                    created: webhook.created,
+                    redelivered,
+                    waits_since,
+                    task: tokio::spawn(teller.run(asked)),
+                }
+            });
+            told.redelivered.send_if_modified(|known| std::mem::replace(known, webhook.redelivered) != *known);
+        }
+        let since = told.values().map(|told| told.waits_since.load(Ordering::Relaxed)).filter(|since| *since > 0);
+        let now = node.wall().reading.0;
+        meter::webhooks_behind(since.min().map_or(0, |since| u64::try_from(now - since).unwrap_or(0)));
+    }
+}
+
+/// Periodically stores delivery progress in the replicated state.
+async fn note(node: Weak<Node>, noted: Noted) {
+    let mut ticks = every(NOTE_EVERY);
+    loop {
+        ticks.tick().await;
+        let Some(node) = node.upgrade() else { return };
+        let now = std::mem::take(&mut *lock(&noted));
+        if now.is_empty() || node.note_deliveries(now.clone()).await || node.webhooks_to_deliver().is_empty() {
+            continue;
+        }
+        // The write failed. Merge its progress with any newer progress and retry on the next tick.
+        let mut noted = lock(&noted);
+        for (key, before) in now {
+            add(&mut noted, key, before, false);
+        }
+    }
+}
+
+fn lock(noted: &Noted) -> MutexGuard<'_, BTreeMap<Key, Deliveries>> {
+    noted.lock().expect("INVARIANT: nothing panics while holding the delivery progress")
+}
+
+/// Merges `deliveries` into a webhook's unstored progress. `is_later` says whether it is the newer of the two.
+fn add(noted: &mut BTreeMap<Key, Deliveries>, key: Key, deliveries: Deliveries, is_later: bool) {
+    let (before, later) = match noted.remove(&key) {
+        None => return drop(noted.insert(key, deliveries)),
+        Some(there) if is_later => (there, deliveries),
+        Some(there) => (deliveries, there),
+    };
+    // A recreated webhook is unrelated to its predecessor.
+    if before.created != later.created {
+        return drop(noted.insert(key, later));
+    }
+    let mut both = Progress { upto: before.upto, letters: before.letters };
+    both.add(Progress { upto: later.upto, letters: later.letters });
+    noted.insert(key, Deliveries { created: later.created, upto: both.upto, letters: both.letters });
+}
+
+/// Delivers the events of one webhook.
+struct DeliveryWorker {
+    node: Arc<Node>,
+    post: EventSender,
+    tenant: TenantId,
+    webhook: Arc<Webhook>,
+    noted: Noted,
+    under_way: Arc<Semaphore>,
+    waits_since: Arc<AtomicI64>,
+}
+
+/// The tenant whose events a webhook delivers.
+struct Source {
+    tenant: TenantId,
+    /// The revision that deleted it, if any.
+    deleted: Option<Revision>,
+}
+
+impl DeliveryWorker {
+    async fn run(self, mut asked: watch::Receiver<Revision>) {
+        loop {
+            // Delivery restarts from the stored position. Stopping the node would let one event stop each leader in turn.
+            let (tenant, webhook) = (&self.tenant, &self.webhook.id);
+            match AssertUnwindSafe(self.tell(&mut asked)).catch_unwind().await {
+                Ok(Ok(())) => return,
+                Ok(Err(error)) => tracing::warn!(%error, %tenant, %webhook, "webhook delivery failed, will retry"),
+                Err(_) => tracing::error!(%tenant, %webhook, "webhook delivery panicked and restarts: report the log"),
+            }
+            tokio::time::sleep(TRY_AGAIN).await;
+        }
+    }
+
+    /// Delivers the events after the stored position, then follows new ones. Returns when the webhook no longer exists
+    /// or its secret cannot be decrypted.
+    async fn tell(&self, asked: &mut watch::Receiver<Revision>) -> Result<(), ViewError> {
+        let (Some(standing), Some(cluster)) =
+            (self.node.webhook_now(&self.tenant, &self.webhook.id).await?, self.node.cluster())
+        else {
+            return Ok(());
+        };
+        let Some(secret) = self.post.open(cluster, &self.webhook) else {
+            tracing::error!(tenant = %self.tenant, webhook = %self.webhook.id, "cannot decrypt a webhook secret: wrong cluster key");
+            return Ok(());
+        };
+        let source = self.source().await?;
+        let begun = Instant::now();
+        let upto = standing.progress.upto;
+        let mut outbox: Outbox<Event> = Outbox::new(upto, self.post.attempts_max());
+        // The change at the stored position may have undelivered events.
+        let mut records =
+            self.node.records(&source.tenant, Revision(upto.revision.0 - u64::from(upto.effect != u32::MAX)));
+        asked.mark_changed();
+        loop {
+            let since = outbox.first().map_or(0, |event| event.at.0);
+            self.waits_since.store(since, Ordering::Relaxed);
+            match outbox.next(begun.elapsed()) {
+                Next::Tell(Waiting { place, event: (change, effect), .. }) => {
+                    let place = *place;
+                    let terms = match event(change, *effect).map(|event| event.about) {
+                        Some(About::Grant(grant)) if source.deleted.is_none() => {
+                            self.node.terms_of(&self.tenant, grant)?
+                        }
+                        _ => None,
+                    };
+                    let permit = self.under_way.acquire().await;
+                    let started = Instant::now();
+                    let to = (&source.tenant, &*self.webhook);
+                    let sent = self.post.tell(to, &secret, cluster, (&**change, *effect), terms.as_ref()).await;
+                    drop(permit);
+                    let random = u64::from_be_bytes(self.node.secret());
+                    let result = sent.map_err(|error| error.to_string());
+                    let failed = result.clone().err();
+                    let settled = outbox.settle(result, begun.elapsed(), random, self.node.wall().reading);
+                    meter::webhook_told(settled, started.elapsed());
+                    self.log(place, settled, failed);
+                }
+                Next::Wait(until) => {
+                    tokio::select! {
+                        () = tokio::time::sleep_until(begun + until) => {}
+                        Ok(()) = asked.changed() => outbox.enqueue_redeliveries(self.due().await?),
+                    }
+                }
+                Next::Read if source.deleted.is_some_and(|deleted| records.reached() >= deleted) => {
+                    self.note(Progress { upto: EventPlace::end_of(self.webhook.created), letters: BTreeMap::new() });
+                    if asked.changed().await.is_err() {
+                        return Ok(());
+                    }
+                    outbox.enqueue_redeliveries(self.due().await?);
+                }
+                Next::Read => {
+                    tokio::select! {
+                        changes = records.next() => {
+                            let changes = changes?;
+                            outbox.take(changes.iter().flat_map(|change| self.wanted(&source, change)), records.reached());
+                        }
+                        Ok(()) = asked.changed() => outbox.enqueue_redeliveries(self.due().await?),
+                    }
+                }
+            }
+            if let Some(notes) = outbox.take_progress() {
+                self.note(notes);
+            }
+        }
+    }
+
+    /// Returns the tenant whose events the webhook delivers. Deleting a tenant moves its webhooks to `system`.
+    async fn source(&self) -> Result<Source, ViewError> {
+        let created = self.node.change(self.webhook.created).await?;
+        let deleted = created.into_iter().flat_map(|change| change.effects).find_map(|effect| match effect {
+            Effect::DropTenant(tenant) => Some(Source { tenant, deleted: Some(self.webhook.created) }),
+            _ => None,
+        });
+        Ok(deleted.unwrap_or_else(|| Source { tenant: self.tenant.clone(), deleted: None }))
+    }
+
+    fn note(&self, Progress { upto, letters }: Progress) {
+        let key = (self.tenant.clone(), self.webhook.id.clone());
+        add(&mut lock(&self.noted), key, Deliveries { created: self.webhook.created, upto, letters }, true);
+    }
+
+    /// Returns the events of a change that the webhook subscribes to.
+    fn wanted<'a>(&'a self, source: &'a Source, change: &'a Arc<Change>) -> impl Iterator<Item = Waiting<Event>> + 'a {
+        // Later events belong to another tenant of the same name.
+        let is_own = source.deleted.is_none_or(|deleted| change.revision <= deleted);
+        let wanted = events(change, &source.tenant).filter(move |(_, event)| is_own && self.webhook.wants(event.kind));
+        wanted.map(move |(effect, event)| Waiting {
+            place: EventPlace { revision: change.revision, effect },
+            kind: event.kind,
+            at: change.at,
+            attempts: 0,
+            event: (Arc::clone(change), effect),
+        })
+    }
+
+    /// Returns the dead letters that are marked for redelivery.
+    async fn due(&self) -> Result<Vec<Waiting<Event>>, ViewError> {
+        let standing = self.node.webhook_now(&self.tenant, &self.webhook.id).await?;
+        let mut due = Vec::new();
+        for letter in standing.into_iter().flat_map(|standing| standing.letters).filter(|letter| letter.is_due) {
+            let DeadLetter { place, kind, attempts, .. } = letter;
+            if let Some(change) = self.node.change(place.revision).await? {
+                due.push(Waiting { place, kind, at: change.at, attempts, event: (Arc::new(change), place.effect) });
+            }
+        }
+        Ok(due)
+    }
+
+    fn log(&self, place: EventPlace, settled: Settled, error: Option<String>) {
+        let (tenant, webhook, revision) = (&self.tenant, &self.webhook.id, place.revision.0);
+        match (settled, error) {
+            (Settled::GivenUp, Some(error)) => {
+                tracing::warn!(%tenant, %webhook, revision, error, "giving up on a webhook event after its last delivery attempt");
+            }
+            (_, Some(error)) => {
+                tracing::debug!(%tenant, %webhook, revision, error, "a webhook delivery attempt failed, will retry");
+            }
+            (_, None) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn deliveries(created: u64, revision: u64, letter: Option<DeadLetter>) -> Deliveries {
+        let upto = EventPlace { revision: Revision(revision), effect: 0 };
+        Deliveries { created: Revision(created), upto, letters: [(upto, letter)].into() }
+    }
+
+    /// Progress that could not be stored is merged with newer progress, which takes precedence.
+    #[test]
+    fn progress_is_merged_in_the_order_it_was_recorded() {
+        let key = || ("acme".parse().unwrap(), "hook".parse().unwrap());
+        let mut noted = BTreeMap::new();
+        add(&mut noted, key(), deliveries(1, 7, None), true);
+        add(&mut noted, key(), deliveries(1, 5, None), false);
+        assert_eq!((noted[&key()].upto.revision, noted[&key()].letters.len()), (Revision(7), 2));
+        // A recreated webhook is unrelated to its predecessor.
+        add(&mut noted, key(), deliveries(9, 9, None), true);
+        add(&mut noted, key(), deliveries(1, 8, None), false);
+        assert_eq!((noted[&key()].created, noted[&key()].letters.len()), (Revision(9), 1));
+    }
+}

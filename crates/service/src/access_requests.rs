@@ -1,0 +1,234 @@
+//! `portcullis.v1.AccessRequests`.
+
+use portcullis_machine::Outcome;
+use portcullis_machine::elevation::{CloseRequest, Elevation, RequestAccess, ReviewRequest};
+use portcullis_model::{
+    AccessRequest, Close, EntitlementId, Object, RequestFilter, RequestId, Right, Subject, TenantId,
+};
+use portcullis_node::{Action, Concern, Written};
+use portcullis_wire::{self as wire, v1};
+
+use crate::auth::hide_existence::LOCKED;
+use crate::call::{Call, position};
+use crate::{Error, Request, Service, entitlements, error, paging};
+
+/// Placeholder for the id that the leader generates.
+pub(crate) const TO_BE_MADE: &str = "new";
+
+#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
+impl Service {
+    pub async fn create_access_request(
+        &self,
+        request: Request<v1::CreateAccessRequestRequest>,
+    ) -> Result<v1::CreateAccessRequestResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        match create(&call, &tenant).await {
+            Ok(answer) => Ok(answer),
+            Err(error) => Err(call.hide_existence(&tenant, error).await),
+        }
+    }
+
+    pub async fn get_access_request(
+        &self,
+        request: Request<v1::GetAccessRequestRequest>,
+    ) -> Result<v1::GetAccessRequestResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let id: RequestId = wire::field("id", &call.message.id).map_err(error::field)?;
+        let sees_all = call.has(&[Right::Read], &tenant).await?;
+        let source = call.source(call.message.consistency.as_ref()).await?;
+        let read = call.node.access_request(&source, &tenant, &id).map_err(|error| error::view(&error))?;
+        let own = RequestFilter { of: Some(call.admission.actor.person().clone()), ..RequestFilter::default() };
+        let found = read.found.filter(|request| sees_all || own.matches(request)).ok_or_else(|| missing(&id))?;
+        let position = Some(wire::position(call.node.group_id(), read.revision));
+        Ok(v1::GetAccessRequestResponse { request: Some(wire::wire_access_request(&found)), position })
+    }
+
+    pub async fn list_access_requests(
+        &self,
+        request: Request<v1::ListAccessRequestsRequest>,
+    ) -> Result<v1::ListAccessRequestsResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let message = &call.message;
+        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let state = wire::wanted_state(message.state).map_err(error::field)?;
+        let only_own = message.mine || !message.to_review && !call.has(&[Right::Read], &tenant).await?;
+        let who = call.admission.actor.person();
+        let filter = RequestFilter {
+            entitlement: wire::optional("entitlement", &message.entitlement).map_err(error::field)?,
+            of: only_own.then(|| who.clone()),
+            open: message.to_review || state == Some(v1::access_request::State::Pending),
+        };
+        let (most, after) = paging::parse("access-requests", message.page_size, &message.page_token)?;
+        let source = call.source(message.consistency.as_ref()).await?;
+        call.require_tenant(&source, &tenant).await?;
+        let reviewer = message.to_review.then(|| call.node.reviewer(&tenant, who)).transpose();
+        let reviewer = reviewer.map_err(|error| entitlements::membership(&error))?;
+        let is_wanted =
+            |request: &AccessRequest| state.is_none_or(|state| wire::wire_access_request(request).state() == state);
+        let wanted = (&filter, reviewer.as_ref());
+        let read = call.node.access_requests(&source, &tenant, wanted, &is_wanted, after.as_deref(), most);
+        let read = read.map_err(|error| error::view(&error))?;
+        Ok(v1::ListAccessRequestsResponse {
+            requests: read.found.items.iter().map(wire::wire_access_request).collect(),
+            next_page_token: paging::token(&call, "access-requests", read.found.next.as_deref()),
+            position: Some(wire::position(call.node.group_id(), read.revision)),
+        })
+    }
+
+    pub async fn review_access_request(
+        &self,
+        request: Request<v1::ReviewAccessRequestRequest>,
+    ) -> Result<v1::ReviewAccessRequestResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let id: RequestId = wire::field("id", &call.message.id).map_err(error::field)?;
+        let verdict = wire::verdict(call.message.verdict).map_err(error::field)?;
+        let shorter_ms = wire::optional_ms("duration", call.message.duration.as_ref()).map_err(error::field)?;
+        let source = call.source(None).await?;
+        let found = call.node.access_request(&source, &tenant, &id).map_err(|error| error::view(&error))?.found;
+        let AccessRequest { id, beneficiary, role, scope, .. } = found.ok_or_else(|| missing(&id))?;
+        let step = Elevation::Review(ReviewRequest { request: id, beneficiary, role, scope, verdict, shorter_ms });
+        let options = call.message.options.clone();
+        let written = call.write(tenant, options.as_ref(), named(step)).await?;
+        let (request, position) = decided(&call, written)?;
+        Ok(v1::ReviewAccessRequestResponse { request, position })
+    }
+
+    pub async fn withdraw_access_request(
+        &self,
+        request: Request<v1::WithdrawAccessRequestRequest>,
+    ) -> Result<v1::WithdrawAccessRequestResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let id: RequestId = wire::field("id", &call.message.id).map_err(error::field)?;
+        call.check_concerned(&tenant, Concern::Access(&id)).await?;
+        let step = close(id, Close::Withdraw);
+        let options = call.message.options.clone();
+        match call.write(tenant.clone(), options.as_ref(), step).await {
+            Ok(written) => {
+                let (request, position) = decided(&call, written)?;
+                Ok(v1::WithdrawAccessRequestResponse { request, position })
+            }
+            Err(error) => Err(call.hide_existence(&tenant, error).await),
+        }
+    }
+
+    pub async fn cancel_access_request(
+        &self,
+        request: Request<v1::CancelAccessRequestRequest>,
+    ) -> Result<v1::CancelAccessRequestResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let step = close(wire::field("id", &call.message.id).map_err(error::field)?, Close::Cancel);
+        let options = call.message.options.clone();
+        let written = call.write(tenant, options.as_ref(), step).await?;
+        let (request, position) = decided(&call, written)?;
+        Ok(v1::CancelAccessRequestResponse { request, position })
+    }
+}
+
+/// Creates an access request, or previews it if `validate_only` is set.
+async fn create(
+    call: &Call<v1::CreateAccessRequestRequest>,
+    tenant: &TenantId,
+) -> Result<v1::CreateAccessRequestResponse, Error> {
+    let message = &call.message;
+    let asked = asked(call, tenant).await?;
+    if message.validate_only {
+        return preview(call, tenant, &asked).await;
+    }
+    let is_named = !message.id.is_empty();
+    let action = Action::Elevate { step: Box::new(Elevation::Request(Box::new(asked))), is_named };
+    let written = call.write(tenant.clone(), message.options.as_ref(), action).await?;
+    let (request, position) = decided(call, written)?;
+    Ok(v1::CreateAccessRequestResponse { request, position, ..v1::CreateAccessRequestResponse::default() })
+}
+
+/// Parses the request and fills in the role and default scope from the entitlement.
+async fn asked(call: &Call<v1::CreateAccessRequestRequest>, tenant: &TenantId) -> Result<RequestAccess, Error> {
+    let message = &call.message;
+    let id = if message.id.is_empty() { TO_BE_MADE } else { &message.id };
+    let entitlement: EntitlementId = wire::field("entitlement", &message.entitlement).map_err(error::field)?;
+    let scope = wire::optional("scope", &message.scope).map_err(error::field)?;
+    let beneficiary: Option<Object> = wire::optional("beneficiary", &message.beneficiary).map_err(error::field)?;
+    let beneficiary = beneficiary.or_else(|| call.person()).ok_or_else(|| {
+        let who = call.admission.actor.person();
+        error::invalid(
+            "beneficiary",
+            &format!("`{who}` is not a single subject: specify the subject that should receive the role"),
+        )
+    })?;
+    call.check_concerned(tenant, Concern::Entitlement(&entitlement)).await?;
+    let source = call.source(None).await?;
+    let found = call.node.entitlement(&source, tenant, &entitlement).map_err(|error| error::view(&error))?;
+    let policy = found.found.ok_or_else(|| entitlements::missing(&entitlement))?.policy;
+    Ok(RequestAccess {
+        id: wire::field("id", id).map_err(error::field)?,
+        entitlement,
+        beneficiary,
+        role: policy.role,
+        scope: scope.unwrap_or(policy.scope),
+        duration_ms: wire::optional_ms("duration", message.duration.as_ref()).map_err(error::field)?,
+        start: message.start.as_ref().map(|start| wire::timestamp("start", start)).transpose().map_err(error::field)?,
+        ticket: wire::optional("ticket", &message.ticket).map_err(error::field)?,
+        identity: call.admission.identity(),
+        session: wire::optional("session", &message.session).map_err(error::field)?,
+    })
+}
+
+async fn preview(
+    call: &Call<v1::CreateAccessRequestRequest>,
+    tenant: &TenantId,
+    asked: &RequestAccess,
+) -> Result<v1::CreateAccessRequestResponse, Error> {
+    let reason = wire::reason(call.message.options.as_ref()).map_err(error::field)?;
+    let by = (&call.admission.actor, reason.as_ref());
+    let preview = call.node.preview(tenant, by, asked).map_err(|error| error::view(&error))?;
+    let sees_all = call.has(&[Right::Read], tenant).await?;
+    let objection = |refusal: &portcullis_machine::Refusal| {
+        let (locked, unnamed) = LOCKED;
+        let reason = refusal.reason();
+        let message = if reason == locked && !sees_all { unnamed.to_owned() } else { refusal.to_string() };
+        v1::Objection { reason: reason.to_owned(), message }
+    };
+    Ok(v1::CreateAccessRequestResponse {
+        request: preview.request.as_ref().map(wire::wire_access_request),
+        objections: preview.objections.iter().map(objection).collect(),
+        reviewers: preview.reviewers.iter().map(ToString::to_string).collect(),
+        position: None,
+    })
+}
+
+fn named(step: Elevation) -> Action {
+    Action::Elevate { step: Box::new(step), is_named: true }
+}
+
+fn close(request: RequestId, how: Close) -> Action {
+    named(Elevation::Close(CloseRequest { request, how }))
+}
+
+type Decided = (Option<v1::AccessRequest>, Option<v1::Position>);
+
+fn decided<T>(call: &Call<T>, written: Written) -> Result<Decided, Error> {
+    let position = position(&call.node, &written);
+    match written.outcome {
+        Outcome::Request(request) => Ok((Some(wire::wire_access_request(&request)), Some(position))),
+        other => Err(error::unexpected(&other)),
+    }
+}
+
+fn missing(id: &RequestId) -> Error {
+    error::not_found("REQUEST_NOT_FOUND", format!("request `{id}` does not exist: see `request list`"))
+}
+
+impl<T> Call<T> {
+    /// Returns the caller, or the subject that it acts for, unless that is a userset or wildcard.
+    pub(crate) fn person(&self) -> Option<Object> {
+        match self.admission.actor.person() {
+            Subject::Object(object) => Some(object.clone()),
+            Subject::Userset { .. } | Subject::Wildcard(_) => None,
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! `portcullis.v1.AccessReviews`.
+
+use std::collections::BTreeSet;
+
+use portcullis_machine::Outcome;
+use portcullis_machine::elevation::Elevation;
+use portcullis_machine::elevation::access_review::{CreateReview, DecideReview, Due, EndReview, ReviewEnd};
+use portcullis_model::{AccessReview, AccessReviewId, Fate, GrantId, limit};
+use portcullis_node::{Action, Node, Written};
+use portcullis_wire::v1::create_access_review_request::Until;
+use portcullis_wire::{self as wire, FieldError, v1};
+
+use crate::access_requests::TO_BE_MADE;
+use crate::call::{Call, position};
+use crate::{Error, Request, Service, entitlements, error, grants, paging};
+
+#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
+impl Service {
+    pub async fn create_access_review(
+        &self,
+        request: Request<v1::CreateAccessReviewRequest>,
+    ) -> Result<v1::CreateAccessReviewResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let step = Elevation::CreateReview(Box::new(create(&call.message).map_err(error::field)?));
+        let action = Action::Elevate { step: Box::new(step), is_named: !call.message.id.is_empty() };
+        let options = call.message.options.clone();
+        let (review, position) = decided(&self.node, call.write(tenant, options.as_ref(), action).await?)?;
+        Ok(v1::CreateAccessReviewResponse { review, position })
+    }
+
+    pub async fn get_access_review(
+        &self,
+        request: Request<v1::GetAccessReviewRequest>,
+    ) -> Result<v1::GetAccessReviewResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let message = &call.message;
+        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let id: AccessReviewId = wire::field("id", &message.id).map_err(error::field)?;
+        let (most, after) = paging::parse("reviewed-grants", message.page_size, &message.page_token)?;
+        let source = call.source(message.consistency.as_ref()).await?;
+        let read = call.node.access_review(&source, &tenant, &id).map_err(|error| error::view(&error))?;
+        let review = read.found.ok_or_else(|| {
+            let problem = format!("access review `{id}` does not exist: see `access-review list`");
+            error::not_found("ACCESS_REVIEW_NOT_FOUND", problem)
+        })?;
+        let page = call.node.reviewed_grants(&source, &tenant, &id, after.as_deref(), most);
+        let page = page.map_err(|error| error::view(&error))?;
+        let (items, grants): (Vec<_>, Vec<_>) = page.items.into_iter().unzip();
+        let grants = grants::shown(&call, &source, &tenant, &grants).await?;
+        Ok(v1::GetAccessReviewResponse {
+            review: Some(wire::wire_access_review(&review)),
+            grants: items.iter().zip(grants).map(|(item, grant)| wire::wire_reviewed_grant(item, grant)).collect(),
+            next_page_token: paging::token(&call, "reviewed-grants", page.next.as_deref()),
+            position: Some(wire::position(call.node.group_id(), read.revision)),
+        })
+    }
+
+    pub async fn list_access_reviews(
+        &self,
+        request: Request<v1::ListAccessReviewsRequest>,
+    ) -> Result<v1::ListAccessReviewsResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let message = &call.message;
+        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let state = wire::wanted_review_state(message.state).map_err(error::field)?;
+        let (most, after) = paging::parse("access-reviews", message.page_size, &message.page_token)?;
+        let source = call.source(message.consistency.as_ref()).await?;
+        call.require_tenant(&source, &tenant).await?;
+        let person = call.admission.actor.person();
+        let certifies = message.to_review.then(|| call.node.certifies(&tenant, person)).transpose();
+        let certifies = certifies.map_err(|error| entitlements::membership(&error))?;
+        let is_wanted = |review: &AccessReview| {
+            state.is_none_or(|state| wire::wire_access_review(review).state() == state)
+                && certifies.as_ref().is_none_or(|certifies| certifies(review))
+        };
+        let read = call.node.access_reviews(&source, &tenant, &is_wanted, after.as_deref(), most);
+        let read = read.map_err(|error| error::view(&error))?;
+        Ok(v1::ListAccessReviewsResponse {
+            reviews: read.found.items.iter().map(wire::wire_access_review).collect(),
+            next_page_token: paging::token(&call, "access-reviews", read.found.next.as_deref()),
+            position: Some(wire::position(call.node.group_id(), read.revision)),
+        })
+    }
+
+    pub async fn decide_access_review(
+        &self,
+        request: Request<v1::DecideAccessReviewRequest>,
+    ) -> Result<v1::DecideAccessReviewResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let step = Elevation::DecideReview(decide(&call.message)?);
+        let options = call.message.options.clone();
+        let (review, position) = decided(&self.node, call.write(tenant, options.as_ref(), named(step)).await?)?;
+        Ok(v1::DecideAccessReviewResponse { review, position })
+    }
+
+    pub async fn complete_access_review(
+        &self,
+        request: Request<v1::CompleteAccessReviewRequest>,
+    ) -> Result<v1::CompleteAccessReviewResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let action = end(&call.message.id, ReviewEnd::Complete)?;
+        let options = call.message.options.clone();
+        let (review, position) = decided(&self.node, call.write(tenant, options.as_ref(), action).await?)?;
+        Ok(v1::CompleteAccessReviewResponse { review, position })
+    }
+
+    pub async fn cancel_access_review(
+        &self,
+        request: Request<v1::CancelAccessReviewRequest>,
+    ) -> Result<v1::CancelAccessReviewResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let action = end(&call.message.id, ReviewEnd::Cancel)?;
+        let options = call.message.options.clone();
+        let (review, position) = decided(&self.node, call.write(tenant, options.as_ref(), action).await?)?;
+        Ok(v1::CancelAccessReviewResponse { review, position })
+    }
+}
+
+fn create(message: &v1::CreateAccessReviewRequest) -> Result<CreateReview, FieldError> {
+    let filter = wire::grant_filter(message.filter.as_ref())?;
+    if let Some(v1::GrantFilter { session, tag, .. }) = &message.filter
+        && !(session.is_empty() && tag.is_empty())
+    {
+        return Err(FieldError::new(
+            "filter",
+            "filtering by session or tag is not supported: specify a subject, a role or a scope",
+        ));
+    }
+    if filter.is_everything() != message.all {
+        let problem = "either specify a subject, a role or a scope, or set `all`, but not both";
+        return Err(FieldError::new("filter", problem));
+    }
+    let id = if message.id.is_empty() { TO_BE_MADE } else { &message.id };
+    Ok(CreateReview {
+        id: wire::field("id", id)?,
+        filter,
+        reviewers: wire::fields("reviewers", &message.reviewers)?,
+        due: match &message.until {
+            None => return Err(FieldError::new("due", "a value is required: specify a time or a duration")),
+            Some(Until::Due(due)) => Due::At(wire::timestamp("due", due)?),
+            Some(Until::Duration(duration)) => Due::After(wire::duration_ms("duration", duration)?.get()),
+        },
+        unanswered: wire::fate("unanswered", message.unanswered)?.unwrap_or(Fate::Keep),
+    })
+}
+
+fn decide(message: &v1::DecideAccessReviewRequest) -> Result<DecideReview, Error> {
+    let given = &message.grants;
+    if given.is_empty() {
+        return Err(error::invalid("grants", "at least one grant id is required"));
+    }
+    if given.len() > limit::UPDATES_MAX {
+        return Err(error::too_many("grant ids", given.len(), limit::UPDATES_MAX));
+    }
+    let grants: BTreeSet<GrantId> = wire::fields("grants", given).map_err(error::field)?;
+    let fate = wire::fate("decision", message.decision).map_err(error::field)?;
+    let fate = fate.ok_or_else(|| error::invalid("decision", "a value is required: specify keep or revoke"))?;
+    Ok(DecideReview { review: wire::field("id", &message.id).map_err(error::field)?, grants, fate })
+}
+
+fn end(id: &str, how: ReviewEnd) -> Result<Action, Error> {
+    Ok(named(Elevation::EndReview(EndReview { review: wire::field("id", id).map_err(error::field)?, how })))
+}
+
+fn named(step: Elevation) -> Action {
+    Action::Elevate { step: Box::new(step), is_named: true }
+}
+
+type Decided = (Option<v1::AccessReview>, Option<v1::Position>);
+
+fn decided(node: &Node, written: Written) -> Result<Decided, Error> {
+    let position = position(node, &written);
+    match written.outcome {
+        Outcome::AccessReview(review) => Ok((Some(wire::wire_access_review(&review)), Some(position))),
+        other => Err(error::unexpected(&other)),
+    }
+}

@@ -1,0 +1,228 @@
+//! `portcullis.v1.Audit`.
+
+mod erasure;
+mod signing;
+mod witnessing;
+
+use futures::{StreamExt, stream};
+use portcullis_audit::{Opening, Signer};
+use portcullis_model::{Revision, TenantId};
+use portcullis_node::{Action, AdministerError, AuditLog, AuditLogError, Since};
+use portcullis_wire::v1::read_leaves_request::From;
+use portcullis_wire::{self as wire, v1};
+
+use crate::auth::required_permissions::RequiresPermissions;
+use crate::call::{Call, position};
+use crate::{Code, Error, Request, Service, Stream, error};
+use signing::Signing;
+
+/// Maximum number of leaves per message.
+const LEAVES: usize = 500;
+
+/// A snapshot of the audit log and the signer of its tree heads.
+struct Signed {
+    evidence: AuditLog,
+    signing: Signing,
+    signer: Signer,
+}
+
+#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
+impl Service {
+    pub async fn get_tree_head(
+        &self,
+        request: Request<v1::GetTreeHeadRequest>,
+    ) -> Result<v1::GetTreeHeadResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let log = self.log(&call, call.message.consistency.as_ref()).await?;
+        let size = log.evidence.size_of(call.message.tree_size).map_err(|problem| refused(&problem))?;
+        let head = log.head(size).map_err(|problem| refused(&problem))?;
+        Ok(v1::GetTreeHeadResponse { head: Some(head) })
+    }
+
+    pub async fn read_leaves(
+        &self,
+        request: Request<v1::ReadLeavesRequest>,
+    ) -> Result<Stream<v1::ReadLeavesResponse>, Error> {
+        let call = Call::streamed(self, request).await?;
+        let log = self.log(&call, call.message.consistency.as_ref()).await?;
+        let since = match call.message.from {
+            None => Since::Index(0),
+            Some(From::Index(index)) => Since::Index(index),
+            Some(From::Revision(revision)) => Since::Revision(Revision(revision)),
+            Some(From::Time(time)) => Since::Time(wire::timestamp("time", &time).map_err(error::field)?),
+        };
+        let range = log.evidence.size_of(call.message.to).and_then(|to| Ok((log.evidence.first(since)?, to)));
+        let (from, to) = range.map_err(|problem| refused(&problem))?;
+        if from > to {
+            return Err(error::invalid(
+                "to",
+                &format!("`{to}` is before the first requested leaf, {from}: specify a later end"),
+            ));
+        }
+        let pieces = stream::iter((from..to).step_by(LEAVES).chain([to]));
+        let messages = pieces.map(move |at| log.piece(from, at, to).map_err(|problem| refused(&problem)));
+        Ok(call.while_admitted(messages.boxed()))
+    }
+
+    pub async fn prove_inclusion(
+        &self,
+        request: Request<v1::ProveInclusionRequest>,
+    ) -> Result<v1::ProveInclusionResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let log = self.log(&call, call.message.consistency.as_ref()).await?;
+        let proof = log.inclusion(call.message.index, call.message.tree_size);
+        proof.map_err(|problem| refused(&problem))
+    }
+
+    pub async fn prove_consistency(
+        &self,
+        request: Request<v1::ProveConsistencyRequest>,
+    ) -> Result<v1::ProveConsistencyResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let log = self.log(&call, call.message.consistency.as_ref()).await?;
+        let proof = log.consistency(call.message.from, call.message.to);
+        proof.map_err(|problem| refused(&problem))
+    }
+
+    pub async fn list_signing_keys(
+        &self,
+        request: Request<v1::ListSigningKeysRequest>,
+    ) -> Result<v1::ListSigningKeysResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let log = self.log(&call, call.message.consistency.as_ref()).await?;
+        Ok(v1::ListSigningKeysResponse { keys: log.signing.listed(log.evidence.signing_keys()) })
+    }
+
+    pub async fn rotate_signing_key(
+        &self,
+        request: Request<v1::RotateSigningKeyRequest>,
+    ) -> Result<v1::RotateSigningKeyResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let Signed { signing, .. } = self.log(&call, None).await?;
+        let seed = call.node.secret();
+        let (node, options) = (call.node.clone(), call.message.options.clone());
+        let action = Action::RotateSigningKey(signing.rotation(&seed));
+        let written = call.write(TenantId::system(), options.as_ref(), action).await?;
+        Ok(v1::RotateSigningKeyResponse {
+            public_key: signing.public_key(&seed).to_string(),
+            position: Some(position(&node, &written)),
+        })
+    }
+
+    pub async fn erase_subject(
+        &self,
+        request: Request<v1::EraseSubjectRequest>,
+    ) -> Result<v1::EraseSubjectResponse, Error> {
+        erasure::erase(Call::new(self, request).await?).await
+    }
+
+    pub async fn witness_head(
+        &self,
+        request: Request<v1::WitnessHeadRequest>,
+    ) -> Result<v1::WitnessHeadResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let command = witnessing::verified(&call.message)?;
+        call.source_of_now(None).await?;
+        let kept = call.node.witnessed_heads().map_err(|problem| refused(&problem))?;
+        if !witnessing::is_news(&command, &kept)? {
+            return Ok(v1::WitnessHeadResponse { position: None });
+        }
+        let (node, options) = (call.node.clone(), call.message.options.clone());
+        let written = call.write(TenantId::system(), options.as_ref(), Action::WitnessHead(command)).await?;
+        Ok(v1::WitnessHeadResponse { position: Some(position(&node, &written)) })
+    }
+
+    pub async fn list_witnessed_heads(
+        &self,
+        request: Request<v1::ListWitnessedHeadsRequest>,
+    ) -> Result<v1::ListWitnessedHeadsResponse, Error> {
+        let call = Call::new(self, request).await?;
+        call.source_of_now(call.message.consistency.as_ref()).await?;
+        let heads = call.node.witnessed_heads().map_err(|problem| refused(&problem))?;
+        Ok(v1::ListWitnessedHeadsResponse { heads: heads.iter().map(witnessing::wire_head).collect() })
+    }
+}
+
+impl Service {
+    /// Returns the audit log once it is as fresh as `consistency` requires.
+    async fn log<T: RequiresPermissions>(
+        &self,
+        call: &Call<T>,
+        consistency: Option<&v1::Consistency>,
+    ) -> Result<Signed, Error> {
+        call.source_of_now(consistency).await?;
+        let cluster = call.node.cluster().ok_or_else(|| error::administer(&AdministerError::NotInitialised))?;
+        let signing = Signing::new(self.credentials.as_ref(), cluster);
+        let evidence = call.node.evidence().map_err(|problem| refused(&problem))?;
+        let signer = signing.signer(evidence.signing_keys())?;
+        Ok(Signed { evidence, signing, signer })
+    }
+}
+
+impl Signed {
+    fn head(&self, size: u64) -> Result<v1::TreeHead, AuditLogError> {
+        let head = self.evidence.head(size)?;
+        let time = size.checked_sub(1).map(|last| self.evidence.time(last)).transpose()?.flatten();
+        let key = self.signer.public_key();
+        let signed = self.signer.sign(head);
+        Ok(v1::TreeHead {
+            tree_size: size,
+            root_hash: head.root.to_vec(),
+            signature: signed.signature,
+            key_id: format!("{:08x}", key.id()),
+            public_key: key.to_string(),
+            time: time.map(wire::wire_timestamp),
+            checkpoint: signed.checkpoint,
+        })
+    }
+
+    /// Returns a batch of leaves starting at `at`. Once `at` reaches `to`, returns the tree head at `to` and the hashes
+    /// that cover the leaves before `from`.
+    fn piece(&self, from: u64, at: u64, to: u64) -> Result<v1::ReadLeavesResponse, AuditLogError> {
+        if at == to {
+            let before = self.evidence.before(from)?.into_iter().map(|hash| hash.to_vec()).collect();
+            return Ok(v1::ReadLeavesResponse {
+                next_index: to,
+                head: Some(self.head(to)?),
+                before,
+                leaves: Vec::new(),
+                openings: Vec::new(),
+            });
+        }
+        let most = usize::try_from(to - at).map_or(LEAVES, |left| left.min(LEAVES));
+        let leaves: Vec<String> = self.evidence.leaves(at, most)?.into_iter().map(text).collect();
+        let openings = self.evidence.openings(at, &leaves)?.into_iter().map(opening).collect();
+        let next_index = at + leaves.len() as u64;
+        Ok(v1::ReadLeavesResponse { next_index, leaves, openings, head: None, before: Vec::new() })
+    }
+
+    fn inclusion(&self, index: u64, size: Option<u64>) -> Result<v1::ProveInclusionResponse, AuditLogError> {
+        let size = self.evidence.size_of(size)?;
+        let path = self.evidence.inclusion(index, size)?.into_iter().map(|hash| hash.to_vec()).collect();
+        let leaf = text(self.evidence.leaf(index)?);
+        Ok(v1::ProveInclusionResponse { leaf, index, path, head: Some(self.head(size)?) })
+    }
+
+    fn consistency(&self, from: u64, to: Option<u64>) -> Result<v1::ProveConsistencyResponse, AuditLogError> {
+        let to = self.evidence.size_of(to)?;
+        let path = self.evidence.consistency(from, to)?.into_iter().map(|hash| hash.to_vec()).collect();
+        Ok(v1::ProveConsistencyResponse { path, from: Some(self.head(from)?), to: Some(self.head(to)?) })
+    }
+}
+
+fn opening(Opening { stands, salt, value }: Opening<'_>) -> v1::Opening {
+    v1::Opening { stands: stands.into_owned(), salt: salt.into_owned(), value: value.into_owned() }
+}
+
+fn text(leaf: Vec<u8>) -> String {
+    String::from_utf8(leaf).expect("INVARIANT: a leaf is JSON")
+}
+
+fn refused(problem: &AuditLogError) -> Error {
+    match problem {
+        AuditLogError::LeafMissing { .. } => error::not_found("LEAF_NOT_FOUND", problem.to_string()),
+        AuditLogError::TreeSmaller { .. } => Error::new(Code::OutOfRange, "TREE_SMALLER", problem.to_string()),
+        AuditLogError::Backwards { .. } => error::invalid("from", &problem.to_string()),
+        AuditLogError::View(problem) => error::view(problem),
+    }
+}

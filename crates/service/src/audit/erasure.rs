@@ -1,0 +1,72 @@
+//! `portcullis.v1.Audit/EraseSubject`.
+
+use portcullis_consensus::Ack;
+use portcullis_model::{Object, TenantId};
+use portcullis_node::{Action, Erasing, ErasureError, WriteRequest};
+use portcullis_wire::{self as wire, v1};
+
+use crate::call::{Call, position};
+use crate::{Code, Error, error};
+
+/// Runs one step of an erasure: scans the next part of the stored data and erases the subject's name from it.
+pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::EraseSubjectResponse, Error> {
+    let message = &call.message;
+    let subject: Object = wire::field("subject", &message.subject).map_err(error::field)?;
+    let reason = wire::reason(message.options.as_ref()).map_err(error::field)?;
+    message.options.as_ref().map_or(Ok(()), refuse_unsupported)?;
+    let erasing = Erasing::from_bytes(&message.cursor);
+    let erasing =
+        erasing.ok_or_else(|| error::invalid("cursor", "the cursor is invalid: use one returned by an erasure"))?;
+    let step = call.node.erase(subject, erasing, message.forget_not_before, call.deadline).await;
+    let (command, next) = step.map_err(|problem| match &problem {
+        ErasureError::InUse(..) => Error::new(Code::FailedPrecondition, "SUBJECT_IN_USE", problem.to_string()),
+        ErasureError::View(problem) => call.hinted(error::view(problem)),
+    })?;
+    let mut answer = v1::EraseSubjectResponse {
+        next_cursor: next.map(|next| next.to_bytes()).unwrap_or_default(),
+        ..Default::default()
+    };
+    if let Some(command) = command {
+        answer.records = command.rows.len() as u64;
+        let draft = WriteRequest {
+            tenant: TenantId::system(),
+            actor: call.admission.actor.clone(),
+            // The reason is stored with an audit leaf that names the subject, so on an earlier step it would have to be
+            // erased too.
+            reason: reason.filter(|_| command.last),
+            idempotency_key: None,
+            preconditions: Vec::new(),
+            ack: Ack::Everywhere,
+            action: Action::EraseSubject(command),
+        };
+        let written = call.execute(draft).await.map_err(|problem| call.hinted(error::write(&problem)))?;
+        answer.position = Some(position(&call.node, &written));
+    }
+    Ok(answer)
+}
+
+fn refuse_unsupported(options: &v1::WriteOptions) -> Result<(), Error> {
+    let v1::WriteOptions { reason: _, idempotency_key, preconditions, ack: _, metadata } = options;
+    let unsupported = [
+        (
+            !idempotency_key.is_empty(),
+            "options.idempotency_key",
+            "an erasure keeps no idempotency record: omit the key",
+        ),
+        (
+            !preconditions.is_empty(),
+            "options.preconditions",
+            "an erasure spans several commits and does not support preconditions: omit them",
+        ),
+        (!metadata.is_empty(), "options.metadata", "metadata would be stored and could identify the subject: omit it"),
+        (
+            options.ack() == v1::Ack::Quorum,
+            "options.ack",
+            "an erasure is always acknowledged everywhere: omit the field",
+        ),
+    ];
+    unsupported
+        .into_iter()
+        .find(|(is_given, ..)| *is_given)
+        .map_or(Ok(()), |(_, field, why)| Err(error::invalid(field, why)))
+}

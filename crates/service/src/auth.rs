@@ -1,0 +1,350 @@
+//! Authentication and authorization of callers. The credential of a call is parsed into a claim, which the node
+//! validates.
+//!
+//! With authentication enabled, a caller presents an API key or a token in the `authorization` metadata, or a client
+//! certificate. A key or token takes precedence over a certificate. With authentication disabled, the caller's stated
+//! identity is trusted.
+
+mod cache;
+mod escalation;
+pub(crate) mod hide_existence;
+pub(crate) mod required_permissions;
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use http::HeaderMap;
+use portcullis_identity::api_key::{self, ApiKey};
+use portcullis_identity::certificate::{Names, Rules};
+use portcullis_identity::jwt::{CACHED_TOKENS, Issuers, JwksRefresher, Verifier};
+use portcullis_identity::limiter::{FailureLimits, Limiter};
+use portcullis_identity::{Identity, Method};
+use portcullis_model::{Clock, Object, Right, Subject, TenantId, Timestamp, Verified};
+use portcullis_node::{Admission, Credential, Node, RightsError, TypeErased};
+use portcullis_transport::ConnectionInfo;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::{self, PemObject};
+use serde::Deserialize;
+use tokio::time::Instant;
+
+use crate::{Error, Request, Service, error, meter};
+use cache::{AuthCache, Presented};
+pub(crate) use escalation::RequestedGrant;
+
+/// Metadata key for the caller's identity or, with authentication enabled, the subject that it acts on behalf of.
+pub(crate) const AS: &str = "portcullis-as";
+/// Metadata key for an API key or a token.
+pub(crate) const AUTHORIZATION: &str = "authorization";
+/// The identity of a caller that does not name itself.
+const DEFAULT: &str = "user:admin";
+/// Prefix of the `authorization` metadata value.
+const BEARER: &str = "Bearer ";
+/// The error message for a caller without a credential.
+const NO_CREDENTIAL: &str = "no credential was presented: send an API key or a token as a bearer token, or connect with a client \
+ certificate; on the command line, pass a key file with `--api-key-file`";
+/// How often to check whether an issuer's JWKS is due for a refresh.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// The authentication configuration: TOML with the tables `issuers` and `certificates` and the key `client-ca-file`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
+pub struct Trusted {
+    /// Trusted token issuers.
+    pub issuers: Issuers,
+    /// Rules that map client certificates to subjects.
+    pub certificates: Rules,
+    /// PEM file of the certificate authorities that sign client certificates.
+    pub client_ca_file: Option<PathBuf>,
+}
+
+/// An invalid authentication configuration. Correct the file.
+#[derive(Debug, thiserror::Error)]
+pub enum TrustedError {
+    /// The CA file cannot be read.
+    #[error("client-ca-file: `{}` cannot be read", path.display())]
+    File {
+        /// Path of the file.
+        path: PathBuf,
+        /// The underlying error.
+        source: pem::Error,
+    },
+    /// The CA file contains no certificates.
+    #[error("client-ca-file: `{}` contains no CA certificate: provide a PEM file", .0.display())]
+    NoAuthority(PathBuf),
+}
+
+/// How callers are authenticated.
+#[derive(Clone, Default)]
+pub struct Callers(Option<Arc<Authentication>>);
+
+struct Authentication {
+    authorities: Vec<CertificateDer<'static>>,
+    certificates: Rules,
+    tokens: Verifier,
+    failures: Mutex<Limiter>,
+    begun: Instant,
+}
+
+/// The type-erased node handle that calls use.
+pub(crate) type Handle = TypeErased<Arc<Node>>;
+
+/// The permissions that a call requires.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct RequiredPermissions {
+    pub(crate) rights: &'static [Right],
+    pub(crate) tenant: TenantId,
+}
+
+impl Callers {
+    /// Disables authentication, for loopback and trusted networks.
+    pub fn unauthenticated() -> Self {
+        Self(None)
+    }
+
+    /// Requires callers to authenticate. A dedicated thread refreshes the issuers' keys until this value is dropped.
+    pub fn authenticated(trusted: &Trusted) -> Result<Self, TrustedError> {
+        let authorities = trusted.client_ca_file.as_deref().map(authorities).transpose()?;
+        let authentication = Arc::new(Authentication {
+            authorities: authorities.unwrap_or_default(),
+            certificates: trusted.certificates.clone(),
+            tokens: Verifier::new(&trusted.issuers, CACHED_TOKENS),
+            failures: Mutex::new(Limiter::new(FailureLimits::default())),
+            begun: Instant::now(),
+        });
+        keep_keys(&authentication);
+        Ok(Self(Some(authentication)))
+    }
+
+    /// Returns the certificate authorities that sign client certificates.
+    pub fn authorities(&self) -> &[CertificateDer<'static>] {
+        self.0.as_ref().map_or(&[], |authentication| &authentication.authorities)
+    }
+
+    /// Returns whether authentication is enabled.
+    pub fn are_authenticated(&self) -> bool {
+        self.0.is_some()
+    }
+}
+
+impl Service {
+    /// Authenticates the caller and checks the permissions that `needed` returns. `needed` is not called if
+    /// authentication is disabled.
+    pub(crate) async fn admit<T>(
+        &self,
+        request: &Request<T>,
+        needed: impl Fn() -> Result<RequiredPermissions, Error>,
+        deadline: Instant,
+    ) -> Result<Admission, Error> {
+        let Some(authentication) = &self.callers.0 else {
+            let named = named(&request.headers)?;
+            return Ok(Admission::assumed(named.map_or_else(default_caller, Subject::Object)));
+        };
+        let (arrived, presented) = (request.connection.as_ref(), Presented::new(&request.headers));
+        let familiar = arrived.map(ConnectionInfo::state::<AuthCache>);
+        if let Some(familiar) = familiar
+            && let Some(admission) = familiar.admit(&self.node, &presented, &needed)?
+            && authentication.still_vouches_for(&admission, &request.headers, &self.node.wall())
+        {
+            return Ok(admission);
+        }
+        let named = named(&request.headers)?;
+        let source = arrived.and_then(|arrived| arrived.from);
+        let claim = authentication.claim(&request.headers, arrived, &self.node.wall());
+        let Some(claim) = claim.map_err(|why| authentication.failed(source, why))? else {
+            meter::not_authenticated();
+            return Err(error::unauthenticated(NO_CREDENTIAL.to_owned()));
+        };
+        let needed = needed()?;
+        let RequiredPermissions { rights, tenant } = needed.clone();
+        let asked = portcullis_node::Request { claim, on_behalf_of: named, needs: rights, tenant };
+        match self.node.admit(asked, deadline).await {
+            Ok(admission) => {
+                if let Some(familiar) = familiar {
+                    familiar.remember(presented, needed, &admission);
+                }
+                Ok(admission)
+            }
+            Err(problem @ (RightsError::KeyUnknown(_) | RightsError::Outdated(_) | RightsError::Expired(_))) => {
+                Err(authentication.failed(source, problem.to_string()))
+            }
+            Err(problem) => Err(error::rights(&problem)),
+        }
+    }
+
+    /// Authorizes a request for the node's metrics, which requires `read` on the `system` tenant.
+    pub async fn authorize_monitoring(&self, request: &Request<()>, deadline: Instant) -> Result<(), Error> {
+        let needed = || Ok(RequiredPermissions { rights: &[Right::Read], tenant: TenantId::system() });
+        self.admit(request, needed, deadline).await.map(drop)
+    }
+
+    /// With authentication enabled, only local callers may initialize a cluster, because no caller can be authorized
+    /// before it exists.
+    pub(crate) fn check_may_initialise<T>(&self, request: &Request<T>) -> Result<(), Error> {
+        let is_local = request.connection.as_ref().is_some_and(|arrived| arrived.is_local);
+        if self.callers.are_authenticated() && !is_local {
+            let message =
+                "a cluster can only be initialized from the machine of its first node: run `cluster init` there";
+            return Err(error::denied(message.to_owned()));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the identity of a caller that does not name itself.
+pub(crate) fn default_caller() -> Subject {
+    DEFAULT.parse().expect("INVARIANT: the name matches the grammar")
+}
+
+impl Authentication {
+    /// Returns whether a cached admission may be reused. Tokens are verified on every call, because the issuer may have
+    /// withdrawn a key.
+    fn still_vouches_for(&self, admission: &Admission, headers: &HeaderMap, clock: &Clock) -> bool {
+        admission.actor.verified != Verified::Token
+            || bearer(headers).is_some_and(|token| self.tokens.verify(token, clock, |_| None).is_ok())
+    }
+
+    /// Extracts the call's credential, if any. An error says why it is invalid and contains no secret.
+    fn claim(
+        &self,
+        headers: &HeaderMap,
+        arrived: Option<&ConnectionInfo>,
+        clock: &Clock,
+    ) -> Result<Option<Credential>, String> {
+        if headers.contains_key(AUTHORIZATION) {
+            let bearer = bearer(headers);
+            let bearer =
+                bearer.ok_or("the `authorization` metadata must be `Bearer` followed by an API key or a token")?;
+            if bearer.starts_with(api_key::PREFIX) {
+                let key = ApiKey::parse(bearer).map_err(|problem| problem.to_string())?;
+                return Ok(Some(Credential::Key(key.id(), key.object())));
+            }
+            let identity = self.tokens.verify(bearer, clock, |_| None).map_err(|problem| told(&problem))?;
+            return Ok(Some(proven(&identity)));
+        }
+        let shown = arrived.and_then(|arrived| arrived.certificate.as_ref());
+        let Some(certificate) = shown else { return Ok(None) };
+        let names = Names::of(certificate).map_err(|problem| problem.to_string())?;
+        let identity = self.certificates.identify(&names).map_err(|problem| told(&problem))?;
+        if identity.is_expired(clock) {
+            return Err("the certificate has expired: connect with a new one".to_owned());
+        }
+        Ok(Some(proven(&identity)))
+    }
+
+    /// Records an authentication failure and returns its error. A source that fails too often is asked to back off,
+    /// and its failures are not logged. Its valid credentials are still accepted: many callers may share an address,
+    /// and keys cannot be guessed.
+    fn failed(&self, source: Option<IpAddr>, why: String) -> Error {
+        meter::not_authenticated();
+        let (mut failures, now) = (self.failures(), self.begun.elapsed());
+        // Callers with an unknown address are treated as one source.
+        let from = source.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+        let allowed = failures.allow(from, now);
+        failures.failed(from, now);
+        drop(failures);
+        if let Err(problem) = allowed {
+            return error::too_many_failures(&problem);
+        }
+        tracing::warn!(?source, why, "authentication failed");
+        error::unauthenticated(why)
+    }
+
+    fn failures(&self) -> std::sync::MutexGuard<'_, Limiter> {
+        self.failures.lock().expect("INVARIANT: nothing panics while holding the failures")
+    }
+}
+
+/// Returns the call's bearer credential: an API key or a token.
+fn bearer(headers: &HeaderMap) -> Option<&str> {
+    headers.get(AUTHORIZATION)?.to_str().ok()?.strip_prefix(BEARER)
+}
+
+fn proven(identity: &Identity) -> Credential {
+    let verified = match &identity.method {
+        Method::Certificate { .. } => Verified::Certificate,
+        Method::ApiKey { id } => Verified::ApiKey(*id),
+        Method::Jwt { .. } => Verified::Token,
+    };
+    let Identity { subject, groups, issued_at: issued, expires, context, .. } = identity.clone();
+    Credential::Proven { subject, groups, verified, issued, expires, context }
+}
+
+/// Parses the `portcullis-as` metadata, if present.
+fn named(headers: &HeaderMap) -> Result<Option<Object>, Error> {
+    let Some(value) = headers.get(AS) else { return Ok(None) };
+    let Ok(named) = value.to_str() else {
+        return Err(error::invalid(AS, "the caller's name contains non-ASCII characters"));
+    };
+    match named.parse().map_err(|problem| error::invalid(AS, &format!("{problem}")))? {
+        Subject::Object(object) => Ok(Some(object)),
+        Subject::Userset { .. } | Subject::Wildcard(_) => Err(error::invalid(
+            AS,
+            &format!("`{named}` is not a single subject: use `type:id`, for example `user:alice`"),
+        )),
+    }
+}
+
+fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, TrustedError> {
+    let unreadable = |source| TrustedError::File { path: path.to_owned(), source };
+    let found = CertificateDer::pem_file_iter(path).map_err(unreadable)?;
+    let found: Vec<_> = found.collect::<Result<_, _>>().map_err(unreadable)?;
+    if found.is_empty() { Err(TrustedError::NoAuthority(path.to_owned())) } else { Ok(found) }
+}
+
+/// Formats an error with its chain of sources.
+fn told(error: &dyn std::error::Error) -> String {
+    let sources = std::iter::successors(error.source(), |error| error.source());
+    sources.fold(error.to_string(), |told, source| format!("{told}: {source}"))
+}
+
+/// Starts the thread that refreshes the issuers' keys. Fetching blocks, so it needs a dedicated thread.
+fn keep_keys(authentication: &Arc<Authentication>) {
+    let mut keepers = Vec::new();
+    for trusted in authentication.tokens.trusted() {
+        match JwksRefresher::new(trusted.clone()) {
+            Ok(keeper) => keepers.push(keeper),
+            Err(problem) => {
+                tracing::error!(issuer = %trusted.issuer.issuer, why = told(&problem), "tokens from this issuer will be rejected");
+            }
+        }
+    }
+    if keepers.is_empty() {
+        return;
+    }
+    let (authentication, begun) = (Arc::downgrade(authentication), std::time::Instant::now());
+    let keep = move || {
+        while authentication.strong_count() > 0 {
+            for keeper in &mut keepers {
+                refresh(keeper, begun.elapsed());
+            }
+            std::thread::sleep(LOOK_EVERY);
+        }
+    };
+    if let Err(problem) = std::thread::Builder::new().name("issuers".to_owned()).spawn(keep) {
+        tracing::error!(%problem, "cannot start the thread that fetches issuer keys");
+    }
+}
+
+/// Fetches an issuer's keys if that is due, and logs what an operator has to correct.
+fn refresh(keeper: &mut JwksRefresher, elapsed: std::time::Duration) {
+    let Some(fetched) = keeper.step(elapsed, now()) else { return };
+    let issuer = &keeper.trusted().issuer.issuer;
+    match fetched {
+        Ok(_) => {
+            keeper.defects().iter().for_each(|why| tracing::warn!(%issuer, %why, "skipping an unusable issuer key"));
+        }
+        Err(problem) if keeper.is_stale(elapsed) => tracing::error!(
+            %issuer,
+            why = told(&problem),
+            "JWKS_STALE: keys that the issuer has withdrawn stay trusted until a fetch succeeds, or up to `jwks-max-age` if that is set"
+        ),
+        Err(problem) => tracing::warn!(%issuer, why = told(&problem), "failed to fetch issuer keys"),
+    }
+}
+
+fn now() -> Timestamp {
+    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+}

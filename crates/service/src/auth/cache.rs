@@ -1,0 +1,62 @@
+//! Per-connection auth cache. Most calls on a connection present the same credential and require the same permissions,
+//! so only the changes since the last call need to be checked.
+
+use std::sync::{Mutex, MutexGuard};
+
+use http::{HeaderMap, HeaderValue};
+use portcullis_node::{Admission, CachedAdmission, Node};
+
+use crate::auth::{AS, AUTHORIZATION, RequiredPermissions};
+
+/// The last successful authorization on a connection.
+#[derive(Default)]
+pub(crate) struct AuthCache(Mutex<Option<Last>>);
+
+#[derive(Clone)]
+struct Last {
+    presented: Presented,
+    needed: RequiredPermissions,
+    found: CachedAdmission,
+}
+
+/// The identity metadata of a call. Together with the connection's certificate, it fully identifies the caller.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Presented {
+    credential: Option<HeaderValue>,
+    on_behalf_of: Option<HeaderValue>,
+}
+
+impl Presented {
+    pub(crate) fn new(headers: &HeaderMap) -> Self {
+        Self { credential: headers.get(AUTHORIZATION).cloned(), on_behalf_of: headers.get(AS).cloned() }
+    }
+}
+
+impl AuthCache {
+    /// Reuses the cached authorization if the caller and the required permissions are the same and it cannot have been
+    /// invalidated.
+    pub(crate) fn admit<E>(
+        &self,
+        node: &Node,
+        presented: &Presented,
+        needed: impl FnOnce() -> Result<RequiredPermissions, E>,
+    ) -> Result<Option<Admission>, E> {
+        let Some(last) = self.last().clone().filter(|last| last.presented == *presented) else { return Ok(None) };
+        let needed = needed()?;
+        let admission =
+            Some(&last).filter(|last| last.needed == needed).and_then(|last| node.admit_cached(&last.found));
+        if let Some(admission) = &admission {
+            self.remember(presented.clone(), needed, admission);
+        }
+        Ok(admission)
+    }
+
+    /// Caches a successful authorization.
+    pub(crate) fn remember(&self, presented: Presented, needed: RequiredPermissions, admission: &Admission) {
+        *self.last() = admission.remembered().map(|found| Last { presented, needed, found });
+    }
+
+    fn last(&self) -> MutexGuard<'_, Option<Last>> {
+        self.0.lock().expect("INVARIANT: nothing panics while holding the auth cache")
+    }
+}

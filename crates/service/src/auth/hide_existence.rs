@@ -1,0 +1,63 @@
+//! Hides the existence of a tenant's data from callers without `read`, in the self-service calls that any caller may
+//! make.
+//!
+//! INVARIANT: an unauthorized caller is rejected before anything is proposed. A refusal by the state machine reveals
+//! information about the tenant, and even a refused write uses the tenant's quota and idempotency records.
+
+use portcullis_model::{Right, TenantId};
+use portcullis_node::Concern;
+
+use crate::call::Call;
+use crate::{Error, entitlements, error};
+
+/// Error reasons that reveal whether something exists.
+const REVEALING_REASONS: [&str; 9] = [
+    "TENANT_NOT_FOUND",
+    "ENTITLEMENT_NOT_FOUND",
+    "NOT_ENTITLED",
+    "REQUEST_NOT_FOUND",
+    "REQUEST_CLOSED",
+    "NOT_REQUESTER",
+    "GRANT_NOT_FOUND",
+    "GRANT_ENDED",
+    "NOT_HOLDER",
+];
+
+/// The reason and message that callers without `read` get instead of the details of a lock.
+pub(crate) const LOCKED: (&str, &str) = ("LOCKED", "a lock denies this operation: retry once the lock is lifted");
+
+impl<T> Call<T> {
+    /// Rejects a caller that cannot read the tenant and is not a party to the resource in question.
+    pub(crate) async fn check_concerned(&self, tenant: &TenantId, concern: Concern<'_>) -> Result<(), Error> {
+        if self.has(&[Right::Read], tenant).await? {
+            return Ok(());
+        }
+        let source = self.source(None).await?;
+        match self.node.concerns(&source, tenant, concern, self.admission.actor.person()) {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(self.nothing_there(tenant)),
+            Err(problem) => Err(entitlements::membership(&problem)),
+        }
+    }
+
+    /// Returns `error`, or, if the caller cannot read the tenant, an error that does not reveal what exists.
+    pub(crate) async fn hide_existence(&self, tenant: &TenantId, error: Error) -> Error {
+        let (code, reason) = (error.details().code, error.details().reason.clone().unwrap_or_default());
+        let (locked, unnamed) = LOCKED;
+        let is_told = reason != locked && !REVEALING_REASONS.contains(&reason.as_str());
+        if !self.admission.is_proven() || is_told {
+            return error;
+        }
+        match self.has(&[Right::Read], tenant).await {
+            Ok(true) => error,
+            Ok(false) if reason == locked => Error::new(code, locked, unnamed.to_owned()),
+            Ok(false) => self.nothing_there(tenant),
+            Err(problem) => problem,
+        }
+    }
+
+    fn nothing_there(&self, tenant: &TenantId) -> Error {
+        let who = self.admission.actor.person();
+        error::denied(format!("the resource does not exist in tenant `{tenant}`, or `{who}` has no access to it"))
+    }
+}

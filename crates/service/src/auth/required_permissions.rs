@@ -1,0 +1,233 @@
+//! The table of permissions that each method requires. A method whose request type is missing here does not compile.
+
+use std::borrow::Cow;
+
+use http::HeaderMap;
+use portcullis_model::{Right, TenantId};
+use portcullis_wire::authzed::v1 as authzed;
+use portcullis_wire::{self as wire, v1};
+
+use crate::auth::RequiredPermissions;
+use crate::{Error, Request, Streamed, error};
+
+/// Metadata key for the tenant of an `authzed.api.v1` call.
+pub const TENANT_HEADER: &str = "portcullis-tenant";
+
+/// A request type that requires permissions.
+pub trait RequiresPermissions {
+    /// The caller must have all of these.
+    const RIGHTS: &'static [Right];
+
+    /// Returns the tenant in which the permissions are required; empty for the default tenant.
+    fn over<'a>(&'a self, headers: &'a HeaderMap) -> Cow<'a, str>;
+}
+
+/// Returns the permissions that a request requires, and their tenant.
+pub(crate) fn needed<T: RequiresPermissions>(request: &Request<T>) -> Result<RequiredPermissions, Error> {
+    let tenant = wire::tenant(&request.message.over(&request.headers)).map_err(error::field)?;
+    Ok(RequiredPermissions { rights: over(T::RIGHTS, &tenant), tenant })
+}
+
+/// Adjusts the required permissions for `tenant`. Writing relationships in `system` also requires `escalate`, because
+/// they define the groups and scopes through which permissions are granted.
+pub(crate) fn over(rights: &'static [Right], tenant: &TenantId) -> &'static [Right] {
+    match rights {
+        [Right::Write] if tenant.as_str() == SYSTEM => &[Right::Write, Right::Escalate],
+        rights => rights,
+    }
+}
+
+/// Implements `RequiresPermissions` for a list of request types and their permissions. `$over` extracts the tenant.
+macro_rules! needs {
+    ($over:expr => $($message:ty: [$($right:ident),*];)+) => {$(
+        impl RequiresPermissions for $message {
+            const RIGHTS: &'static [Right] = &[$(Right::$right),*];
+
+            fn over<'a>(&'a self, headers: &'a HeaderMap) -> Cow<'a, str> {
+                let over: fn(&'a Self, &'a HeaderMap) -> Cow<'a, str> = $over;
+                over(self, headers)
+            }
+        }
+    )+};
+}
+
+needs! { |message, _| Cow::Borrowed(&message.tenant) =>
+    v1::CheckRequest: [Check];
+    v1::BatchCheckRequest: [Check];
+    v1::LookupPermissionsRequest: [Check];
+    v1::LookupResourcesRequest: [Check];
+    v1::LookupSubjectsRequest: [Check];
+    v1::ExplainRequest: [Check, Read];
+    v1::LookupPastSubjectsRequest: [Check, Read];
+
+    v1::WriteRelationshipsRequest: [Write];
+    v1::DeleteRelationshipsRequest: [Write];
+    v1::ReadRelationshipsRequest: [Read];
+    v1::ExportRelationshipsRequest: [Read];
+
+    v1::CreateRoleRequest: [Define, Escalate];
+    v1::UpdateRoleRequest: [Define, Escalate];
+    v1::DeleteRoleRequest: [Define];
+    v1::GetRoleRequest: [Read];
+    v1::ListRolesRequest: [Read];
+
+    v1::WriteSchemaRequest: [Define, Escalate];
+    v1::ReadSchemaRequest: [Read];
+
+    v1::GetGrantRequest: [Read];
+    v1::ListGrantsRequest: [Read];
+    v1::RevokeGrantsRequest: [Revoke];
+
+    // Creating a lock removes access like a revocation; deleting it restores access like a grant.
+    v1::CreateLockRequest: [Revoke];
+    v1::DeleteLockRequest: [Grant];
+    v1::GetLockRequest: [Read];
+    v1::ListLocksRequest: [Read];
+
+    // A risk-scoring service does not need to read anyone's permissions.
+    v1::SetRiskScoreRequest: [Score];
+    v1::DeleteRiskScoreRequest: [Score];
+    v1::GetRiskScoreRequest: [Read];
+    v1::ListRiskScoresRequest: [Read];
+
+    v1::WatchRequest: [Read];
+
+    v1::CreateEntitlementRequest: [Define, Escalate];
+    v1::UpdateEntitlementRequest: [Define, Escalate];
+    v1::DeleteEntitlementRequest: [Define];
+    v1::CreateSeparationRequest: [Define];
+    v1::ListSeparationsRequest: [Read];
+    // Deleting a separation allows role combinations that were forbidden.
+    v1::DeleteSeparationRequest: [Define, Escalate];
+    // Registering an external subject restricts access like a revocation; deleting or extending it allows more to be
+    // granted.
+    v1::CreateExternalSubjectRequest: [Revoke];
+    v1::UpdateExternalSubjectRequest: [Revoke, Grant];
+    v1::DeleteExternalSubjectRequest: [Grant];
+    v1::GetExternalSubjectRequest: [Read];
+    v1::ListExternalSubjectsRequest: [Read];
+    v1::GetEntitlementRequest: [Read];
+    // Any caller may request access and see its own requests. Eligibility is checked when the request is applied.
+    v1::ListEntitlementsRequest: [];
+    v1::CreateAccessRequestRequest: [];
+    v1::GetAccessRequestRequest: [];
+    v1::ListAccessRequestsRequest: [];
+    v1::WithdrawAccessRequestRequest: [];
+    v1::ReviewAccessRequestRequest: [Review];
+    v1::CancelAccessRequestRequest: [Revoke];
+    // Creating an access review delegates revocation to its reviewers.
+    v1::CreateAccessReviewRequest: [Revoke];
+    v1::GetAccessReviewRequest: [Read];
+    v1::ListAccessReviewsRequest: [Read];
+    v1::DecideAccessReviewRequest: [Review];
+    v1::CompleteAccessReviewRequest: [Revoke];
+    v1::CancelAccessReviewRequest: [Revoke];
+    v1::RenewGrantRequest: [];
+    v1::KeepGrantAliveRequest: [];
+    v1::RelinquishGrantRequest: [];
+    v1::ConsumeGrantRequest: [];
+
+    v1::CreateWebhookRequest: [Administer];
+    v1::DeleteWebhookRequest: [Administer];
+    v1::TestWebhookRequest: [Administer];
+    v1::RedeliverEventsRequest: [Administer];
+    v1::GetWebhookRequest: [Read];
+    v1::ListWebhooksRequest: [Read];
+    v1::ListDeadLettersRequest: [Read];
+}
+
+// Permissions on a tenant are grants in `system`, and a caller with `grant` on that tenant may create them. Granting
+// more than the caller holds requires `escalate`, which is checked later, once the role is known.
+needs! { |message, _| over_scope(&message.tenant, &message.scope) =>
+    v1::CreateGrantRequest: [Grant];
+}
+needs! { |message, _| over_scope(&message.tenant, message.filter.as_ref().map_or("", |filter| &filter.scope)) =>
+    v1::RevokeGrantsByFilterRequest: [Revoke];
+}
+
+needs! { |message, _| Cow::Borrowed(&message.id) =>
+    v1::GetTenantRequest: [Read];
+}
+
+needs! { |_, _| Cow::Borrowed(SYSTEM) =>
+    v1::CreateTenantRequest: [Administer];
+    v1::DeleteTenantRequest: [Administer];
+    v1::ListTenantsRequest: [Read];
+    v1::ConfigureTenantRequest: [Administer];
+
+    v1::StatusRequest: [Read];
+    v1::GetReplicationStatusRequest: [Read];
+    v1::AddNodeRequest: [Administer];
+    v1::PromoteNodeRequest: [Administer];
+    v1::RemoveNodeRequest: [Administer];
+    v1::TransferLeaderRequest: [Administer];
+    v1::StateHashRequest: [Audit];
+    // The audit log covers all tenants.
+    v1::GetTreeHeadRequest: [Audit];
+    v1::ReadLeavesRequest: [Audit];
+    v1::ProveInclusionRequest: [Audit];
+    v1::ProveConsistencyRequest: [Audit];
+    v1::ListSigningKeysRequest: [Audit];
+    v1::EraseSubjectRequest: [Administer, Audit];
+    v1::RotateSigningKeyRequest: [Administer];
+    // Submitting another cluster's tree heads needs no read access to this one. Witnessed heads are visible to every
+    // caller.
+    v1::WitnessHeadRequest: [Witness];
+    v1::ListWitnessedHeadsRequest: [];
+    v1::GetLeaseConfigRequest: [Read];
+    v1::SetLeaseConfigRequest: [Administer];
+    v1::GetLeaderPreferenceRequest: [Read];
+    v1::SetLeaderPreferenceRequest: [Administer];
+    v1::ResetTimeRequest: [Administer];
+    v1::CreateJoinTokenRequest: [Administer];
+    v1::ListJoinTokensRequest: [Read];
+    v1::RevokeJoinTokenRequest: [Administer];
+    v1::RotateAuthorityRequest: [Administer];
+    v1::ListAuthoritiesRequest: [Read];
+    v1::DropAuthorityRequest: [Administer];
+
+    v1::CreateApiKeyRequest: [Administer, Escalate];
+    v1::SetNotBeforeRequest: [Administer];
+    v1::ListApiKeysRequest: [Read];
+    // Any caller may rotate and revoke its own keys. Ownership is checked in the handler.
+    v1::RotateApiKeyRequest: [];
+    v1::RevokeApiKeyRequest: [];
+    v1::WhoAmIRequest: [];
+    // The tenant is in the first message, so the handler authorizes these.
+    Streamed<v1::ImportRelationshipsRequest>: [];
+    Streamed<v1::LoadRelationshipsRequest>: [];
+}
+
+needs! { |_, headers| headers.get(TENANT_HEADER).map_or(Cow::Borrowed(""), |value| {
+        // Map a non-ASCII value to an invalid tenant name.
+        Cow::Borrowed(value.to_str().unwrap_or("?"))
+    }) =>
+    authzed::CheckPermissionRequest: [Check];
+    authzed::CheckBulkPermissionsRequest: [Check];
+    authzed::LookupResourcesRequest: [Check];
+    authzed::LookupSubjectsRequest: [Check];
+    authzed::ExpandPermissionTreeRequest: [Check, Read];
+    authzed::ReadRelationshipsRequest: [Read];
+    authzed::WriteRelationshipsRequest: [Write];
+    authzed::DeleteRelationshipsRequest: [Write];
+    Streamed<authzed::ImportBulkRelationshipsRequest>: [Write];
+    authzed::ExportBulkRelationshipsRequest: [Read];
+    authzed::ReadSchemaRequest: [Read];
+    authzed::WriteSchemaRequest: [Define, Escalate];
+    authzed::ReflectSchemaRequest: [Read];
+    authzed::ComputablePermissionsRequest: [Read];
+    authzed::DependentRelationsRequest: [Read];
+    authzed::DiffSchemaRequest: [Read];
+    authzed::WatchRequest: [Read];
+}
+
+const SYSTEM: &str = "system";
+
+/// Returns the tenant to authorize against: the tenant that the scope names for a grant in `system`, and otherwise the
+/// grant's own tenant.
+fn over_scope<'a>(tenant: &'a str, scope: &'a str) -> Cow<'a, str> {
+    match scope.strip_prefix("tenant:") {
+        Some(over) if tenant == TenantId::system().as_str() => Cow::Borrowed(over),
+        Some(_) | None => Cow::Borrowed(tenant),
+    }
+}

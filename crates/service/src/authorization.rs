@@ -1,0 +1,207 @@
+//! `portcullis.v1.Authorization`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use portcullis_model::{PermissionName, TenantId};
+use portcullis_node::{self as node, Answer, CheckError, CheckQuery, Node, Pair, Served, ServedBy};
+use portcullis_wire::v1::{self, Decision};
+use portcullis_wire::{self as wire, FieldError};
+
+use crate::call::{self, Call};
+use crate::check::Basis;
+use crate::lookup::lookback;
+use crate::{Error, Guarded, Request, Service, Stream, error, lookup};
+
+#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
+impl Service {
+    pub async fn lookup_resources(
+        &self,
+        request: Request<v1::LookupResourcesRequest>,
+    ) -> Result<Stream<Guarded<v1::LookupResourcesResponse>>, Error> {
+        lookup::resources(Call::streamed(self, request).await?).await
+    }
+
+    pub async fn lookup_subjects(
+        &self,
+        request: Request<v1::LookupSubjectsRequest>,
+    ) -> Result<Stream<Guarded<v1::LookupSubjectsResponse>>, Error> {
+        lookup::subjects(Call::streamed(self, request).await?).await
+    }
+
+    pub async fn lookup_past_subjects(
+        &self,
+        request: Request<v1::LookupPastSubjectsRequest>,
+    ) -> Result<Stream<v1::LookupPastSubjectsResponse>, Error> {
+        let call = Call::streamed(self, request).await?;
+        let caller = call.with(());
+        let found = lookback::past_subjects(call).await?;
+        Ok(caller.while_admitted(found))
+    }
+
+    pub async fn check(&self, request: Request<v1::CheckRequest>) -> Result<Guarded<v1::CheckResponse>, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let question = question(call.message.item.as_ref()).map_err(error::field)?;
+        let freshness = call::freshness(call.message.consistency.as_ref())?;
+        let respond = |basis: Basis<'_>, answer: &Answer| v1::CheckResponse {
+            decision: decision(answer).into(),
+            evaluation: Some(evaluation(basis)),
+            visited: answer.visited,
+            missing: missing(answer),
+            grant_id: grant_id(answer),
+        };
+        self.decide(&call, (tenant, question, freshness), respond).await
+    }
+
+    pub async fn batch_check(
+        &self,
+        request: Request<v1::BatchCheckRequest>,
+    ) -> Result<Guarded<v1::BatchCheckResponse>, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let checks = call.message.items.len();
+        self.run_batch(call, tenant, checks, batch).await
+    }
+
+    pub async fn lookup_permissions(
+        &self,
+        request: Request<v1::LookupPermissionsRequest>,
+    ) -> Result<Guarded<v1::LookupPermissionsResponse>, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let pair = pair(&call.message).map_err(error::field)?;
+        let freshness = call::freshness(call.message.consistency.as_ref())?;
+        let found = call.node.permissions(freshness, &tenant, &pair, call.deadline).await;
+        let (found, served) = found.map_err(|error| call.hinted(error::decide(&error)))?;
+        let response = v1::LookupPermissionsResponse {
+            permissions: found.names.iter().map(ToString::to_string).collect(),
+            conditional: found.conditional.iter().map(conditional).collect(),
+            all: found.all,
+            evaluation: Some(evaluation(call.basis(&tenant, &served))),
+        };
+        Ok(call.guard(response, move |node, deadline| {
+            node.revalidate_permissions(&served, &tenant, &pair, &found, deadline)
+        }))
+    }
+
+    pub async fn explain(&self, request: Request<v1::ExplainRequest>) -> Result<Guarded<v1::ExplainResponse>, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let question = question(call.message.item.as_ref()).map_err(error::field)?;
+        let freshness = call::freshness(call.message.consistency.as_ref())?;
+        let why = call.node.explain(freshness, &tenant, &question, call.deadline).await;
+        let (why, served) = why.map_err(|error| call.hinted(error::decide(&error)))?;
+        let response = v1::ExplainResponse {
+            decision: decision(&why.answer).into(),
+            evaluation: Some(v1::Evaluation {
+                lease: Some(lease_used(&call.node, &served)),
+                ..evaluation(call.basis(&tenant, &served))
+            }),
+            steps: why.steps,
+            truncated: why.truncated,
+            missing: missing(&why.answer),
+        };
+        Ok(call.record_and_guard(response, tenant, question, why.answer, served))
+    }
+}
+
+/// Evaluates a batch of checks.
+async fn batch(call: Call<v1::BatchCheckRequest>, tenant: TenantId) -> Result<Guarded<v1::BatchCheckResponse>, Error> {
+    let items = &call.message.items;
+    let parse = |(nth, item)| question(Some(item)).map_err(|error| error.within(&format!("items[{nth}]")));
+    let questions: Vec<_> = items.iter().enumerate().map(parse).collect::<Result<_, _>>().map_err(error::field)?;
+    let freshness = call::freshness(call.message.consistency.as_ref())?;
+    let result = |answer: &Result<Answer, CheckError>| match answer {
+        Ok(answer) => v1::BatchCheckResult {
+            decision: decision(answer).into(),
+            visited: answer.visited,
+            missing: missing(answer),
+            grant_id: grant_id(answer),
+            ..v1::BatchCheckResult::default()
+        },
+        Err(error) => v1::BatchCheckResult {
+            error_reason: error.reason().to_owned(),
+            error_message: error.to_string(),
+            ..v1::BatchCheckResult::default()
+        },
+    };
+    let decided = call.decide_all((tenant, questions, freshness), |basis, _, answers| v1::BatchCheckResponse {
+        results: answers.iter().map(result).collect(),
+        evaluation: Some(evaluation(basis)),
+    });
+    decided.await
+}
+
+fn question(item: Option<&v1::CheckItem>) -> Result<CheckQuery, FieldError> {
+    let item =
+        item.ok_or_else(|| FieldError::new("item", "a value is required: specify subject, permission and resource"))?;
+    Ok(CheckQuery {
+        subject: wire::field("item.subject", &item.subject)?,
+        permission: wire::field("item.permission", &item.permission)?,
+        resource: wire::field("item.resource", &item.resource)?,
+        context: wire::context("item.context", &item.context)?,
+    })
+}
+
+fn pair(request: &v1::LookupPermissionsRequest) -> Result<Pair, FieldError> {
+    Ok(Pair {
+        subject: wire::field("subject", &request.subject)?,
+        resource: wire::field("resource", &request.resource)?,
+        context: wire::context("context", &request.context)?,
+    })
+}
+
+fn decision(answer: &Answer) -> Decision {
+    match answer.decision {
+        node::Decision::Allow => Decision::Allow,
+        node::Decision::Deny => Decision::Deny,
+        node::Decision::Conditional(_) => Decision::Conditional,
+    }
+}
+
+/// Returns the missing caveat parameters of a conditional decision.
+fn missing(answer: &Answer) -> Vec<String> {
+    match &answer.decision {
+        node::Decision::Conditional(missing) => missing.iter().map(ToString::to_string).collect(),
+        node::Decision::Allow | node::Decision::Deny => Vec::new(),
+    }
+}
+
+/// Returns the id of the grant that the decision is based on, or an empty string.
+fn grant_id(answer: &Answer) -> String {
+    answer.grant.as_ref().map(ToString::to_string).unwrap_or_default()
+}
+
+fn conditional((permission, missing): &(PermissionName, BTreeSet<Arc<str>>)) -> v1::ConditionalPermission {
+    v1::ConditionalPermission {
+        permission: permission.to_string(),
+        missing: missing.iter().map(ToString::to_string).collect(),
+    }
+}
+
+pub(crate) fn evaluation(Basis { node, served, .. }: Basis<'_>) -> v1::Evaluation {
+    v1::Evaluation {
+        position: Some(wire::shown(node.group_id(), served.view.revision, served.token)),
+        node: node.id().0,
+        age_ms: served.age.map_or(0, millis),
+        lease: None,
+        as_of: served.as_of().map(wire::wire_timestamp),
+    }
+}
+
+/// Describes how the freshness of an explained decision was established.
+fn lease_used(node: &Node, served: &Served) -> v1::LeaseUsed {
+    let lease = node.lease();
+    let is_leased = matches!(served.by, ServedBy::Lease | ServedBy::Waiting);
+    v1::LeaseUsed {
+        by: served.by.to_string(),
+        epoch: lease.epoch.filter(|_| is_leased).unwrap_or(0),
+        left_ms: if is_leased { millis(lease.left) } else { 0 },
+    }
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}

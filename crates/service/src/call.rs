@@ -1,0 +1,433 @@
+//! Per-call context: the deadline and the authorized caller.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt};
+use portcullis_consensus::{Ack, Acked};
+use portcullis_decisions::Log;
+use portcullis_machine::{Precondition, Refusal};
+use portcullis_model::{Revision, Right, RoleId, Subject, TenantId, Token, limit};
+use portcullis_node::{Action, Admission, Freshness, Node, RightsError, Source, WriteError, WriteRequest, Written};
+use portcullis_transport::{DEADLINE_MAX, asked_timeout};
+use portcullis_wire::{self as wire, FieldError, v1};
+use tokio::time::Instant;
+
+use crate::auth::required_permissions::{self, RequiresPermissions};
+use crate::auth::{Handle, RequestedGrant};
+use crate::{Code, Error, Guarded, Request, Service, Stream, error, meter};
+
+/// The header in which a caller sets its timeout.
+const TIMEOUT_HEADER: &str = "grpc-timeout";
+/// Divisor that gives the share of a call's timeout reserved for sending the response, up to [`ANSWER_TIME_MAX`].
+const ANSWER_SHARE: u32 = 10;
+/// Maximum time reserved for sending the response.
+const ANSWER_TIME_MAX: Duration = Duration::from_millis(100);
+
+/// Maximum number of privilege-escalation checks for one write while access is concurrently revoked in the tenant. Each
+/// attempt costs a log entry.
+const ESCALATION_CHECKS_MAX: usize = 8;
+
+/// An authorized request with its deadline and message.
+pub struct Call<T> {
+    pub(crate) node: Handle,
+    pub(crate) admission: Admission,
+    pub(crate) deadline: Instant,
+    /// The request message.
+    pub message: T,
+    /// The requested grant, if the caller must itself hold what it grants.
+    pub(crate) gives: Option<RequestedGrant>,
+    pub(crate) decisions: Log,
+}
+
+impl<T: RequiresPermissions> Call<T> {
+    /// Authenticates and authorizes a request. Without a `grpc-timeout`, the default check deadline applies.
+    pub async fn new(service: &Service, request: Request<T>) -> Result<Self, Error> {
+        let deadline = deadline(&request);
+        let needed = || required_permissions::needed(&request);
+        let admission =
+            service.admit(&request, needed, deadline).await.map_err(|error| hinted(&service.node, error))?;
+        let (node, decisions) = (service.node.clone(), service.decisions.clone());
+        Ok(Self { node, admission, deadline, message: request.message, gives: None, decisions })
+    }
+
+    /// Like [`Call::new`], for streaming methods, which have a longer default deadline.
+    pub async fn streamed(service: &Service, request: Request<T>) -> Result<Self, Error> {
+        let timed = request.headers.contains_key(TIMEOUT_HEADER);
+        let call = Self::new(service, request).await?;
+        let default = Instant::now() + Duration::from_millis(limit::STREAM_DEADLINE_MS);
+        Ok(Self { deadline: if timed { call.deadline } else { default }, ..call })
+    }
+}
+
+impl<T> Call<T> {
+    /// Wraps a request without authenticating the caller. The handler must authorize the request itself.
+    pub(crate) fn unauthenticated(node: &Handle, request: Request<T>, caller: Subject) -> Self {
+        let (deadline, admission) = (deadline(&request), Admission::assumed(caller));
+        let (node, decisions) = (node.clone(), Log::default());
+        Self { node, admission, deadline, message: request.message, gives: None, decisions }
+    }
+
+    /// Returns a copy of the call with a different message.
+    pub(crate) fn with<U>(&self, message: U) -> Call<U> {
+        let (node, admission, deadline) = (self.node.clone(), self.admission.clone(), self.deadline);
+        Call { node, admission, deadline, message, gives: self.gives.clone(), decisions: self.decisions.clone() }
+    }
+
+    /// Separates the call context from its message.
+    pub fn split(self) -> (Call<()>, T) {
+        (self.with(()), self.message)
+    }
+
+    /// Returns the consistency token of a revision that satisfies `freshness` and can be read as a snapshot.
+    pub async fn standing(&self, freshness: Freshness) -> Result<Token, Error> {
+        let source = self.node.source(freshness, self.deadline).await;
+        let source = source.map_err(|error| self.hinted(error::view(&error)))?;
+        Ok(self.token(source.revision()))
+    }
+
+    /// Waits for a read source that satisfies `consistency`, for a list or a single record.
+    pub(crate) async fn source(&self, consistency: Option<&v1::Consistency>) -> Result<Source, Error> {
+        let freshness = freshness(consistency)?;
+        self.node.source(freshness, self.deadline).await.map_err(|error| self.hinted(error::view(&error)))
+    }
+
+    /// Fails if the tenant does not exist. An empty list would make a misspelt tenant look like one without grants or locks.
+    ///
+    /// A caller that may not read the tenant must not learn whether it exists, and gets the empty list.
+    pub(crate) async fn require_tenant(&self, source: &Source, tenant: &TenantId) -> Result<(), Error> {
+        let is_missing = self.node.tenant(source, tenant).map_err(|problem| error::view(&problem))?.found.is_none();
+        if is_missing && self.has(&[Right::Read], tenant).await? {
+            return Err(error::refused(&Refusal::TenantMissing(tenant.clone())));
+        }
+        Ok(())
+    }
+
+    /// Like [`Call::source`], for data that has no history.
+    pub(crate) async fn source_of_now(&self, consistency: Option<&v1::Consistency>) -> Result<Source, Error> {
+        let field = match wire::freshness(consistency) {
+            Ok(wire::Freshness::Exactly(_)) => "consistency.at_exact",
+            Ok(wire::Freshness::ExactlyAt(_)) => "consistency.at_exact_time",
+            Ok(_) | Err(_) => return self.source(consistency).await,
+        };
+        Err(error::invalid(field, "no history is kept for this data: omit the field"))
+    }
+
+    /// Authorizes the call again with a different set of required permissions.
+    pub(crate) async fn needing(mut self, rights: &'static [Right], tenant: &TenantId) -> Result<Self, Error> {
+        let admitted = self.node.admit_to(&self.admission, rights, tenant.clone(), self.deadline).await;
+        self.admission = admitted.map_err(|problem| self.hinted(error::rights(&problem)))?;
+        Ok(self)
+    }
+
+    /// Returns whether the caller has `rights` in `tenant`.
+    pub(crate) async fn has(&self, rights: &'static [Right], tenant: &TenantId) -> Result<bool, Error> {
+        match self.node.admit_to(&self.admission, rights, tenant.clone(), self.deadline).await {
+            Ok(_) => Ok(true),
+            Err(
+                RightsError::Missing { .. }
+                | RightsError::KeyNarrow { .. }
+                | RightsError::Locked(..)
+                | RightsError::Suspended(..),
+            ) => Ok(false),
+            Err(problem) => Err(self.hinted(error::rights(&problem))),
+        }
+    }
+
+    /// Guards a response: it is sent only while the caller is still authorized and `holds` returns `true`.
+    pub(crate) fn guard<R>(
+        &self,
+        response: R,
+        holds: impl Fn(&Node, Instant) -> bool + Send + Sync + 'static,
+    ) -> Guarded<R> {
+        let (node, admission, deadline) = (Arc::clone(&self.node), self.admission.clone(), self.deadline);
+        Guarded::new(response, move || node.revalidate_admission(&admission, deadline) && holds(&node, deadline))
+    }
+
+    /// Wraps a stream so that the caller's permissions are rechecked before each message is sent.
+    pub(crate) fn while_admitted<M: Send + 'static>(&self, messages: Stream<M>) -> Stream<M> {
+        if !self.admission.is_proven() {
+            return messages;
+        }
+        let (node, admission) = (Arc::clone(&self.node), self.admission.clone());
+        let messages = messages.then(move |message| {
+            let (node, admission) = (Arc::clone(&node), admission.clone());
+            async move {
+                let deadline = Instant::now() + Duration::from_millis(limit::CHECK_DEADLINE_MS);
+                node.admit_again(&admission, deadline).await.map_err(|problem| error::rights(&problem))?;
+                message
+            }
+        });
+        // The stream ends after the first error.
+        Box::pin(until_error(messages))
+    }
+
+    /// Executes a write, provided that the caller is still authorized when it is applied.
+    pub(crate) fn execute(&self, draft: WriteRequest) -> BoxFuture<'static, Result<Written, WriteError>> {
+        self.with(()).try_write(draft).boxed()
+    }
+
+    /// Like [`Call::execute`], for a long-running call during which the credential may have expired.
+    pub(crate) fn reauthorize_and_execute(
+        &self,
+        draft: WriteRequest,
+    ) -> BoxFuture<'static, Result<Written, WriteError>> {
+        let mut call = self.with(());
+        async move {
+            call.admission = call.node.readmit_after(&call.admission, call.node.visible(), call.deadline).await?;
+            call.try_write(draft).await
+        }
+        .boxed()
+    }
+
+    /// Returns whether the caller's credential covers all permissions of `role`. An API key may be restricted to fewer.
+    pub(crate) async fn key_covers(&self, role: &RoleId) -> Result<bool, Error> {
+        self.with(()).key_holds(role).await.map_err(|problem| self.hinted(error::decide(&problem)))
+    }
+
+    /// Executes a write on behalf of the caller.
+    pub(crate) async fn write(
+        &self,
+        tenant: TenantId,
+        options: Option<&v1::WriteOptions>,
+        action: Action,
+    ) -> Result<Written, Error> {
+        let draft = self.draft(tenant, options, action).await?;
+        let to_error = if draft.idempotency_key.is_some() { error::keyed_write } else { error::write };
+        self.execute(draft).await.map_err(|error| self.hinted(to_error(&error)))
+    }
+
+    /// Executes a write with a generated idempotency key, so that it can be retried during a leader election.
+    pub(crate) async fn write_with_new_key(
+        &self,
+        tenant: TenantId,
+        preconditions: Vec<Precondition>,
+        action: Action,
+    ) -> Result<Written, Error> {
+        let draft = WriteRequest {
+            tenant,
+            actor: self.admission.actor.clone(),
+            reason: None,
+            idempotency_key: Some(self.node.new_key()),
+            preconditions,
+            ack: Ack::Everywhere,
+            action,
+        };
+        self.check_may_require(&draft).await?;
+        self.execute(draft).await.map_err(|error| self.hinted(error::write(&error)))
+    }
+
+    /// Returns the consistency token of `revision`.
+    pub(crate) fn token(&self, revision: Revision) -> Token {
+        Token { group: self.node.group_id(), revision }
+    }
+
+    /// Builds the write request from the caller's options.
+    pub(crate) async fn draft(
+        &self,
+        tenant: TenantId,
+        options: Option<&v1::WriteOptions>,
+        action: Action,
+    ) -> Result<WriteRequest, Error> {
+        let draft = WriteRequest {
+            tenant,
+            actor: self.admission.actor.clone(),
+            reason: wire::reason(options).map_err(error::field)?,
+            idempotency_key: wire::idempotency_key(options).map_err(error::field)?,
+            preconditions: preconditions(options).map_err(error::field)?,
+            ack: ack(options).map_err(error::field)?,
+            action: action.annotated(wire::metadata(options).map_err(error::field)?),
+        };
+        self.check_may_require(&draft).await?;
+        Ok(draft)
+    }
+
+    /// Requires `read` for a write with preconditions, because their results reveal the tenant's data.
+    pub(crate) async fn check_may_require(&self, draft: &WriteRequest) -> Result<(), Error> {
+        let WriteRequest { tenant, preconditions, actor, .. } = draft;
+        if preconditions.is_empty() || self.has(&[Right::Read], tenant).await? {
+            return Ok(());
+        }
+        let who = actor.person();
+        Err(error::denied(format!(
+            "`{who}` lacks the `read` permission in tenant `{tenant}`, which preconditions require: omit them"
+        )))
+    }
+
+    /// Adds the leader's address to an `UNAVAILABLE` error.
+    pub(crate) fn hinted(&self, error: Error) -> Error {
+        hinted(&self.node, error)
+    }
+}
+
+/// Methods that do not depend on the message type, so that they are compiled only once.
+impl Call<()> {
+    async fn try_write(self, draft: WriteRequest) -> Result<Written, WriteError> {
+        let begun = Instant::now();
+        let written = self.write_as_found(draft).await;
+        meter::wrote(&written, begun.elapsed());
+        written
+    }
+
+    /// Executes a write, conditional on the caller's authorization still holding. If any caller has lost a permission
+    /// since then, authorizes this caller again and retries.
+    async fn write_as_found(&self, draft: WriteRequest) -> Result<Written, WriteError> {
+        let mut admission = self.admission.clone();
+        let mut looks = 0;
+        loop {
+            let held = self.check_escalation().await?;
+            let mut draft = draft.clone();
+            draft.preconditions.extend(admission.precondition().into_iter().chain(held));
+            let written = self.node.write(draft, self.deadline).await;
+            let Err(WriteError::Refused { refusal: Refusal::RightsChanged(reduced), .. }) = &written else {
+                return written;
+            };
+            looks += 1;
+            let again = self.node.readmit_after(&admission, *reduced, self.deadline).await;
+            let is_over = Instant::now() >= self.deadline || (self.gives.is_some() && looks == ESCALATION_CHECKS_MAX);
+            admission = match again {
+                Ok(_) | Err(WriteError::Failed(_)) if is_over => return Err(WriteError::RightsChanging),
+                again => again?,
+            };
+        }
+    }
+}
+
+/// Ends a stream after its first error.
+fn until_error<M>(
+    messages: impl futures::Stream<Item = Result<M, Error>>,
+) -> impl futures::Stream<Item = Result<M, Error>> {
+    messages.scan(false, |has_failed, message| {
+        let message = (!*has_failed).then_some(message);
+        *has_failed = matches!(message, Some(Err(_)));
+        std::future::ready(message)
+    })
+}
+
+/// Returns the deadline for processing a request.
+fn deadline<T>(request: &Request<T>) -> Instant {
+    let timeout = timeout(request.headers.get(TIMEOUT_HEADER).and_then(|value| value.to_str().ok()));
+    Instant::now() + working_time(timeout)
+}
+
+/// The deadline that the caller set, without the cap of [`DEADLINE_MAX`]. For streams that bound each of their steps.
+pub fn asked_deadline<T>(request: &Request<T>) -> Option<Instant> {
+    let timeout = asked_timeout(request.headers.get(TIMEOUT_HEADER)?.to_str().ok()?)?;
+    Instant::now().checked_add(working_time(timeout))
+}
+
+fn hinted(node: &Node, error: Error) -> Error {
+    if error.details().code == Code::Unavailable {
+        error.with(|details| details.leader = node.leader_address())
+    } else {
+        error
+    }
+}
+
+/// Parses the requested consistency.
+pub(crate) fn freshness(consistency: Option<&v1::Consistency>) -> Result<Freshness, Error> {
+    Ok(node_freshness(wire::freshness(consistency).map_err(error::field)?))
+}
+
+/// Converts the wire crate's `Freshness` to the node's.
+pub fn node_freshness(freshness: wire::Freshness) -> Freshness {
+    match freshness {
+        wire::Freshness::Linearizable => Freshness::Linearizable,
+        wire::Freshness::FailClosed => Freshness::FailClosed,
+        wire::Freshness::AtLeast(token) => Freshness::AtLeast(token),
+        wire::Freshness::Exactly(token) => Freshness::Exactly(token),
+        wire::Freshness::ExactlyAt(time) => Freshness::ExactlyAt(time),
+        wire::Freshness::MinimizeLatency => Freshness::MinimizeLatency,
+    }
+}
+
+/// Returns the log position and acknowledgement level of a write.
+pub(crate) fn position(node: &Node, written: &Written) -> v1::Position {
+    let (acked, visible_after) = match written.acked {
+        Acked::Everywhere { after_commit } => {
+            (v1::Ack::Everywhere, after_commit.and_then(|time| wire::Duration::try_from(time).ok()))
+        }
+        Acked::Quorum => (v1::Ack::Quorum, None),
+    };
+    v1::Position { acked: acked.into(), visible_after, ..wire::position(node.group_id(), written.revision) }
+}
+
+pub(crate) fn ack(options: Option<&v1::WriteOptions>) -> Result<Ack, FieldError> {
+    let given = options.map_or(0, |options| options.ack);
+    match v1::Ack::try_from(given) {
+        Ok(v1::Ack::Unspecified | v1::Ack::Everywhere) => Ok(Ack::Everywhere),
+        Ok(v1::Ack::Quorum) => Ok(Ack::Quorum),
+        Err(_) => Err(FieldError::new("options.ack", format!("unknown value `{given}`: see `Ack`"))),
+    }
+}
+
+fn preconditions(options: Option<&v1::WriteOptions>) -> Result<Vec<Precondition>, FieldError> {
+    let given = options.map(|options| options.preconditions.as_slice()).unwrap_or_default();
+    if given.len() > limit::UPDATES_MAX {
+        let problem = format!("{} preconditions exceed the limit of {}", given.len(), limit::UPDATES_MAX);
+        return Err(FieldError::new("options.preconditions", problem));
+    }
+    let parse = |(nth, precondition)| {
+        precondition_of(precondition).map_err(|error| error.within(&format!("options.preconditions[{nth}]")))
+    };
+    given.iter().enumerate().map(parse).collect()
+}
+
+fn precondition_of(precondition: &v1::Precondition) -> Result<Precondition, FieldError> {
+    use portcullis_machine::Target;
+    use v1::precondition::{Expectation, Target as Wire};
+    let target = match &precondition.target {
+        Some(Wire::Role(role)) => Target::Role(wire::field("role", role)?),
+        Some(Wire::Grant(grant)) => Target::Grant(wire::field("grant", grant)?),
+        Some(Wire::Relationship(filter)) => Target::tuples(wire::relationship_filter(Some(filter))?),
+        None => {
+            return Err(FieldError::new("target", "a value is required: specify a role, a grant or a relationship"));
+        }
+    };
+    match Expectation::try_from(precondition.expectation) {
+        Ok(Expectation::Exists) => Ok(Precondition::Exists(target)),
+        Ok(Expectation::Missing) => Ok(Precondition::Missing(target)),
+        Ok(Expectation::AtRevision) => Ok(Precondition::At(target, Revision(precondition.revision))),
+        Ok(Expectation::Unspecified) | Err(_) => {
+            let problem = format!("`{}` is not a valid expectation: see `Precondition`", precondition.expectation);
+            Err(FieldError::new("expectation", problem))
+        }
+    }
+}
+
+/// Returns how long the node may work on a call. An error sent at the caller's deadline would never be read, and the
+/// caller could not distinguish a node that is down from one that cannot prove freshness.
+fn working_time(timeout: Duration) -> Duration {
+    timeout.saturating_sub((timeout / ANSWER_SHARE).min(ANSWER_TIME_MAX))
+}
+
+/// Returns a call's timeout from its `grpc-timeout` header, applying the default and the cap.
+fn timeout(header: Option<&str>) -> Duration {
+    let asked = header.and_then(asked_timeout);
+    asked.unwrap_or(Duration::from_millis(limit::CHECK_DEADLINE_MS)).min(DEADLINE_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deadlines_are_read_from_the_header() {
+        for (header, expected) in [
+            (None, Duration::from_secs(5)),
+            (Some("250m"), Duration::from_millis(250)),
+            (Some("2S"), Duration::from_secs(2)),
+            (Some("99H"), DEADLINE_MAX),
+            (Some("nonsense"), Duration::from_secs(5)),
+        ] {
+            assert_eq!(timeout(header), expected, "{header:?}");
+        }
+    }
+    #[test]
+    fn an_error_has_time_to_reach_the_caller() {
+        for (timeout_ms, expected_ms) in [(0, 0), (100, 90), (1_000, 900), (5_000, 4_900), (60_000, 59_900)] {
+            assert_eq!(working_time(Duration::from_millis(timeout_ms)), Duration::from_millis(expected_ms));
+        }
+    }
+}

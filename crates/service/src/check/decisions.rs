@@ -1,0 +1,54 @@
+//! Records decisions in the decision log.
+//!
+//! An allow that the response guard withdraws is also recorded: the decision was made, even though the caller is asked
+//! to retry.
+
+use portcullis_decisions::{Answer as Decision, Decided};
+use portcullis_model::TenantId;
+use portcullis_node::{self as node, Answer, CheckError, CheckQuery, Served};
+
+use crate::call::Call;
+
+impl<T> Call<T> {
+    /// Records a decision made for the caller.
+    pub(super) fn record(&self, tenant: &TenantId, question: &CheckQuery, answer: &Answer, served: &Served) {
+        if !self.decisions.is_on() {
+            return;
+        }
+        let (decision, missing) = match &answer.decision {
+            node::Decision::Allow => (Decision::Allow, None),
+            node::Decision::Deny => (Decision::Deny, None),
+            node::Decision::Conditional(missing) => (Decision::Conditional, Some(missing)),
+        };
+        self.decisions.note(&Decided {
+            tenant,
+            subject: &question.subject,
+            permission: &question.permission,
+            resource: &question.resource,
+            context: &question.context,
+            answer: decision,
+            missing,
+            grant: answer.grant.as_ref(),
+            locked: answer.locked,
+            // An uncertain historical result never resolves: repeating the check gives the same denial.
+            in_doubt: answer.in_doubt && served.as_of().is_none(),
+            revision: served.view.revision,
+            as_of: served.as_of(),
+            actor: &self.admission.actor,
+        });
+    }
+
+    /// Records the decisions of a batch, skipping checks that failed.
+    pub(super) fn record_all<'a>(
+        &self,
+        tenant: &TenantId,
+        answered: impl Iterator<Item = (&'a CheckQuery, &'a Result<Answer, CheckError>)>,
+        served: &Served,
+    ) {
+        if self.decisions.is_on() {
+            answered
+                .filter_map(|(question, answer)| Some((question, answer.as_ref().ok()?)))
+                .for_each(|(question, answer)| self.record(tenant, question, answer, served));
+        }
+    }
+}

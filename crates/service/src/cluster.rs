@@ -1,0 +1,309 @@
+//! `portcullis.v1.Cluster`.
+
+mod authorities;
+pub(crate) mod join_tokens;
+mod leader_preference;
+mod lease_config;
+mod time;
+
+use portcullis_consensus::{NodeRole, PeerProgress};
+use portcullis_machine::Outcome;
+use portcullis_model::{NodeId, Object, Revision, Subject, TenantId};
+use portcullis_node::{Action, Lease, MemberStatus, Newcomer, ReplicationReport};
+use portcullis_pki::tls::Credentials;
+use portcullis_wire::{self as wire, v1};
+
+use crate::auth;
+use crate::call::{Call, position};
+use crate::{Error, Request, Service, credentials, error};
+
+#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
+impl Service {
+    pub async fn init(&self, request: Request<v1::InitRequest>) -> Result<v1::InitResponse, Error> {
+        self.check_may_initialise(&request)?;
+        let admin: Option<Object> = wire::optional("admin", &request.message.admin).map_err(error::field)?;
+        let authenticated = self.callers.are_authenticated();
+        if authenticated && admin.is_none() {
+            let problem = "a value is required when authentication is enabled: name the cluster administrator, for example \
+             `--admin user:alice`";
+            return Err(error::invalid("admin", problem));
+        }
+        let caller = admin.clone().map_or_else(auth::default_caller, Subject::Object);
+        let call = Call::unauthenticated(&self.node, request, caller);
+        let papers = self.credentials.as_ref().map(Credentials::papers);
+        let founded = papers.and_then(|papers| Some((papers.name.cluster, papers.founding?)));
+        let cluster = call.node.initialise(founded, admin.clone(), call.deadline).await;
+        let cluster = cluster.map_err(|error| error::administer(&error))?;
+        // The cluster exists by now, and failing the call would lose its first API key.
+        if let Err(error) = call.node.configure_wide_area_leases(call.deadline).await {
+            tracing::warn!(%error, "the wide-area lease settings were not stored: set them with `cluster lease-config set`");
+        }
+        let api_key = match admin.filter(|_| authenticated) {
+            Some(admin) => credentials::first(&call, admin).await?,
+            None => String::new(),
+        };
+        Ok(v1::InitResponse { cluster_id: cluster.to_string(), api_key })
+    }
+
+    pub async fn status(&self, request: Request<v1::StatusRequest>) -> Result<v1::StatusResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let ((status, members), report) = futures::future::join(call.node.status(), call.node.replication()).await;
+        let mut nodes: Vec<v1::Node> = members.iter().map(member).collect();
+        for node in &mut nodes {
+            let alarms = report.iter().flat_map(|report| &report.alarms).filter(|alarm| alarm.node.0 == node.id);
+            node.alarms.extend(alarms.map(ToString::to_string));
+        }
+        Ok(v1::StatusResponse {
+            cluster_id: call.node.cluster().map(|cluster| cluster.to_string()).unwrap_or_default(),
+            leader: status.leader.map_or(0, |leader| leader.0),
+            term: status.term,
+            nodes,
+            answered_by: call.node.id().0,
+            active_version: call.node.active_version().unwrap_or_default(),
+        })
+    }
+
+    pub async fn get_replication_status(
+        &self,
+        request: Request<v1::GetReplicationStatusRequest>,
+    ) -> Result<v1::GetReplicationStatusResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let report = call.node.replication().await;
+        Ok(report.as_ref().map(replication).unwrap_or_default())
+    }
+
+    pub async fn join(&self, request: Request<v1::JoinRequest>) -> Result<v1::JoinResponse, Error> {
+        // With TLS, a joining node is authenticated by its join token.
+        let call = Call::unauthenticated(&self.node, request, auth::default_caller());
+        let id = node_id(call.message.id)?;
+        let region = wire::optional("region", &call.message.region).map_err(error::field)?;
+        let addresses = addresses(&call.message.peer, &call.message.client)?;
+        let key = wire::optional("idempotency_key", &call.message.idempotency_key).map_err(error::field)?;
+        let admission = join_tokens::admission(&call.message, id)?;
+        let proves = admission.is_some();
+        let command_version = call.message.command_version;
+        let newcomer = Newcomer { id, addresses, region, command_version, key, admission };
+        let cluster = call.node.join(newcomer, call.deadline).await;
+        let cluster = cluster.map_err(|error| error::administer(&error))?;
+        let answer = v1::JoinResponse { cluster_id: cluster.to_string(), ..v1::JoinResponse::default() };
+        match &self.credentials {
+            Some(credentials) if proves => Ok(join_tokens::admit(&call, credentials, answer).await?),
+            Some(_) | None => Ok(answer),
+        }
+    }
+
+    pub async fn add_node(&self, request: Request<v1::AddNodeRequest>) -> Result<v1::AddNodeResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let id = node_id(call.message.id)?;
+        let region = wire::optional("region", &call.message.region).map_err(error::field)?;
+        let addresses = addresses(&call.message.peer, &call.message.client)?;
+        let added = call.node.add_node(id, addresses, region, call.deadline).await;
+        added.map_err(|error| error::administer(&error))?;
+        Ok(v1::AddNodeResponse {})
+    }
+
+    pub async fn promote_node(
+        &self,
+        request: Request<v1::PromoteNodeRequest>,
+    ) -> Result<v1::PromoteNodeResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let promoted = call.node.promote(node_id(call.message.id)?, call.deadline).await;
+        promoted.map_err(|error| error::administer(&error))?;
+        Ok(v1::PromoteNodeResponse {})
+    }
+
+    pub async fn remove_node(&self, request: Request<v1::RemoveNodeRequest>) -> Result<v1::RemoveNodeResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let removed = call.node.remove(node_id(call.message.id)?, call.deadline).await;
+        removed.map_err(|error| error::administer(&error))?;
+        Ok(v1::RemoveNodeResponse {})
+    }
+
+    pub async fn transfer_leader(
+        &self,
+        request: Request<v1::TransferLeaderRequest>,
+    ) -> Result<v1::TransferLeaderResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let to = Some(NodeId(call.message.to)).filter(|to| to.0 != 0);
+        let leader = call.node.transfer_leader(to, call.deadline).await;
+        let leader = leader.map_err(|error| error::administer(&error))?;
+        Ok(v1::TransferLeaderResponse { leader: leader.0 })
+    }
+
+    pub async fn state_hash(&self, request: Request<v1::StateHashRequest>) -> Result<v1::StateHashResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let revision = match call.message.revision {
+            0 => call.node.visible(),
+            asked => Revision(asked),
+        };
+        let hash = call.node.state_hash(revision).ok_or_else(|| {
+            let message = format!(
+                "the state hash at revision {revision} is not available: this node has discarded it or has not \
+             reached that revision"
+            );
+            error::not_found("STATE_HASH_NOT_KEPT", message)
+        })?;
+        let hash = wire::page_token(Some(&hash.to_bytes()));
+        Ok(v1::StateHashResponse { revision: revision.0, hash })
+    }
+
+    pub async fn get_lease_config(
+        &self,
+        request: Request<v1::GetLeaseConfigRequest>,
+    ) -> Result<v1::GetLeaseConfigResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let source = call.source_of_now(call.message.consistency.as_ref()).await?;
+        let read = call.node.lease_configuration(&source).map_err(|error| error::view(&error))?;
+        let position = Some(wire::position(call.node.group_id(), read.revision));
+        Ok(v1::GetLeaseConfigResponse { config: Some(lease_config::wire(&read.found)), position })
+    }
+
+    pub async fn set_lease_config(
+        &self,
+        request: Request<v1::SetLeaseConfigRequest>,
+    ) -> Result<v1::SetLeaseConfigResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let change = lease_config::change(&call.message).map_err(error::field)?;
+        let options = call.message.options.clone();
+        let written = call.write(TenantId::system(), options.as_ref(), Action::ConfigureLeases(change)).await?;
+        let position = Some(position(&self.node, &written));
+        let Outcome::Leases(leases) = written.outcome else { return Err(error::unexpected(&written.outcome)) };
+        Ok(v1::SetLeaseConfigResponse { config: Some(lease_config::wire(&leases)), position })
+    }
+
+    pub async fn get_leader_preference(
+        &self,
+        request: Request<v1::GetLeaderPreferenceRequest>,
+    ) -> Result<v1::GetLeaderPreferenceResponse, Error> {
+        leader_preference::get(Call::new(self, request).await?).await
+    }
+
+    pub async fn set_leader_preference(
+        &self,
+        request: Request<v1::SetLeaderPreferenceRequest>,
+    ) -> Result<v1::SetLeaderPreferenceResponse, Error> {
+        leader_preference::set(Call::new(self, request).await?).await
+    }
+
+    pub async fn reset_time(&self, request: Request<v1::ResetTimeRequest>) -> Result<v1::ResetTimeResponse, Error> {
+        time::reset(Call::new(self, request).await?).await
+    }
+
+    pub async fn create_join_token(
+        &self,
+        request: Request<v1::CreateJoinTokenRequest>,
+    ) -> Result<v1::CreateJoinTokenResponse, Error> {
+        join_tokens::create(Call::new(self, request).await?).await
+    }
+
+    pub async fn list_join_tokens(
+        &self,
+        request: Request<v1::ListJoinTokensRequest>,
+    ) -> Result<v1::ListJoinTokensResponse, Error> {
+        join_tokens::list(Call::new(self, request).await?).await
+    }
+
+    pub async fn revoke_join_token(
+        &self,
+        request: Request<v1::RevokeJoinTokenRequest>,
+    ) -> Result<v1::RevokeJoinTokenResponse, Error> {
+        join_tokens::revoke(Call::new(self, request).await?).await
+    }
+
+    pub async fn rotate_authority(
+        &self,
+        request: Request<v1::RotateAuthorityRequest>,
+    ) -> Result<v1::RotateAuthorityResponse, Error> {
+        authorities::rotate(Call::new(self, request).await?, self.credentials.as_ref()).await
+    }
+
+    pub async fn list_authorities(
+        &self,
+        request: Request<v1::ListAuthoritiesRequest>,
+    ) -> Result<v1::ListAuthoritiesResponse, Error> {
+        authorities::list(Call::new(self, request).await?).await
+    }
+
+    pub async fn drop_authority(
+        &self,
+        request: Request<v1::DropAuthorityRequest>,
+    ) -> Result<v1::DropAuthorityResponse, Error> {
+        authorities::drop(Call::new(self, request).await?).await
+    }
+}
+
+fn node_id(id: u64) -> Result<NodeId, Error> {
+    if id == 0 {
+        Err(error::invalid("id", "`0` is not a valid node id: use a positive number"))
+    } else {
+        Ok(NodeId(id))
+    }
+}
+
+/// Validates a node's peer and client addresses.
+fn addresses(peer: &str, client: &str) -> Result<(String, String), Error> {
+    for (name, address) in [("peer", peer), ("client", client)] {
+        if !is_address(address) {
+            return Err(error::invalid(name, &format!("`{address}` is not a valid address: use `host:port`")));
+        }
+    }
+    Ok((peer.to_owned(), client.to_owned()))
+}
+
+fn is_address(address: &str) -> bool {
+    address.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|p| p > 0))
+}
+
+fn member(member: &MemberStatus) -> v1::Node {
+    let address = &member.node.peer.peer;
+    let refusal =
+        member.refusal.as_ref().map(|why| format!("MEMBER_REFUSES: the process at `{address}` replies: {why}"));
+    let role = match member.node.role {
+        NodeRole::Leader => v1::NodeRole::Leader,
+        NodeRole::Follower => v1::NodeRole::Follower,
+        NodeRole::Learner => v1::NodeRole::Learner,
+    };
+    v1::Node {
+        id: member.node.id.0,
+        region: member.node.peer.region.as_ref().map(ToString::to_string).unwrap_or_default(),
+        role: role.into(),
+        client: member.node.peer.client.clone(),
+        peer: member.node.peer.peer.clone(),
+        last_log: member.last_log.unwrap_or(0),
+        applied: member.applied.unwrap_or(0),
+        visible: member.visible.unwrap_or(0),
+        version: member.version.clone().unwrap_or_default(),
+        reachable: member.version.is_some(),
+        disk_free_bytes: member.disk_free_bytes.unwrap_or(0),
+        alarms: member.alarms.iter().map(ToString::to_string).chain(refusal).collect(),
+        lease: member.lease.as_ref().map(lease),
+        certificate_ends: member.certificate_ends.map(wire::wire_timestamp),
+    }
+}
+
+fn replication(report: &ReplicationReport) -> v1::GetReplicationStatusResponse {
+    let progress = &report.progress;
+    let peer = |peer: &PeerProgress| v1::PeerReplication {
+        id: peer.id.0,
+        round_trip: peer.round_trip.and_then(|time| wire::Duration::try_from(time).ok()),
+        acknowledged: peer.acknowledged,
+        behind_entries: progress.last_log.saturating_sub(peer.acknowledged),
+        behind_bytes: peer.behind_bytes,
+    };
+    v1::GetReplicationStatusResponse {
+        leader: progress.leader.0,
+        last_log: progress.last_log,
+        committed: progress.committed,
+        peers: progress.peers.iter().map(peer).collect(),
+    }
+}
+
+fn lease(lease: &Lease) -> v1::Lease {
+    v1::Lease {
+        held: lease.epoch.is_some(),
+        seconds_left: lease.left.as_secs_f64(),
+        reason: lease.refusal.clone().unwrap_or_default(),
+        epoch: lease.epoch.unwrap_or(0),
+        pending: lease.pending,
+    }
+}

@@ -1,0 +1,37 @@
+//! `GetLeaderPreference` and `SetLeaderPreference` of `portcullis.v1.Cluster`.
+
+use portcullis_machine::command::SetLeaderPreference;
+use portcullis_machine::since;
+use portcullis_model::{Region, TenantId};
+use portcullis_node::{Action, AdministerError};
+use portcullis_wire::{self as wire, v1};
+
+use crate::call::{Call, position};
+use crate::{Error, error};
+
+pub(crate) async fn get(call: Call<v1::GetLeaderPreferenceRequest>) -> Result<v1::GetLeaderPreferenceResponse, Error> {
+    let source = call.source_of_now(call.message.consistency.as_ref()).await?;
+    let read = call.node.leader_preference(&source).map_err(|error| error::view(&error))?;
+    let position = Some(wire::position(call.node.group_id(), read.revision));
+    Ok(v1::GetLeaderPreferenceResponse { regions: read.found.iter().map(ToString::to_string).collect(), position })
+}
+
+pub(crate) async fn set(call: Call<v1::SetLeaderPreferenceRequest>) -> Result<v1::SetLeaderPreferenceResponse, Error> {
+    let regions: Vec<Region> = wire::fields("regions", &call.message.regions).map_err(error::field)?;
+    let mut seen = std::collections::BTreeSet::new();
+    if let Some(repeated) = regions.iter().find(|region| !seen.insert(*region)) {
+        return Err(error::invalid("regions", &format!("`{repeated}` is listed twice: list each region once")));
+    }
+    // A leader on an older version could not decode the request, and the caller would get an unknown outcome.
+    if let Some(active) = call.node.active_version().filter(|active| *active < since::LEADER_PREFERENCE) {
+        let needed = since::LEADER_PREFERENCE;
+        let why = format!(
+            "a leader preference needs cluster version {needed}, and the active version is {active}: upgrade every node"
+        );
+        return Err(error::administer(&AdministerError::Refused(why)));
+    }
+    let (options, action) =
+        (call.message.options.clone(), Action::SetLeaderPreference(SetLeaderPreference { regions }));
+    let written = call.write(TenantId::system(), options.as_ref(), action).await?;
+    Ok(v1::SetLeaderPreferenceResponse { position: Some(position(&call.node, &written)) })
+}

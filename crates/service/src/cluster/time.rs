@@ -1,0 +1,55 @@
+//! `ResetTime` of `portcullis.v1.Cluster`, and the time with which certificates are issued.
+
+use std::time::SystemTime;
+
+use portcullis_machine::since;
+use portcullis_model::TenantId;
+use portcullis_node::{Action, AdministerError, Node, TimeFinding, WriteError};
+use portcullis_wire::{self as wire, v1, wire_timestamp};
+
+use crate::call::{Call, position};
+use crate::{Error, error};
+
+/// Returns the confirmed time, or an error if no majority of voters confirms it.
+pub(crate) fn confirmed(node: &Node) -> Result<SystemTime, Error> {
+    let doubt_ms = || i64::try_from(node.wall().error_ms).unwrap_or(i64::MAX);
+    node.confirmed_time().ok_or_else(|| error::write(&WriteError::ClockDeviates(doubt_ms())))
+}
+
+pub(crate) async fn reset(call: Call<v1::ResetTimeRequest>) -> Result<v1::ResetTimeResponse, Error> {
+    let node = call.node.clone();
+    let report = node.time_report(call.deadline).await.map_err(|error| error::administer(&error))?;
+    let mut response = v1::ResetTimeResponse {
+        time: Some(wire_timestamp(report.now)),
+        log_time: Some(wire_timestamp(report.logged)),
+        last_correct: report.last_correct.map(|revision| wire::position(node.group_id(), revision)),
+        findings: report.findings.into_iter().map(finding).collect(),
+        findings_omitted: report.omitted,
+        position: None,
+    };
+    if report.last_correct.is_none() || call.message.dry_run {
+        return Ok(response);
+    }
+    // A leader on an older version could not decode the request, and the caller would get an unknown outcome.
+    if let Some(active) = node.active_version().filter(|active| *active < since::TIME_RESET) {
+        let needed = since::TIME_RESET;
+        let why =
+            format!("a reset needs cluster version {needed}, and the active version is {active}: upgrade every node");
+        return Err(error::administer(&AdministerError::Refused(why)));
+    }
+    let options = call.message.options.clone();
+    let written = call.write(TenantId::system(), options.as_ref(), Action::ResetTime).await?;
+    response.position = Some(position(&node, &written));
+    Ok(response)
+}
+
+fn finding(finding: TimeFinding) -> v1::TimeFinding {
+    let TimeFinding { kind, tenant, name, due, revision } = finding;
+    v1::TimeFinding {
+        kind: kind.to_owned(),
+        tenant: tenant.to_string(),
+        name,
+        due: due.map(wire_timestamp),
+        revision: revision.0,
+    }
+}

@@ -1,0 +1,266 @@
+//! `portcullis.v1.Credentials`.
+//!
+//! Each secret of an API key is a grant in the `system` tenant. The grant's subject is the object that represents the
+//! key, its scope is the subject that the key acts for, and its role limits the key's permissions. Secrets are
+//! therefore listed, expired and revoked like any other grant, on all nodes at once.
+
+use portcullis_identity::api_key::{ApiKey, OBJECT_TYPE, RANDOM_BYTES};
+use portcullis_machine::command::{End, SetNotBefore};
+use portcullis_machine::{Outcome, Precondition, Target};
+use portcullis_model::{
+    BuiltInRole, Grant, GrantFilter, GrantId, KeyId, Object, Right, RoleId, Subject, TenantId, limit,
+};
+use portcullis_node::{Action, Credential, Freshness, Written};
+use portcullis_wire::{self as wire, v1};
+use v1::create_api_key_request::Until;
+
+use crate::call::{Call, position};
+use crate::{Code, Error, Request, Service, error, paging};
+
+/// Maximum number of valid secrets per key.
+const SECRETS_MAX: usize = 2;
+/// Permissions required to rotate or revoke another subject's keys.
+const OVER_OTHERS: &[Right] = &[Right::Administer, Right::Escalate];
+
+#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
+impl Service {
+    pub async fn create_api_key(
+        &self,
+        request: Request<v1::CreateApiKeyRequest>,
+    ) -> Result<v1::CreateApiKeyResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let message = &call.message;
+        let subject: Object = wire::field("subject", &message.subject).map_err(error::field)?;
+        let role: Option<RoleId> = wire::optional("role", &message.role).map_err(error::field)?;
+        let end = match &message.until {
+            None => End::Never,
+            Some(Until::End(end)) => End::At(wire::timestamp("end", end).map_err(error::field)?),
+            Some(Until::Duration(duration)) => {
+                End::After(wire::duration_ms("duration", duration).map_err(error::field)?)
+            }
+        };
+        let key = ApiKey::generate(call.node.secret::<RANDOM_BYTES>());
+        let bounds = (role.unwrap_or_else(|| BuiltInRole::Admin.id()), end);
+        let made = make(&call, &key, 1, subject, bounds, message.options.as_ref()).await?;
+        Ok(v1::CreateApiKeyResponse { key: key.reveal(), api_key: Some(made.0), position: Some(made.1) })
+    }
+
+    pub async fn list_api_keys(
+        &self,
+        request: Request<v1::ListApiKeysRequest>,
+    ) -> Result<v1::ListApiKeysResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let message = &call.message;
+        let scope: Option<Object> = wire::optional("subject", &message.subject).map_err(error::field)?;
+        let (most, after) = paging::parse("api-keys", message.page_size, &message.page_token)?;
+        let source = call.source(None).await?;
+        let filter = GrantFilter { scope, ..GrantFilter::default() };
+        let read = call.node.grants(&source, &TenantId::system(), (&filter, true), after.as_deref(), most);
+        let read = read.map_err(|problem| error::view(&problem))?;
+        let uses = call.node.key_uses().await;
+        let with_last_use = |key: v1::ApiKey| {
+            let last = key.id.parse().ok().and_then(|id: KeyId| uses.get(&id).copied());
+            v1::ApiKey { last_used_at: last.map(wire::wire_timestamp), ..key }
+        };
+        Ok(v1::ListApiKeysResponse {
+            api_keys: read.found.items.iter().filter_map(shown).map(with_last_use).collect(),
+            next_page_token: paging::token(&call, "api-keys", read.found.next.as_deref()),
+            position: Some(wire::position(call.node.group_id(), read.revision)),
+        })
+    }
+
+    pub async fn rotate_api_key(
+        &self,
+        request: Request<v1::RotateApiKeyRequest>,
+    ) -> Result<v1::RotateApiKeyResponse, Error> {
+        let (id, call) = self.of_key(request, |message| &message.id).await?;
+        let secrets = secrets(&call, id).await?;
+        let live: Vec<&Grant> = secrets.iter().filter(|grant| grant.state.is_live()).collect();
+        let Some(last) = live.last().filter(|_| live.len() < SECRETS_MAX) else {
+            let message = format!(
+                "API key `{id}` already has {SECRETS_MAX} valid secrets: revoke the older one first with `key \
+                 revoke {id} --secret {}`",
+                number(live.first().copied()).unwrap_or(1)
+            );
+            return Err(Error::new(Code::FailedPrecondition, "TOO_MANY_SECRETS", message));
+        };
+        let key = ApiKey::new(id, call.node.secret());
+        let (nth, end) = (secrets.len() + 1, last.window.end.map_or(End::Never, End::At));
+        let options = call.message.options.clone();
+        let bounds = (last.role.clone(), end);
+        let made = make(&call, &key, nth, last.scope.clone(), bounds, options.as_ref()).await?;
+        Ok(v1::RotateApiKeyResponse { key: key.reveal(), api_key: Some(made.0), position: Some(made.1) })
+    }
+
+    pub async fn revoke_api_key(
+        &self,
+        request: Request<v1::RevokeApiKeyRequest>,
+    ) -> Result<v1::RevokeApiKeyResponse, Error> {
+        let (id, call) = self.of_key(request, |message| &message.id).await?;
+        let secrets = secrets(&call, id).await?;
+        let wanted = |grant: &&Grant| call.message.secret == 0 || number(Some(grant)) == Some(call.message.secret);
+        let ids = secrets.iter().filter(wanted).map(|grant| grant.id.clone()).collect();
+        // Without this precondition, a secret created concurrently would stay valid.
+        let next = Precondition::Missing(Target::Grant(grant_id(id, secrets.len() + 1)));
+        let options = call.message.options.as_ref();
+        let written = write(&call, vec![next], Action::RevokeGrants(ids), options).await?;
+        let Outcome::Grants(revoked) = &written.outcome else { return Err(error::unexpected(&written.outcome)) };
+        let number = |id: &GrantId| id.as_str().rsplit('.').next().and_then(|nth| nth.parse().ok());
+        Ok(v1::RevokeApiKeyResponse {
+            secrets: revoked.iter().filter_map(number).collect(),
+            position: Some(position(&call.node, &written)),
+        })
+    }
+
+    pub async fn set_not_before(
+        &self,
+        request: Request<v1::SetNotBeforeRequest>,
+    ) -> Result<v1::SetNotBeforeResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let message = &call.message;
+        let subject: Object = wire::field("subject", &message.subject).map_err(error::field)?;
+        let time = message.time.as_ref().map(|time| wire::timestamp("time", time)).transpose().map_err(error::field)?;
+        let action = Action::SetNotBefore(SetNotBefore { subject, time });
+        let written = call.write(TenantId::system(), message.options.as_ref(), action).await?;
+        Ok(v1::SetNotBeforeResponse { position: Some(position(&call.node, &written)) })
+    }
+
+    pub async fn who_am_i(&self, request: Request<v1::WhoAmIRequest>) -> Result<v1::WhoAmIResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let mut rights = Vec::new();
+        for right in &Right::ALL {
+            if call.has(std::slice::from_ref(right), &tenant).await? {
+                rights.push(right.as_str().to_owned());
+            }
+        }
+        let groups = match call.admission.claim() {
+            Some(Credential::Proven { groups, .. }) => groups.iter().map(ToString::to_string).collect(),
+            Some(Credential::Key(..)) | None => Vec::new(),
+        };
+        Ok(v1::WhoAmIResponse { actor: Some(wire::wire_actor(&call.admission.actor)), groups, rights })
+    }
+}
+
+impl Service {
+    /// Authorizes a call on an existing key. Callers may rotate and revoke their own keys, and administrators any key.
+    async fn of_key<T>(&self, request: Request<T>, id: impl Fn(&T) -> &str) -> Result<(KeyId, Call<T>), Error>
+    where
+        T: crate::auth::required_permissions::RequiresPermissions,
+    {
+        let call = Call::new(self, request).await?;
+        // The error does not echo the input, which may be the whole key.
+        let id: KeyId = wire::field("id", id(&call.message)).map_err(error::field)?;
+        let is_own = is_own(&call, id, &secrets(&call, id).await?).await?;
+        // Unauthorized callers must not learn whether the key exists.
+        let call = if is_own { call } else { call.needing(OVER_OTHERS, &TenantId::system()).await? };
+        if secrets(&call, id).await?.is_empty() {
+            let message = format!("API key `{id}` does not exist: see `key list`");
+            return Err(error::not_found("API_KEY_NOT_FOUND", message));
+        }
+        Ok((id, call))
+    }
+}
+
+/// Returns whether a key belongs to the caller. One key may rotate or revoke another of the same owner only if it has
+/// all of that key's permissions.
+async fn is_own<T>(call: &Call<T>, id: KeyId, secrets: &[Grant]) -> Result<bool, Error> {
+    let (None, Subject::Object(caller)) = (&call.admission.actor.on_behalf_of, &call.admission.actor.caller) else {
+        return Ok(false);
+    };
+    let Some(last) = secrets.last() else { return Ok(false) };
+    if secrets.iter().any(|grant| grant.scope != *caller) {
+        return Ok(false);
+    }
+    match call.admission.claim() {
+        Some(Credential::Key(with, _)) if *with == id => Ok(true),
+        _ => call.key_covers(&last.role).await,
+    }
+}
+
+/// Creates the first administrator's API key and returns it, including the secret.
+pub(crate) async fn first<T>(call: &Call<T>, admin: Object) -> Result<String, Error> {
+    let key = ApiKey::generate(call.node.secret::<RANDOM_BYTES>());
+    make(call, &key, 1, admin, (BuiltInRole::Admin.id(), End::Never), None).await?;
+    Ok(key.reveal())
+}
+
+/// Creates the `nth` secret of a key.
+async fn make<T>(
+    call: &Call<T>,
+    key: &ApiKey,
+    nth: usize,
+    subject: Object,
+    (role, end): (RoleId, End),
+    options: Option<&v1::WriteOptions>,
+) -> Result<(v1::ApiKey, v1::Position), Error> {
+    let action = Action::CreateGrant {
+        id: Some(grant_id(key.id(), nth)),
+        subject: Subject::Object(key.object()),
+        role,
+        scope: subject,
+        start: None,
+        end,
+    };
+    let written = write(call, Vec::new(), action, options).await?;
+    let Outcome::Grant(grant) = &written.outcome else { return Err(error::unexpected(&written.outcome)) };
+    let shown = shown(grant).ok_or_else(|| error::unexpected(&written.outcome))?;
+    Ok((shown, position(&call.node, &written)))
+}
+
+/// Writes with an idempotency key, so that a leader change does not leave the outcome unknown. If the caller repeats a
+/// call that creates a secret, it is rejected as a reuse of the idempotency key, because the secret differs.
+async fn write<T>(
+    call: &Call<T>,
+    preconditions: Vec<Precondition>,
+    action: Action,
+    options: Option<&v1::WriteOptions>,
+) -> Result<Written, Error> {
+    let mut draft = call.draft(TenantId::system(), options, action).await?;
+    draft.preconditions.extend(preconditions);
+    draft.idempotency_key.get_or_insert_with(|| call.node.new_key());
+    call.execute(draft).await.map_err(|problem| call.hinted(error::write(&problem)))
+}
+
+/// Returns every secret that a key has had, oldest first.
+async fn secrets<T>(call: &Call<T>, id: KeyId) -> Result<Vec<Grant>, Error> {
+    let source = call.node.source(Freshness::Linearizable, call.deadline).await;
+    let source = source.map_err(|problem| call.hinted(error::view(&problem)))?;
+    let mut secrets = Vec::new();
+    while secrets.len() < limit::PAGE_MAX {
+        let grant = call.node.grant(&source, &TenantId::system(), &grant_id(id, secrets.len() + 1));
+        match grant.map_err(|problem| error::view(&problem))?.found {
+            Some(grant) => secrets.push(grant),
+            None => break,
+        }
+    }
+    Ok(secrets)
+}
+
+/// Returns the id of the grant that stores a key's `nth` secret.
+fn grant_id(id: KeyId, nth: usize) -> GrantId {
+    GrantId::new(&format!("{OBJECT_TYPE}.{id}.{nth}"))
+        .expect("INVARIANT: letters, digits and dots form a valid grant id")
+}
+
+/// Returns the number of the secret that a grant stores.
+fn number(grant: Option<&Grant>) -> Option<u32> {
+    grant?.id.as_str().strip_prefix(OBJECT_TYPE)?.rsplit('.').next()?.parse().ok()
+}
+
+/// Converts a grant to an `ApiKey` message, or returns `None` if it does not store a key's secret.
+fn shown(grant: &Grant) -> Option<v1::ApiKey> {
+    let Subject::Object(key) = &grant.subject else { return None };
+    let (id, _) = key.key.as_str().split_once('.').filter(|_| key.object_type.as_str() == OBJECT_TYPE)?;
+    Some(v1::ApiKey {
+        id: id.to_owned(),
+        secret: number(Some(grant))?,
+        subject: grant.scope.to_string(),
+        role: grant.role.to_string(),
+        expires: grant.window.end.map(wire::wire_timestamp),
+        created_at: Some(wire::wire_timestamp(grant.granted_at)),
+        created_by: Some(wire::wire_actor(&grant.granted_by)),
+        reason: grant.reason.as_ref().map(ToString::to_string).unwrap_or_default(),
+        last_used_at: None,
+    })
+}

@@ -1,0 +1,393 @@
+//! Maps errors to what callers receive in any protocol: a code, a machine-readable reason and a human-readable message.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use portcullis_identity::limiter::TooMany;
+use portcullis_machine::{Refusal, RefusalKind};
+use portcullis_model::{Token, TypeName};
+use portcullis_node::{
+    AdministerError, CheckError, DecideError, LookbackError, OverQuota, Overloaded, RightsError, ViewError, WatchError,
+    WriteError,
+};
+use portcullis_webhook::send::SendError;
+use portcullis_wire::{Domain, FieldError};
+
+/// The suggested retry delay after `UNAVAILABLE`.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// The metadata key that holds the token from which to resume a watch.
+const TOKEN: &str = "token";
+
+/// A failed call.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", .0.message)]
+pub struct Error(Box<Details>);
+
+/// The contents of an [`Error`], which an adapter encodes for its protocol.
+#[derive(Debug)]
+pub struct Details {
+    /// The class of the error.
+    pub code: Code,
+    /// The reason, as listed in `docs/errors.md`. Internal errors have none.
+    pub reason: Option<String>,
+    /// The API that defines the reason.
+    pub domain: &'static str,
+    /// The problem and its remedy, for people.
+    pub message: String,
+    /// Machine-readable values that belong to the reason.
+    pub metadata: HashMap<String, String>,
+    /// The suggested delay before a retry.
+    pub retry_after: Option<Duration>,
+    /// Whether an automatic retry could apply a write a second time.
+    pub is_retry_unsafe: bool,
+    /// The invalid request field.
+    pub field: Option<FieldError>,
+    /// The leader's client address, where a retry is most likely to succeed.
+    pub leader: Option<String>,
+    /// The typed cause, for adapters that report it in their own terms.
+    pub cause: Option<Cause>,
+}
+
+/// The class of an error. Each has the meaning of the `google.rpc.Code` of the same name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "`google.rpc.Code` defines them")]
+pub enum Code {
+    InvalidArgument,
+    DeadlineExceeded,
+    NotFound,
+    AlreadyExists,
+    PermissionDenied,
+    ResourceExhausted,
+    FailedPrecondition,
+    OutOfRange,
+    Internal,
+    Unavailable,
+    Unauthenticated,
+}
+
+/// The cause of an error in the caller's own query or write, as opposed to one in authorizing the caller.
+#[derive(Debug)]
+pub enum Cause {
+    /// The state machine refused the write, or would have.
+    Refused(Refusal),
+    /// The schema does not define the type of the resource.
+    TypeUnknown(TypeName),
+    /// The schema defines the type, but not this permission.
+    PermissionUnknown(TypeName, String),
+    /// The evaluation exceeded a depth limit.
+    TooDeep,
+    /// A caveat could not be evaluated.
+    Caveat,
+    /// The adapter failed to receive a streamed request message. It gets its own error back.
+    Receive(Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl Error {
+    /// Creates an error with a reason.
+    pub fn new(code: Code, reason: &str, message: String) -> Self {
+        Self::without_reason(code, message).with(|details| {
+            details.reason = Some(reason.to_owned());
+            details.retry_after = (code == Code::Unavailable).then_some(RETRY_AFTER);
+        })
+    }
+
+    /// Creates an error that has only a code and a message.
+    pub fn without_reason(code: Code, message: impl Into<String>) -> Self {
+        Self(Box::new(Details {
+            code,
+            reason: None,
+            domain: Domain::NAME,
+            message: message.into(),
+            metadata: HashMap::new(),
+            retry_after: None,
+            is_retry_unsafe: false,
+            field: None,
+            leader: None,
+            cause: None,
+        }))
+    }
+
+    pub(crate) fn internal(message: impl Into<String>) -> Self {
+        Self::without_reason(Code::Internal, message)
+    }
+
+    /// Returns the error with changed details.
+    pub fn with(mut self, change: impl FnOnce(&mut Details)) -> Self {
+        change(&mut self.0);
+        self
+    }
+
+    /// Returns the details.
+    pub fn details(&self) -> &Details {
+        &self.0
+    }
+
+    /// Consumes the error and returns its details.
+    pub fn into_details(self) -> Details {
+        *self.0
+    }
+}
+
+/// The tenant has exhausted a quota.
+fn over_quota(over: &OverQuota) -> Error {
+    let about =
+        [("tenant", over.tenant.to_string()), ("quota", over.quota.to_string()), ("most", over.most.to_string())];
+    Error::new(Code::ResourceExhausted, "QUOTA_EXCEEDED", over.to_string()).with(|details| {
+        details.metadata = about.map(|(name, value)| (name.to_owned(), value)).into();
+        details.retry_after = over.wait;
+    })
+}
+
+/// The tenant has too many concurrent requests.
+pub(crate) fn crowded(crowded: &Overloaded) -> Error {
+    let error = Error::new(Code::ResourceExhausted, "TENANT_CROWDED", crowded.to_string());
+    error.with(|details| details.retry_after = Some(RETRY_AFTER))
+}
+
+/// A request field is invalid.
+pub fn field(error: FieldError) -> Error {
+    Error::new(Code::InvalidArgument, "INVALID_FIELD", error.to_string()).with(|details| details.field = Some(error))
+}
+
+/// The request field `name` is invalid.
+pub fn invalid(name: &str, problem: &str) -> Error {
+    field(FieldError::new(name, problem))
+}
+
+/// A request has too many items.
+pub(crate) fn too_many(what: &str, given: usize, most: usize) -> Error {
+    let message = format!("{given} {what} exceed the limit of {most}: split the request");
+    Error::new(Code::ResourceExhausted, "TOO_MANY", message)
+}
+
+/// The named resource does not exist.
+pub(crate) fn not_found(reason: &str, message: String) -> Error {
+    Error::new(Code::NotFound, reason, message)
+}
+
+/// The operation requires a cluster with TLS.
+pub(crate) fn tls_required(so: &str) -> Error {
+    let message = format!("this cluster does not use TLS, so {so}: create a cluster with `--tls`");
+    Error::new(Code::FailedPrecondition, "TLS_REQUIRED", message)
+}
+
+/// The webhook URL is not a permitted destination.
+pub(crate) fn webhook_url(problem: &SendError) -> Error {
+    Error::new(Code::InvalidArgument, "WEBHOOK_URL_FORBIDDEN", problem.to_string())
+}
+
+/// The caller is not authenticated.
+pub(crate) fn unauthenticated(why: String) -> Error {
+    Error::new(Code::Unauthenticated, "UNAUTHENTICATED", why)
+}
+
+/// An address has had too many authentication failures.
+pub(crate) fn too_many_failures(problem: &TooMany) -> Error {
+    let error = Error::new(Code::ResourceExhausted, "TOO_MANY_FAILURES", problem.to_string());
+    error.with(|details| details.retry_after = Some(problem.wait))
+}
+
+/// Converts an authentication or authorization failure.
+pub(crate) fn rights(error: &RightsError) -> Error {
+    let message = error.to_string();
+    match error {
+        RightsError::KeyUnknown(_) | RightsError::Outdated(_) | RightsError::Expired(_) => unauthenticated(message),
+        RightsError::Missing { .. }
+        | RightsError::KeyNarrow { .. }
+        | RightsError::Locked(..)
+        | RightsError::Suspended(..) => denied(message),
+        // Permissions are stored in the `system` tenant, which exists as soon as the cluster is initialized.
+        RightsError::Undecided(DecideError::Check(CheckError::TenantMissing(_))) => {
+            administer(&AdministerError::NotInitialised)
+        }
+        RightsError::Undecided(error) => decide(error),
+    }
+}
+
+/// The caller lacks a required permission.
+pub(crate) fn denied(message: String) -> Error {
+    Error::new(Code::PermissionDenied, "PERMISSION_DENIED", message)
+}
+
+/// Converts the error of a write for which the caller gave no idempotency key. The write failed or has an unknown
+/// outcome.
+pub(crate) fn write(error: &WriteError) -> Error {
+    let converted = keyed_write(error);
+    if matches!(error, WriteError::Unknown(_)) { without_retry(converted) } else { converted }
+}
+
+/// Forbids an automatic retry, which would apply the write a second time.
+fn without_retry(error: Error) -> Error {
+    error.with(|details| details.is_retry_unsafe = true)
+}
+
+/// Like [`write`], for a write that the caller can safely retry.
+pub(crate) fn keyed_write(error: &WriteError) -> Error {
+    let message = error.to_string();
+    match error {
+        WriteError::Refused { refusal, .. } => {
+            refused(refusal).with(|details| details.cause = Some(Cause::Refused(refusal.clone())))
+        }
+        WriteError::LowDisk(_) => Error::new(Code::ResourceExhausted, "DISK_RESERVE", message),
+        WriteError::AckTooEarly => Error::new(Code::InvalidArgument, "ACK_TOO_EARLY", message),
+        WriteError::TooManyPending(_) => Error::new(Code::ResourceExhausted, "TOO_MANY_PENDING", message),
+        WriteError::OverQuota(over) => over_quota(over),
+        WriteError::Crowded(error) => crowded(error),
+        WriteError::ClockDeviates(_) => Error::new(Code::Unavailable, "CLOCK_DEVIATES", message),
+        WriteError::NoLeader | WriteError::NoCluster => Error::new(Code::Unavailable, "NO_LEADER", message),
+        WriteError::Unknown(_) => Error::new(Code::Unavailable, "OUTCOME_UNKNOWN", message),
+        WriteError::RightLost(_) => denied(message),
+        WriteError::RightsChanging => Error::new(Code::Unavailable, "RIGHTS_CHANGING", message),
+        WriteError::Failed(_) => Error::new(Code::Unavailable, "NODE_FAILED", message),
+    }
+}
+
+pub(crate) fn refused(refusal: &Refusal) -> Error {
+    let code = match refusal.kind() {
+        RefusalKind::NotFound => Code::NotFound,
+        RefusalKind::AlreadyExists => Code::AlreadyExists,
+        RefusalKind::FailedPrecondition => Code::FailedPrecondition,
+        RefusalKind::InvalidArgument => Code::InvalidArgument,
+        RefusalKind::ResourceExhausted => Code::ResourceExhausted,
+        RefusalKind::NotAllowed => Code::PermissionDenied,
+    };
+    Error::new(code, refusal.reason(), refusal.to_string())
+}
+
+/// Converts the error of a read that this node cannot serve.
+pub(crate) fn view(error: &ViewError) -> Error {
+    let message = error.to_string();
+    match error {
+        ViewError::NotFresh(_) => Error::new(Code::Unavailable, "NOT_FRESH", message),
+        ViewError::OtherGroup { .. } => Error::new(Code::InvalidArgument, "TOKEN_OF_OTHER_GROUP", message),
+        ViewError::NotRetained { .. } => Error::new(Code::OutOfRange, "REVISION_NOT_RETAINED", message),
+        ViewError::TimeNotOver { .. } => Error::new(Code::OutOfRange, "TIME_NOT_OVER", message),
+        ViewError::TimeNotRetained { .. } => Error::new(Code::OutOfRange, "TIME_NOT_RETAINED", message),
+        ViewError::TimeNotSettled { .. } => Error::new(Code::Unavailable, "TIME_NOT_SETTLED", message),
+        ViewError::PastTooLarge(_) => Error::new(Code::ResourceExhausted, "PAST_TOO_LARGE", message),
+        ViewError::Late => Error::new(Code::DeadlineExceeded, "DEADLINE_EXCEEDED", message),
+        ViewError::Failed => Error::new(Code::Unavailable, "NODE_FAILED", message),
+        ViewError::Stopping => Error::new(Code::Unavailable, "NODE_STOPPING", message),
+    }
+}
+
+/// Converts the error of a failed check request.
+pub(crate) fn decide(error: &DecideError) -> Error {
+    match error {
+        DecideError::View(error) => view(error),
+        DecideError::Check(error) => check(error),
+        DecideError::OverQuota(over) => over_quota(over),
+        DecideError::Crowded(error) => crowded(error),
+    }
+}
+
+/// Converts the error of a historical subject lookup.
+pub(crate) fn lookback(error: &LookbackError) -> Error {
+    match error {
+        LookbackError::Decide(error) => decide(error),
+        LookbackError::Backwards { .. } => invalid("last", &error.to_string()),
+        LookbackError::TenantDeleted { .. } => not_found("TENANT_NOT_FOUND", error.to_string()),
+        LookbackError::TooLong { .. } => Error::new(Code::ResourceExhausted, "PAST_TOO_LONG", error.to_string()),
+    }
+}
+
+/// Converts an evaluation error.
+pub(crate) fn check(error: &CheckError) -> Error {
+    let code = match error {
+        CheckError::TenantMissing(_) => Code::NotFound,
+        CheckError::DepthExceeded { .. } | CheckError::VisitedExceeded { .. } | CheckError::NestingExceeded { .. } => {
+            Code::ResourceExhausted
+        }
+        CheckError::PermissionUnknown { .. } | CheckError::ExclusionCycle => Code::FailedPrecondition,
+        CheckError::Caveat { .. } => Code::InvalidArgument,
+        CheckError::DeadlineExceeded => Code::DeadlineExceeded,
+        CheckError::Undecided | CheckError::Overtaken | CheckError::Unreadable => Code::Unavailable,
+    };
+    Error::new(code, error.reason(), error.to_string())
+}
+
+/// Converts the error of a watch that fails to start.
+pub(crate) fn watch(error: &WatchError) -> Error {
+    let message = error.to_string();
+    match error {
+        WatchError::View(error) => view(error),
+        WatchError::TenantMissing(_) => not_found("TENANT_NOT_FOUND", message),
+        WatchError::Stale { .. } => Error::new(Code::Unavailable, "NOT_FRESH", message),
+        WatchError::OverQuota(over) => over_quota(over),
+        WatchError::TooMany { .. } => Error::new(Code::ResourceExhausted, "TOO_MANY_WATCHERS", message),
+    }
+}
+
+/// Converts the error that ends a watch. All events up to `told` were delivered.
+pub(crate) fn watch_ended(error: &WatchError, told: Token) -> Error {
+    resumable(watch(error), told)
+}
+
+/// Ends a watch because the node is stopping.
+pub(crate) fn watch_stopped(told: Token) -> Error {
+    let message = "the node is stopping: resume the watch on another node".to_owned();
+    resumable(Error::new(Code::Unavailable, "NODE_STOPPING", message), told)
+}
+
+/// Ends a watch because the client has stopped reading.
+pub(crate) fn watcher_too_slow(patience: Duration, told: Token) -> Error {
+    let message = format!(
+        "the client read no events for {patience:?}: resume the watch from `{told}`, and read faster or use a \
+     narrower filter"
+    );
+    resumable(Error::new(Code::ResourceExhausted, "WATCHER_TOO_SLOW", message), told)
+}
+
+/// Adds the resume token to an error.
+fn resumable(error: Error, told: Token) -> Error {
+    error.with(|details| details.metadata = HashMap::from([(TOKEN.to_owned(), told.to_string())]))
+}
+
+/// Converts the error of a cluster change that failed or has an unknown outcome.
+pub(crate) fn administer(error: &AdministerError) -> Error {
+    let message = error.to_string();
+    match error {
+        AdministerError::NotInitialised => Error::new(Code::Unavailable, "NOT_INITIALISED", message),
+        AdministerError::Initialised => Error::new(Code::AlreadyExists, "ALREADY_INITIALISED", message),
+        AdministerError::Refused(_) => Error::new(Code::FailedPrecondition, "CLUSTER_CHANGE_REFUSED", message),
+        AdministerError::NoLeader | AdministerError::NoCluster => Error::new(Code::Unavailable, "NO_LEADER", message),
+        AdministerError::Unknown(_) => without_retry(Error::new(Code::Unavailable, "OUTCOME_UNKNOWN", message)),
+    }
+}
+
+/// The leader returned an outcome of the wrong type for a write.
+pub(crate) fn unexpected(outcome: &portcullis_machine::Outcome) -> Error {
+    tracing::error!(?outcome, "a write returned an outcome of an unexpected type");
+    Error::new(
+        Code::Internal,
+        "UNEXPECTED_OUTCOME",
+        "the write was applied, but returned an outcome of an unexpected type".to_owned(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    /// The source files that define error reasons.
+    const SOURCES: [&str; 8] = [
+        include_str!("error.rs"),
+        include_str!("../../transport/src/serving/answer.rs"),
+        include_str!("../../transport/src/serving/http2.rs"),
+        include_str!("../../transport/src/serving/request.rs"),
+        include_str!("../../machine/src/refusal.rs"),
+        include_str!("../../machine/src/elevation/refusal.rs"),
+        include_str!("../../machine/src/witnessed.rs"),
+        include_str!("../../node/src/read/check.rs"),
+    ];
+    const DOCUMENTED: &str = include_str!("../../../docs/errors.md");
+
+    #[test]
+    fn every_reason_is_documented() {
+        let is_reason = |word: &&str| word.len() > 4 && word.bytes().all(|b| b.is_ascii_uppercase() || b == b'_');
+        let reasons: Vec<&str> = SOURCES.iter().flat_map(|source| source.split('"')).filter(is_reason).collect();
+        assert!(reasons.len() > 30, "too few reasons found in the sources: {reasons:?}");
+        for reason in reasons {
+            assert!(DOCUMENTED.contains(&format!("| `{reason}` |")), "docs/errors.md does not document {reason}");
+        }
+    }
+}

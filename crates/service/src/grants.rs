@@ -1,0 +1,354 @@
+//! `portcullis.v1.Grants`.
+
+mod grant_holder;
+
+use portcullis_identity::api_key::OBJECT_TYPE;
+use portcullis_machine::Outcome;
+use portcullis_machine::command::{CreateGrant, End};
+use portcullis_machine::elevation::{Elevation, Ending, Extension, GrantLabelled, RevokeLabelled};
+use portcullis_model::{Grant, GrantId, Label, Right, TenantId, Timestamp, limit};
+use portcullis_node::{Action, Confirmation, Node, Source, ViewError, WebhookStatus};
+use portcullis_wire::v1::create_grant_request::Until;
+use portcullis_wire::{self as wire, FieldError, v1};
+use std::collections::BTreeSet;
+
+use crate::access_requests::TO_BE_MADE;
+use crate::auth::RequestedGrant;
+use crate::auth::required_permissions::RequiresPermissions;
+use crate::call::{Call, position};
+use crate::{Error, Request, Service, error, paging};
+use grant_holder::Change;
+
+/// The end of the year 9999, which stands for the end of a permanent grant.
+const END_OF_TIME: Timestamp = Timestamp(253_402_300_800_000);
+/// Maximum number of grants scanned per page when filtering by session or tag. A page that reaches the limit is short
+/// and has a next-page token.
+const LABEL_SCAN_MAX: usize = 2_000;
+
+#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
+impl Service {
+    pub async fn create_grant(
+        &self,
+        request: Request<v1::CreateGrantRequest>,
+    ) -> Result<v1::CreateGrantResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let action = create(&call.message).map_err(error::field)?;
+        check_is_no_key(&tenant, &action)?;
+        let labels = labels(&call.message).map_err(error::field)?;
+        let call = may_give(call, &tenant, &action).await?;
+        let options = call.message.options.clone();
+        let written = call.write(tenant, options.as_ref(), labels.labelled(action)).await?;
+        let position = Some(position(&self.node, &written));
+        let Outcome::Grant(grant) = written.outcome else { return Err(error::unexpected(&written.outcome)) };
+        // Tags are a set, and are returned in the order in which they are stored.
+        let tags = call.message.tags.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect();
+        let session = call.message.session.clone();
+        let grant = Some(v1::Grant { session, tags, ..wire::wire_grant(&grant) });
+        Ok(v1::CreateGrantResponse { grant, position })
+    }
+
+    pub async fn get_grant(&self, request: Request<v1::GetGrantRequest>) -> Result<v1::GetGrantResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let id: GrantId = wire::field("id", &call.message.id).map_err(error::field)?;
+        let source = call.source(call.message.consistency.as_ref()).await?;
+        let read = call.node.grant(&source, &tenant, &id).map_err(|error| error::view(&error))?;
+        let grant = read.found.ok_or_else(|| {
+            error::not_found("GRANT_NOT_FOUND", format!("grant `{id}` does not exist: see `grants list`"))
+        })?;
+        let position = Some(wire::position(call.node.group_id(), read.revision));
+        let grant = shown(&call, &source, &tenant, &[grant]).await?.pop();
+        Ok(v1::GetGrantResponse { grant, position })
+    }
+
+    pub async fn list_grants(&self, request: Request<v1::ListGrantsRequest>) -> Result<v1::ListGrantsResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let message = &call.message;
+        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let filter = wire::grant_filter(message.filter.as_ref()).map_err(error::field)?;
+        let labels = LabelFilter::parse(message.filter.as_ref()).map_err(error::field)?;
+        let (most, after) = paging::parse("grants", message.page_size, &message.page_token)?;
+        let source = call.source(message.consistency.as_ref()).await?;
+        call.require_tenant(&source, &tenant).await?;
+        let (mut grants, mut next, mut examined) = (Vec::new(), after, 0);
+        // Sessions and tags are not stored with the grant, so a page is filled from as many reads as it takes.
+        loop {
+            let (after, wanted) = (next.as_deref(), most - grants.len());
+            let read = if message.standing_only {
+                call.node.standing_grants(&source, &tenant, &filter, after, wanted)
+            } else {
+                call.node.grants(&source, &tenant, (&filter, message.active_only), after, wanted)
+            };
+            let page = read.map_err(|error| error::view(&error))?.found;
+            examined += page.items.len().max(1);
+            for grant in page.items {
+                if labels.selects(&call.node, &source, &tenant, &grant.id).map_err(|error| error::view(&error))? {
+                    grants.push(grant);
+                }
+            }
+            next = page.next;
+            if next.is_none() || grants.len() == most || labels.is_empty() || examined >= LABEL_SCAN_MAX {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(v1::ListGrantsResponse {
+            grants: shown(&call, &source, &tenant, &grants).await?,
+            next_page_token: paging::token(&call, "grants", next.as_deref()),
+            position: Some(wire::position(call.node.group_id(), source.revision())),
+        })
+    }
+
+    pub async fn revoke_grants(
+        &self,
+        request: Request<v1::RevokeGrantsRequest>,
+    ) -> Result<v1::RevokeGrantsResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let given = &call.message.ids;
+        if given.is_empty() {
+            return Err(error::invalid("ids", "at least one grant id is required"));
+        }
+        if given.len() > limit::UPDATES_MAX {
+            return Err(error::too_many("grant ids", given.len(), limit::UPDATES_MAX));
+        }
+        let ids: BTreeSet<GrantId> = wire::fields("ids", given).map_err(error::field)?;
+        let options = call.message.options.clone();
+        let written = call.write(tenant, options.as_ref(), Action::RevokeGrants(ids)).await?;
+        let position = Some(position(&self.node, &written));
+        Ok(v1::RevokeGrantsResponse { ids: revoked(written.outcome)?, position })
+    }
+
+    pub async fn revoke_grants_by_filter(
+        &self,
+        request: Request<v1::RevokeGrantsByFilterRequest>,
+    ) -> Result<v1::RevokeGrantsByFilterResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let action = revoke(call.message.filter.as_ref())?;
+        let options = call.message.options.clone();
+        let written = call.write(tenant, options.as_ref(), action).await?;
+        let position = Some(position(&self.node, &written));
+        Ok(v1::RevokeGrantsByFilterResponse { ids: revoked(written.outcome)?, position })
+    }
+
+    pub async fn renew_grant(&self, request: Request<v1::RenewGrantRequest>) -> Result<v1::RenewGrantResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let asked_ms = wire::optional_ms("duration", call.message.duration.as_ref()).map_err(error::field)?;
+        let (message, how) = (&call.message, Change::Extend(Extension::Renew(asked_ms)));
+        let (grant, position) =
+            grant_holder::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
+        Ok(v1::RenewGrantResponse { grant, position })
+    }
+
+    pub async fn keep_grant_alive(
+        &self,
+        request: Request<v1::KeepGrantAliveRequest>,
+    ) -> Result<v1::KeepGrantAliveResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let (message, how) = (&call.message, Change::Extend(Extension::KeepAlive));
+        let (grant, position) =
+            grant_holder::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
+        Ok(v1::KeepGrantAliveResponse { grant, position })
+    }
+
+    pub async fn relinquish_grant(
+        &self,
+        request: Request<v1::RelinquishGrantRequest>,
+    ) -> Result<v1::RelinquishGrantResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let (message, how) = (&call.message, Change::End(Ending::Relinquish));
+        let (grant, position) =
+            grant_holder::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
+        Ok(v1::RelinquishGrantResponse { grant, position })
+    }
+
+    pub async fn consume_grant(
+        &self,
+        request: Request<v1::ConsumeGrantRequest>,
+    ) -> Result<v1::ConsumeGrantResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let (message, how) = (&call.message, Change::End(Ending::Consume));
+        let (grant, position) =
+            grant_holder::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
+        Ok(v1::ConsumeGrantResponse { grant, position })
+    }
+}
+
+/// The session and tags of a grant.
+struct Labels {
+    session: Option<Label>,
+    tags: BTreeSet<Label>,
+}
+
+fn labels(message: &v1::CreateGrantRequest) -> Result<Labels, FieldError> {
+    Ok(Labels { session: wire::optional("session", &message.session)?, tags: wire::fields("tags", &message.tags)? })
+}
+
+impl Labels {
+    /// Attaches the labels to a grant creation.
+    fn labelled(self, action: Action) -> Action {
+        let Self { session, tags } = self;
+        match action {
+            Action::CreateGrant { id, subject, role, scope, start, end } if session.is_some() || !tags.is_empty() => {
+                let is_named = id.is_some();
+                let id = id.unwrap_or_else(|| TO_BE_MADE.parse().expect("INVARIANT: the id matches the grammar"));
+                let grant = CreateGrant { id, subject, role, scope, start, end };
+                let step = Elevation::Grant(Box::new(GrantLabelled { grant, session, tags }));
+                Action::Elevate { step: Box::new(step), is_named }
+            }
+            action => action,
+        }
+    }
+}
+
+/// The parts of a `GrantFilter` that select by session and tag.
+struct LabelFilter {
+    session: Option<Label>,
+    tag: Option<Label>,
+}
+
+impl LabelFilter {
+    fn parse(given: Option<&v1::GrantFilter>) -> Result<Self, FieldError> {
+        let label = |name, text: fn(&v1::GrantFilter) -> &str| wire::optional(name, given.map_or("", text));
+        Ok(Self {
+            session: label("filter.session", |filter| &filter.session)?,
+            tag: label("filter.tag", |filter| &filter.tag)?,
+        })
+    }
+
+    fn is_empty(&self) -> bool {
+        self.session.is_none() && self.tag.is_none()
+    }
+
+    fn selects(&self, node: &Node, source: &Source, tenant: &TenantId, grant: &GrantId) -> Result<bool, ViewError> {
+        if self.is_empty() {
+            return Ok(true);
+        }
+        Ok(node.terms(source, tenant, grant)?.found.is_some_and(|terms| {
+            (self.session.is_none() || self.session == terms.session)
+                && self.tag.as_ref().is_none_or(|tag| terms.tags.contains(tag))
+        }))
+    }
+}
+
+fn revoke(given: Option<&v1::GrantFilter>) -> Result<Action, Error> {
+    let filter = wire::grant_filter(given).map_err(error::field)?;
+    let LabelFilter { session, tag } = LabelFilter::parse(given).map_err(error::field)?;
+    if session.is_some() || tag.is_some() {
+        let step = Elevation::Revoke(RevokeLabelled { filter, session, tag });
+        return Ok(Action::Elevate { step: Box::new(step), is_named: true });
+    }
+    if filter.is_everything() {
+        let problem = "the filter matches every grant: specify a subject, a role, a scope, a session or a tag";
+        return Err(error::invalid("filter", problem));
+    }
+    Ok(Action::RevokeByFilter(filter))
+}
+
+/// Converts grants read from `source` to their wire form. Grants covered by a lock are shown as suspended.
+pub(crate) async fn shown<T: Send + Sync>(
+    call: &Call<T>,
+    source: &Source,
+    tenant: &TenantId,
+    grants: &[Grant],
+) -> Result<Vec<v1::Grant>, Error> {
+    let suspended = call.node.suspended(source, tenant, grants, call.deadline).await;
+    let suspended = suspended.map_err(|problem| call.hinted(error::decide(&problem)))?;
+    // Most tenants have no confirming webhooks, so this causes no further reads for them.
+    let confirming = call.node.confirming(source, tenant).map_err(|problem| error::view(&problem))?;
+    let show = |grant: &Grant| {
+        let terms = call.node.terms(source, tenant, &grant.id)?.found;
+        let mut shown = wire::wire_grant_under(grant, terms.as_ref());
+        if suspended.contains(&grant.id) {
+            shown.set_state(v1::grant::State::Suspended);
+        }
+        shown.confirmations = confirming.iter().filter_map(|webhook| confirmation(webhook, grant)).collect();
+        Ok(shown)
+    };
+    grants.iter().map(show).collect::<Result<_, ViewError>>().map_err(|error| error::view(&error))
+}
+
+fn confirmation(of: &WebhookStatus, grant: &Grant) -> Option<v1::grant::Confirmation> {
+    use v1::grant::confirmation::State;
+    let (state, error) = match of.confirmation(grant)? {
+        Confirmation::Pending => (State::Pending, String::new()),
+        Confirmation::Confirmed => (State::Confirmed, String::new()),
+        Confirmation::Failed(error) => (State::Failed, error),
+        Confirmation::Unknown => (State::Unknown, String::new()),
+    };
+    Some(v1::grant::Confirmation { webhook: of.webhook.id.to_string(), state: state.into(), error })
+}
+
+/// Enables the privilege-escalation check for the call, unless the caller has `escalate`.
+async fn may_give<T: RequiresPermissions>(
+    mut call: Call<T>,
+    tenant: &TenantId,
+    action: &Action,
+) -> Result<Call<T>, Error> {
+    let Action::CreateGrant { role, scope, start, end, .. } = action else { return Ok(call) };
+    if !call.admission.is_proven() {
+        return Ok(call);
+    }
+    let over = call.admission.tenant().unwrap_or(tenant).clone();
+    if call.has(&[Right::Grant, Right::Escalate], &over).await? {
+        return call.needing(&[Right::Grant, Right::Escalate], &over).await;
+    }
+    let now = call.node.wall().latest();
+    let end = match end {
+        End::Never => END_OF_TIME,
+        End::At(end) => *end,
+        End::After(ms) => start.unwrap_or(now).max(now).plus_ms(ms.get()),
+    };
+    call.gives = Some(RequestedGrant {
+        tenant: tenant.clone(),
+        role: role.clone(),
+        scope: scope.clone(),
+        end: end.min(END_OF_TIME),
+    });
+    Ok(call)
+}
+
+/// Rejects a grant that would act as an API key. Keys are grants in `system`, but creating them needs its own
+/// permissions.
+fn check_is_no_key(tenant: &TenantId, action: &Action) -> Result<(), Error> {
+    let Action::CreateGrant { id, subject, .. } = action else { return Ok(()) };
+    let is_key = |text: &str, ending: char| text.strip_prefix(OBJECT_TYPE).is_some_and(|rest| rest.starts_with(ending));
+    if *tenant != TenantId::system() {
+        return Ok(());
+    }
+    if let Some(id) = id.as_ref().filter(|id| is_key(id.as_str(), '.')) {
+        return Err(error::invalid(
+            "id",
+            &format!("`{id}` is reserved for API keys: choose another id, or use `key create`"),
+        ));
+    }
+    let subject = subject.to_string();
+    if is_key(&subject, ':') {
+        return Err(error::invalid("subject", "an API key gets its permissions from its owner: use `key create`"));
+    }
+    Ok(())
+}
+
+fn create(message: &v1::CreateGrantRequest) -> Result<Action, FieldError> {
+    Ok(Action::CreateGrant {
+        id: wire::optional("id", &message.id)?,
+        subject: wire::field("subject", &message.subject)?,
+        role: wire::field("role", &message.role)?,
+        scope: wire::field("scope", &message.scope)?,
+        start: message.start.as_ref().map(|start| wire::timestamp("start", start)).transpose()?,
+        end: match &message.until {
+            None => End::Never,
+            Some(Until::End(end)) => End::At(wire::timestamp("end", end)?),
+            Some(Until::Duration(duration)) => End::After(wire::duration_ms("duration", duration)?),
+        },
+    })
+}
+
+fn revoked(outcome: Outcome) -> Result<Vec<String>, Error> {
+    match outcome {
+        Outcome::Grants(ids) => Ok(ids.iter().map(ToString::to_string).collect()),
+        other => Err(error::unexpected(&other)),
+    }
+}

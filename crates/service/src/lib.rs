@@ -1,0 +1,99 @@
+//! The service layer: everything that a call means, independent of its protocol.
+//!
+//! This crate is internal to Portcullis and has no stable API. It authenticates and authorizes callers, calls the node,
+//! meters and records. An adapter only converts a [`Request`], the result and the [`Error`].
+//!
+//! There is one module per feature. [`Service`] has a method for each RPC of `portcullis.v1`, which takes and returns
+//! that API's messages. An API with other messages authorizes a [`Call`] and uses the functions on model types.
+//!
+//! INVARIANT: a result that can allow access is returned as [`Guarded`], and the node is never exposed, so an adapter
+//! cannot send an allow without revalidating it.
+
+mod auth;
+mod call;
+mod check;
+pub mod error;
+mod meter;
+mod paging;
+mod request;
+
+mod access_requests;
+mod access_reviews;
+mod audit;
+mod authorization;
+mod cluster;
+mod credentials;
+mod entitlements;
+mod external_subjects;
+mod grants;
+mod locks;
+mod lookup;
+mod relationships;
+mod risk_scores;
+mod roles;
+mod schemas;
+mod separations;
+mod tenants;
+mod watch;
+mod webhooks;
+
+use std::sync::Arc;
+
+use portcullis_decisions::Log;
+use portcullis_node::Node;
+use portcullis_pki::tls::Credentials;
+
+pub use auth::required_permissions::{RequiresPermissions, TENANT_HEADER};
+pub use auth::{Callers, Trusted, TrustedError};
+pub use call::{Call, asked_deadline, node_freshness};
+pub use check::Basis;
+pub use check::denials::{Denials, Denied};
+pub use cluster::join_tokens::hosts;
+pub use error::{Code, Error};
+pub use lookup::ActiveLookup;
+pub use portcullis_node::{
+    Answer, Beginning, ChangeKind, CheckError, CheckQuery, Commit, Cursor, CursorError, Decision, Found, Freshness,
+    LookupQuery, WatchEvent, WatchFilter, Watched, Who,
+};
+pub use portcullis_transport::Guarded;
+pub use relationships::Transaction;
+pub use relationships::reading::{Cursors, Place, Reading};
+pub use request::{Request, Stream, Streamed};
+pub use webhooks::event::{About, Event, event, events};
+pub use webhooks::post::{EventSender, Webhooks};
+
+/// The services of one node, as one listener offers them.
+#[derive(Clone)]
+pub struct Service {
+    node: auth::Handle,
+    callers: Callers,
+    credentials: Option<Credentials>,
+    decisions: Log,
+    denials: Option<Arc<Denials>>,
+    post: EventSender,
+    stopped: tokio::sync::watch::Receiver<bool>,
+}
+
+/// What a [`Service`] needs besides the node.
+pub struct Dependencies {
+    /// How callers are authenticated.
+    pub callers: Callers,
+    /// The node's TLS credentials, if TLS is enabled.
+    pub credentials: Option<Credentials>,
+    /// The decision log.
+    pub decisions: Log,
+    /// The queue that the detection rules read, if there are any.
+    pub denials: Option<Arc<Denials>>,
+    /// The sender of webhook events.
+    pub post: EventSender,
+    /// Whether the listener has stopped. A watch would otherwise keep it open.
+    pub stopped: tokio::sync::watch::Receiver<bool>,
+}
+
+impl Service {
+    /// Creates the services of `node`.
+    pub fn new(node: &Arc<Node>, dependencies: Dependencies) -> Self {
+        let Dependencies { callers, credentials, decisions, denials, post, stopped } = dependencies;
+        Self { node: Arc::clone(node).into(), callers, credentials, decisions, denials, post, stopped }
+    }
+}

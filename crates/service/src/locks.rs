@@ -1,0 +1,90 @@
+//! `portcullis.v1.Locks`.
+
+use portcullis_machine::Outcome;
+use portcullis_machine::command::End;
+use portcullis_model::{LockId, Right, Subject, TenantId};
+use portcullis_node::Action;
+use portcullis_wire::v1::create_lock_request::Until;
+use portcullis_wire::{self as wire, FieldError, v1};
+
+use crate::call::{Call, position};
+use crate::{Error, Request, Service, error, paging};
+
+#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
+impl Service {
+    pub async fn create_lock(&self, request: Request<v1::CreateLockRequest>) -> Result<v1::CreateLockResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let action = create(&call.message).map_err(error::field)?;
+        let call = authorize_target(call, &tenant, &action).await?;
+        let options = call.message.options.clone();
+        let written = call.write(tenant, options.as_ref(), action).await?;
+        let position = Some(position(&self.node, &written));
+        let Outcome::Lock(lock) = written.outcome else { return Err(error::unexpected(&written.outcome)) };
+        Ok(v1::CreateLockResponse { lock: Some(wire::wire_lock(&lock)), position })
+    }
+
+    pub async fn get_lock(&self, request: Request<v1::GetLockRequest>) -> Result<v1::GetLockResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let id: LockId = wire::field("id", &call.message.id).map_err(error::field)?;
+        let source = call.source(call.message.consistency.as_ref()).await?;
+        let read = call.node.lock(&source, &tenant, &id).map_err(|error| error::view(&error))?;
+        let lock = read.found.ok_or_else(|| {
+            error::not_found("LOCK_NOT_FOUND", format!("lock `{id}` does not exist: see `lock list`"))
+        })?;
+        let position = Some(wire::position(call.node.group_id(), read.revision));
+        Ok(v1::GetLockResponse { lock: Some(wire::wire_lock(&lock)), position })
+    }
+
+    pub async fn list_locks(&self, request: Request<v1::ListLocksRequest>) -> Result<v1::ListLocksResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let message = &call.message;
+        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let (most, after) = paging::parse("locks", message.page_size, &message.page_token)?;
+        let source = call.source(message.consistency.as_ref()).await?;
+        call.require_tenant(&source, &tenant).await?;
+        let read = call.node.locks(&source, &tenant, after.as_deref(), most).map_err(|error| error::view(&error))?;
+        Ok(v1::ListLocksResponse {
+            locks: read.found.items.iter().map(wire::wire_lock).collect(),
+            next_page_token: paging::token(&call, "locks", read.found.next.as_deref()),
+            position: Some(wire::position(call.node.group_id(), read.revision)),
+        })
+    }
+
+    pub async fn delete_lock(&self, request: Request<v1::DeleteLockRequest>) -> Result<v1::DeleteLockResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let action = Action::DeleteLock(wire::field("id", &call.message.id).map_err(error::field)?);
+        let options = call.message.options.clone();
+        let written = call.write(tenant, options.as_ref(), action).await?;
+        Ok(v1::DeleteLockResponse { position: Some(position(&self.node, &written)) })
+    }
+}
+
+/// Requires `administer` for a lock on an administrator of the tenant, because the lock suspends that administrator's
+/// permissions.
+async fn authorize_target<T>(call: Call<T>, tenant: &TenantId, action: &Action) -> Result<Call<T>, Error> {
+    let Action::CreateLock { target, .. } = action else { return Ok(call) };
+    let Subject::Object(target) = target.as_subject() else { return Ok(call) };
+    if !call.admission.is_proven() || *tenant == TenantId::system() {
+        return Ok(call);
+    }
+    let administers = call.node.holds_right((target, &[]), (Right::Administer, tenant), None, call.deadline).await;
+    if administers.map_err(|problem| call.hinted(error::decide(&problem)))? {
+        return call.needing(&[Right::Revoke, Right::Administer], tenant).await;
+    }
+    Ok(call)
+}
+
+fn create(message: &v1::CreateLockRequest) -> Result<Action, FieldError> {
+    Ok(Action::CreateLock {
+        id: wire::optional("id", &message.id)?,
+        target: wire::field("target", &message.target)?,
+        end: match &message.until {
+            None => End::Never,
+            Some(Until::End(end)) => End::At(wire::timestamp("end", end)?),
+            Some(Until::Duration(duration)) => End::After(wire::duration_ms("duration", duration)?),
+        },
+    })
+}

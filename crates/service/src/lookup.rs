@@ -1,0 +1,226 @@
+//! Lookups of resources and subjects: [`ActiveLookup`] for every API, and the messages of `portcullis.v1.Authorization`.
+
+pub(crate) mod lookback;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use futures::stream::{self, StreamExt};
+use portcullis_model::{ObjectKey, RelationName, TenantId, TypeName};
+use portcullis_node::{Beginning, Cursor, CursorError, Found, Lookup, LookupQuery, Who};
+use portcullis_wire::{self as wire, FieldError, v1};
+
+use crate::authorization::evaluation;
+use crate::call::{self, Call};
+use crate::check::Basis;
+use crate::{Code, Error, Guarded, Stream, error};
+
+/// A lookup in progress. Its results come out only as guarded messages.
+pub struct ActiveLookup {
+    call: Call<()>,
+    lookup: Lookup,
+    /// The state that results are revalidated against, shared with their guards.
+    begun: Arc<Lookup>,
+    tenant: TenantId,
+    sought: LookupQuery,
+    /// Number of results that may still be returned.
+    left: usize,
+}
+
+pub(crate) async fn resources(
+    call: Call<v1::LookupResourcesRequest>,
+) -> Result<Stream<Guarded<v1::LookupResourcesResponse>>, Error> {
+    let message = &call.message;
+    let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+    let object_type: TypeName = wire::field("resource_type", &message.resource_type).map_err(error::field)?;
+    let sought = LookupQuery::Resources {
+        subject: wire::field("subject", &message.subject).map_err(error::field)?,
+        permission: wire::field("permission", &message.permission).map_err(error::field)?,
+        object_type: object_type.clone(),
+        context: wire::context("context", &message.context).map_err(error::field)?,
+    };
+    let from = (message.consistency.as_ref(), message.page_token.as_str());
+    let under = ActiveLookup::begin(&call, tenant, sought, from, message.page_size).await?;
+    let resource = move |found: &Found, id: &ObjectKey| v1::FoundResource {
+        resource: format!("{object_type}:{id}"),
+        missing: names(found.missing.iter()),
+    };
+    Ok(under.messages(move |under, found| v1::LookupResourcesResponse {
+        resources: found.iter().filter_map(|found| Some(resource(found, found.who.one()?))).collect(),
+        evaluation: Some(evaluation(under.basis())),
+        next_page_token: under.cursor(found),
+    }))
+}
+
+pub(crate) async fn subjects(
+    call: Call<v1::LookupSubjectsRequest>,
+) -> Result<Stream<Guarded<v1::LookupSubjectsResponse>>, Error> {
+    let message = &call.message;
+    let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+    let (subject_type, subject_relation) = subject_kind(&message.subject_type).map_err(error::field)?;
+    let sought = LookupQuery::Subjects {
+        permission: wire::field("permission", &message.permission).map_err(error::field)?,
+        resource: wire::field("resource", &message.resource).map_err(error::field)?,
+        subject_type: subject_type.clone(),
+        subject_relation: subject_relation.clone(),
+        context: wire::context("context", &message.context).map_err(error::field)?,
+    };
+    let from = (message.consistency.as_ref(), message.page_token.as_str());
+    let under = ActiveLookup::begin(&call, tenant, sought, from, message.page_size).await?;
+    let relation = subject_relation.map(|relation| format!("#{relation}")).unwrap_or_default();
+    let one = move |id: &str, missing: Vec<String>, excluded: Vec<v1::FoundSubject>| v1::FoundSubject {
+        subject: format!("{subject_type}:{id}{relation}"),
+        missing,
+        excluded,
+    };
+    let subject = move |found: &Found| match &found.who {
+        Who::One(id) => one(id.as_str(), names(found.missing.iter()), Vec::new()),
+        Who::Anyone { excluded } => {
+            let excluded = excluded.iter().map(|(id, missing)| one(id.as_str(), names(missing.iter()), Vec::new()));
+            one("*", names(found.missing.iter()), excluded.collect())
+        }
+    };
+    Ok(under.messages(move |under, found| v1::LookupSubjectsResponse {
+        subjects: found.iter().map(&subject).collect(),
+        evaluation: Some(evaluation(under.basis())),
+        next_page_token: under.cursor(found),
+    }))
+}
+
+impl ActiveLookup {
+    async fn begin<T>(
+        call: &Call<T>,
+        tenant: TenantId,
+        sought: LookupQuery,
+        (consistency, page_token): (Option<&v1::Consistency>, &str),
+        page_size: u32,
+    ) -> Result<Self, Error> {
+        let beginning = if page_token.is_empty() {
+            Beginning::First(call::freshness(consistency)?)
+        } else if consistency.is_some_and(|consistency| consistency.mode.is_some()) {
+            return Err(error::invalid(
+                "consistency",
+                "a page token already fixes the revision: omit one of the two fields",
+            ));
+        } else {
+            Beginning::Behind(Cursor::parse(page_token, &tenant, &sought).map_err(|error| invalid_cursor(&error))?)
+        };
+        Self::begin_at(call, tenant, sought, beginning, page_size).await
+    }
+
+    /// Starts a lookup that returns at most `most` results, or all of them if that is 0.
+    pub async fn begin_at<T>(
+        call: &Call<T>,
+        tenant: TenantId,
+        sought: LookupQuery,
+        beginning: Beginning,
+        most: u32,
+    ) -> Result<Self, Error> {
+        let left = if most == 0 { usize::MAX } else { usize::try_from(most).unwrap_or(usize::MAX) };
+        let begun = call.node.lookup(beginning, &tenant, sought.clone(), call.deadline).await;
+        let lookup = begun.map_err(|error| call.undecided(&tenant, &error))?;
+        Ok(Self { call: call.with(()), begun: Arc::new(lookup.found_already()), lookup, tenant, sought, left })
+    }
+
+    /// Returns the query.
+    pub fn sought(&self) -> &LookupQuery {
+        &self.sought
+    }
+
+    /// Returns the state that the lookup is evaluated on.
+    pub fn basis(&self) -> Basis<'_> {
+        self.call.basis(&self.tenant, self.lookup.served())
+    }
+
+    /// Returns the next batch of results, up to the limit. They are revalidated when the connection polls for them
+    /// (R7).
+    async fn found(&mut self) -> Result<Option<Vec<Found>>, Error> {
+        if self.left == 0 {
+            return Ok(None);
+        }
+        let found = self.call.node.found(&mut self.lookup).await.map_err(|error| error::decide(&error))?;
+        Ok(found.map(|mut found| {
+            found.truncate(self.left);
+            // A wildcard comes last and is not included in the limit.
+            self.left -= found.iter().filter(|found| found.who.one().is_some()).count();
+            found
+        }))
+    }
+
+    /// Revalidates an earlier result before it is sent.
+    fn revalidate_lookup(&self, found: &Found) -> Result<(), Error> {
+        let found = std::slice::from_ref(found);
+        self.call.node.revalidate_lookup(&self.lookup, found).map_err(|error| error::decide(&error))
+    }
+
+    /// Returns the cursor after the last result, or an empty string if that is a wildcard.
+    fn cursor(&self, found: &[Found]) -> String {
+        let last = found.last().and_then(|found| found.who.one());
+        last.map(|id| self.cursor_after(id)).unwrap_or_default()
+    }
+
+    /// Returns the cursor that resumes the lookup after `id`.
+    pub fn cursor_after(&self, id: &ObjectKey) -> String {
+        self.call.node.cursor(&self.lookup, id).to_text(&self.tenant, &self.sought)
+    }
+
+    /// Streams the results, one batch per message.
+    fn messages<T: Send + 'static, F>(self, message: F) -> Stream<Guarded<T>>
+    where
+        F: Fn(&Self, &[Found]) -> T + Send + 'static,
+    {
+        let caller = self.call.with(());
+        let next = async |(mut under, message): (Self, F)| {
+            let Some(found) = under.found().await? else { return Ok(None) };
+            let said = under.guard(message(&under, &found), found);
+            Ok(Some((said, (under, message))))
+        };
+        caller.while_admitted(stream::try_unfold((self, message), next).boxed())
+    }
+
+    /// Streams the results, one per message, without those for which `message` returns `None`. A slow reader may delay
+    /// them, so each is revalidated when it is polled (R7).
+    pub fn each<T: Send + 'static, F>(self, message: F) -> Stream<Guarded<T>>
+    where
+        F: Fn(&Self, &Found) -> Option<T> + Send + 'static,
+    {
+        let caller = self.call.with(());
+        let next = async |(mut under, mut waiting, message): (Self, VecDeque<Found>, F)| loop {
+            let Some(found) = waiting.pop_front() else {
+                match under.found().await? {
+                    Some(found) => waiting.extend(found),
+                    None => return Ok::<_, Error>(None),
+                }
+                continue;
+            };
+            under.revalidate_lookup(&found)?;
+            if let Some(said) = message(&under, &found) {
+                return Ok(Some((under.guard(said, vec![found]), (under, waiting, message))));
+            }
+        };
+        caller.while_admitted(stream::try_unfold((self, VecDeque::new(), message), next).boxed())
+    }
+
+    fn guard<T>(&self, message: T, found: Vec<Found>) -> Guarded<T> {
+        let lookup = Arc::clone(&self.begun);
+        self.call.guard(message, move |node, _| node.revalidate_lookup(&lookup, &found).is_ok())
+    }
+}
+
+/// Parses a subject type with an optional userset relation: `type` or `type#relation`.
+pub(crate) fn subject_kind(text: &str) -> Result<(TypeName, Option<RelationName>), FieldError> {
+    Ok(match text.split_once('#') {
+        None => (wire::field("subject_type", text)?, None),
+        Some((object_type, relation)) => {
+            (wire::field("subject_type", object_type)?, Some(wire::field("subject_type", relation)?))
+        }
+    })
+}
+
+fn invalid_cursor(error: &CursorError) -> Error {
+    Error::new(Code::InvalidArgument, "CURSOR_INVALID", error.to_string())
+}
+
+pub(crate) fn names<'a>(names: impl Iterator<Item = &'a Arc<str>>) -> Vec<String> {
+    names.map(ToString::to_string).collect()
+}

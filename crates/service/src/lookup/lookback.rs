@@ -1,0 +1,75 @@
+//! `LookupPastSubjects` of `portcullis.v1.Authorization`: which subjects had a permission during a past interval, and
+//! when.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures::stream::{self, StreamExt};
+use portcullis_model::{GroupId, Subject};
+use portcullis_node::{AccessInterval, Asked, Held, Lookback, Point, When};
+use portcullis_wire::{self as wire, Freshness, v1};
+
+use crate::auth::Handle;
+use crate::call::Call;
+use crate::lookup::{names, subject_kind};
+use crate::{Error, Stream, error};
+
+pub(crate) async fn past_subjects(
+    call: Call<v1::LookupPastSubjectsRequest>,
+) -> Result<Stream<v1::LookupPastSubjectsResponse>, Error> {
+    let message = &call.message;
+    let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+    let kind = (!message.subject_type.is_empty()).then(|| subject_kind(&message.subject_type));
+    let asked = Asked {
+        permission: wire::field("permission", &message.permission).map_err(error::field)?,
+        resource: wire::field("resource", &message.resource).map_err(error::field)?,
+        kind: kind.transpose().map_err(error::field)?,
+        context: wire::context("context", &message.context).map_err(error::field)?,
+    };
+    let first = message.first.as_ref().map(|first| when("first", Some(first))).transpose()?;
+    let last = when("last", message.last.as_ref())?;
+    let begun = call.node.look_back(&tenant, asked, (first, last), call.deadline).await;
+    let lookback = begun.map_err(|problem| call.hinted(error::lookback(&problem)))?;
+    // History is immutable, so results need no revalidation before they are sent.
+    let next = async |(node, mut lookback): (Handle, Lookback)| {
+        let found = node.spells(&mut lookback).await.map_err(|problem| error::lookback(&problem))?;
+        let subject = |spell| past_subject(node.group_id(), spell);
+        let subjects = found.map(|spells| spells.into_iter().map(subject).collect());
+        Ok(subjects.map(|subjects| (v1::LookupPastSubjectsResponse { subjects }, (node, lookback))))
+    };
+    Ok(stream::try_unfold((call.node.clone(), lookback), next).boxed())
+}
+
+/// Parses an endpoint of the interval: a past revision or time, or the present.
+fn when(field: &str, consistency: Option<&v1::Consistency>) -> Result<When, Error> {
+    match wire::freshness(consistency).map_err(|problem| error::field(problem.within(field)))? {
+        Freshness::Linearizable => Ok(When::Now),
+        Freshness::Exactly(token) => Ok(When::Revision(token)),
+        Freshness::ExactlyAt(time) => Ok(When::Time(time)),
+        Freshness::FailClosed | Freshness::AtLeast(_) | Freshness::MinimizeLatency => Err(error::invalid(
+            field,
+            "this mode does not identify a point in time: use `at_exact`, `at_exact_time` or `linearizable`",
+        )),
+    }
+}
+
+fn past_subject(group: GroupId, AccessInterval { subject, held, since, until }: AccessInterval) -> v1::PastSubject {
+    let found = |subject: &Subject, missing: &BTreeSet<Arc<str>>| v1::FoundSubject {
+        subject: subject.to_string(),
+        missing: names(missing.iter()),
+        excluded: Vec::new(),
+    };
+    let Held { missing, excluded, steps, truncated } = held;
+    let excluded = excluded.iter().map(|(subject, missing)| found(subject, missing)).collect();
+    let moment = |point: Point| v1::Moment {
+        time: Some(wire::wire_timestamp(point.time)),
+        position: Some(wire::position(group, point.revision)),
+    };
+    v1::PastSubject {
+        subject: Some(v1::FoundSubject { excluded, ..found(&subject, &missing) }),
+        since: since.map(moment),
+        until: until.map(moment),
+        steps,
+        truncated,
+    }
+}

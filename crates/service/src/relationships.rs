@@ -1,0 +1,174 @@
+//! Relationships: the writes that other APIs share, and `portcullis.v1.Relationships`.
+
+mod bulk;
+pub(crate) mod reading;
+mod schema_check;
+
+use futures::{StreamExt, TryStreamExt};
+use portcullis_machine::command::{DeleteTuples, Update};
+use portcullis_machine::{Outcome, Precondition};
+use portcullis_model::{Context, TenantId, Token, Tuple, TupleFilter, limit};
+use portcullis_node::Action;
+use portcullis_wire::v1::relationship_update::Operation;
+use portcullis_wire::{self as wire, FieldError, v1};
+
+use crate::call::{Call, position};
+use crate::{Error, Request, Service, Stream, Streamed, error, paging};
+
+#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
+impl Service {
+    pub async fn import_relationships(
+        &self,
+        request: Request<Streamed<v1::ImportRelationshipsRequest>>,
+    ) -> Result<Stream<v1::ImportRelationshipsResponse>, Error> {
+        let deadline = crate::call::asked_deadline(&request);
+        let (call, messages) = Call::streamed(self, request).await?.split();
+        let touch = |v1::ImportRelationshipsRequest { tenant, options, relationships }| {
+            let on_conflict = v1::OnConflict::Touch.into();
+            v1::LoadRelationshipsRequest { tenant, options, relationships, on_conflict, validate_only: false }
+        };
+        bulk::load(call, messages.into_stream().map_ok(touch).boxed(), deadline).await
+    }
+
+    pub async fn load_relationships(
+        &self,
+        request: Request<Streamed<v1::LoadRelationshipsRequest>>,
+    ) -> Result<Stream<v1::ImportRelationshipsResponse>, Error> {
+        let deadline = crate::call::asked_deadline(&request);
+        let (call, messages) = Call::streamed(self, request).await?.split();
+        bulk::load(call, messages.into_stream(), deadline).await
+    }
+
+    pub async fn export_relationships(
+        &self,
+        request: Request<v1::ExportRelationshipsRequest>,
+    ) -> Result<Stream<v1::ExportRelationshipsResponse>, Error> {
+        bulk::export(Call::streamed(self, request).await?).await
+    }
+
+    pub async fn write_relationships(
+        &self,
+        request: Request<v1::WriteRelationshipsRequest>,
+    ) -> Result<v1::WriteRelationshipsResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let given = &call.message.updates;
+        if given.is_empty() {
+            return Err(error::invalid("updates", "at least one update is required"));
+        }
+        if given.len() > limit::UPDATES_MAX {
+            return Err(error::too_many("updates", given.len(), limit::UPDATES_MAX));
+        }
+        let parse = |(nth, given)| update(given).map_err(|error| error.within(&format!("updates[{nth}]")));
+        let updates = given.iter().enumerate().map(parse).collect::<Result<Vec<_>, _>>().map_err(error::field)?;
+        call.check_deletions(&tenant, &updates).await?;
+        let options = call.message.options.clone();
+        let written = call.write(tenant, options.as_ref(), Action::WriteRelationships(updates)).await?;
+        let position = Some(position(&self.node, &written));
+        let (created, deleted, _) = counts(&written.outcome)?;
+        Ok(v1::WriteRelationshipsResponse { position, created, deleted })
+    }
+
+    pub async fn delete_relationships(
+        &self,
+        request: Request<v1::DeleteRelationshipsRequest>,
+    ) -> Result<v1::DeleteRelationshipsResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let filter = wire::relationship_filter(call.message.filter.as_ref()).map_err(error::field)?;
+        if filter == TupleFilter::default() {
+            return Err(error::invalid("filter", "the filter matches every relationship: set at least one field"));
+        }
+        call.check_deletion_filter(&tenant, &filter).await?;
+        let options = call.message.options.clone();
+        let action = match (call.message.limit, call.message.allow_partial) {
+            (0, false) => Action::delete(filter),
+            (most, partly) => {
+                let most = if most == 0 { limit::ENDED_BY_FILTER_MAX as u64 } else { u64::from(most) };
+                Action::DeleteTuples(DeleteTuples { filter, most, partly })
+            }
+        };
+        let written = call.write(tenant, options.as_ref(), action).await?;
+        let position = Some(position(&self.node, &written));
+        let (_, deleted, more) = counts(&written.outcome)?;
+        Ok(v1::DeleteRelationshipsResponse { position, deleted, more })
+    }
+
+    pub async fn read_relationships(
+        &self,
+        request: Request<v1::ReadRelationshipsRequest>,
+    ) -> Result<v1::ReadRelationshipsResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let message = &call.message;
+        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let filter = wire::relationship_filter(message.filter.as_ref()).map_err(error::field)?;
+        let (most, after) = paging::parse("relationships", message.page_size, &message.page_token)?;
+        let source = call.source(message.consistency.as_ref()).await?;
+        call.require_tenant(&source, &tenant).await?;
+        let read = call.node.relationships(&source, &tenant, &filter, after.as_deref(), most);
+        let read = read.map_err(|error| error::view(&error))?;
+        Ok(v1::ReadRelationshipsResponse {
+            relationships: read.found.items.iter().map(ToString::to_string).collect(),
+            next_page_token: paging::token(&call, "relationships", read.found.next.as_deref()),
+            position: Some(wire::position(call.node.group_id(), read.revision)),
+        })
+    }
+}
+
+/// The conditions and metadata of a write in an API that has no `WriteOptions`.
+pub struct Transaction {
+    /// The write is refused unless all of these hold.
+    pub preconditions: Vec<Precondition>,
+    /// Stored with the change, and reported to watchers.
+    pub metadata: Context,
+}
+
+impl<T> Call<T> {
+    /// Applies updates atomically, and returns the consistency token of the write.
+    pub async fn update_relationships(
+        &self,
+        tenant: TenantId,
+        updates: Vec<Update>,
+        Transaction { preconditions, metadata }: Transaction,
+    ) -> Result<Token, Error> {
+        self.check_deletions(&tenant, &updates).await?;
+        let action = Action::WriteRelationships(updates).annotated(metadata);
+        Ok(self.token(self.write_with_new_key(tenant, preconditions, action).await?.revision))
+    }
+
+    /// Deletes by a filter. Returns the consistency token, the number deleted, and whether more match the filter.
+    pub async fn delete_relationships(
+        &self,
+        tenant: TenantId,
+        delete: DeleteTuples,
+        Transaction { preconditions, metadata }: Transaction,
+    ) -> Result<(Token, u64, bool), Error> {
+        self.check_deletion_filter(&tenant, &delete.filter).await?;
+        let action = Action::DeleteTuples(delete).annotated(metadata);
+        let written = self.write_with_new_key(tenant, preconditions, action).await?;
+        let (_, deleted, more) = counts(&written.outcome)?;
+        Ok((self.token(written.revision), deleted, more))
+    }
+}
+
+fn update(update: &v1::RelationshipUpdate) -> Result<Update, FieldError> {
+    let tuple: Tuple = wire::field("relationship", &update.relationship)?;
+    match Operation::try_from(update.operation) {
+        Ok(Operation::Create) => Ok(Update::create(tuple)),
+        Ok(Operation::Touch) => Ok(Update::touch(tuple)),
+        Ok(Operation::Delete) => Ok(Update::Delete(tuple.relationship)),
+        Ok(Operation::Unspecified) | Err(_) => {
+            let problem = format!("`{}` is not a valid operation: see `RelationshipUpdate`", update.operation);
+            Err(FieldError::new("operation", problem))
+        }
+    }
+}
+
+/// Returns the numbers of relationships created and deleted, and whether more match the filter.
+pub(crate) fn counts(outcome: &Outcome) -> Result<(u64, u64, bool), Error> {
+    match outcome {
+        Outcome::Relationships { created, deleted } => Ok((*created, *deleted, false)),
+        Outcome::Deleted { deleted, more } => Ok((0, *deleted, *more)),
+        other => Err(error::unexpected(other)),
+    }
+}

@@ -1,0 +1,272 @@
+//! Bulk import and export of relationships, shared by both APIs.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::stream::{self, StreamExt, TryStreamExt};
+use portcullis_consensus::Ack;
+use portcullis_machine::command::{Update, check_storable};
+use portcullis_model::{Context, IdempotencyKey, Reason, Right, TenantId, Tuple, limit};
+use portcullis_node::{Action, WriteError, WriteRequest, Written};
+use portcullis_wire::v1::OnConflict;
+use portcullis_wire::{self as wire, FieldError, v1};
+use sha2::{Digest, Sha256};
+use tokio::time::Instant;
+
+use crate::auth::required_permissions;
+use crate::call::{Call, freshness, position};
+use crate::relationships::counts;
+use crate::relationships::reading::{Place, Reading};
+use crate::{Error, Stream, error};
+
+/// Maximum number of concurrent writes per import.
+const UNDER_WAY_MAX: usize = 32;
+/// An import fails when none of its writes has succeeded for this long.
+const PROGRESS_TIMEOUT: Duration = Duration::from_mins(1);
+/// How long a write of an import waits before it is retried.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Number of relationships per export message.
+const EXPORTED: usize = 1_000;
+
+/// Options shared by all writes of an import.
+#[derive(Clone)]
+struct Import {
+    tenant: TenantId,
+    reason: Option<Reason>,
+    metadata: Context,
+    /// Prefix of the writes' idempotency keys. If it is absent, each write gets a generated key.
+    key: Option<IdempotencyKey>,
+    ack: Ack,
+    /// The deadline of the whole import, if it has one.
+    deadline: Option<Instant>,
+}
+
+impl Import {
+    fn new(
+        tenant: TenantId,
+        options: Option<&v1::WriteOptions>,
+        deadline: Option<Instant>,
+    ) -> Result<Self, FieldError> {
+        if options.is_some_and(|options| !options.preconditions.is_empty()) {
+            let problem =
+                "an import consists of many writes and does not support preconditions: use `WriteRelationships`";
+            return Err(FieldError::new("options.preconditions", problem));
+        }
+        Ok(Self {
+            tenant,
+            reason: wire::reason(options)?,
+            metadata: wire::metadata(options)?,
+            key: wire::idempotency_key(options)?,
+            ack: crate::call::ack(options)?,
+            deadline,
+        })
+    }
+
+    /// Executes the writes concurrently and yields each result.
+    fn execute<S>(
+        self,
+        call: Call<()>,
+        writes: S,
+    ) -> impl futures::Stream<Item = Result<(usize, Written), Error>> + Send
+    where
+        S: futures::Stream<Item = Result<Vec<Update>, Error>> + Send + 'static,
+    {
+        let numbered = stream::iter(0_u64..).map(Ok::<u64, Error>);
+        let written = writes.zip(numbered).map(|(updates, nth)| Ok::<_, Error>((updates?, nth?)));
+        let progressed_at = Arc::new(Mutex::new(Instant::now()));
+        let written = written.map_ok(move |(updates, nth)| {
+            let (import, call) = (self.clone(), call.with(()));
+            let progressed_at = Arc::clone(&progressed_at);
+            async move {
+                let count = updates.len();
+                let written = import.one(call.with(()), updates, nth, &progressed_at).await;
+                Ok((count, written.map_err(|problem| call.hinted(error::write(&problem)))?))
+            }
+        });
+        written.try_buffer_unordered(UNDER_WAY_MAX)
+    }
+
+    /// Retries a write while the cluster is busy or electing, as long as the import as a whole makes progress.
+    async fn one(
+        self,
+        mut call: Call<()>,
+        updates: Vec<Update>,
+        nth: u64,
+        progressed_at: &Mutex<Instant>,
+    ) -> Result<Written, WriteError> {
+        let key = self.key.map(|key| key_of_write(&key, nth));
+        let draft = WriteRequest {
+            tenant: self.tenant,
+            actor: call.admission.actor.clone(),
+            reason: self.reason,
+            idempotency_key: Some(key.unwrap_or_else(|| call.node.new_key())),
+            preconditions: Vec::new(),
+            ack: self.ack,
+            action: Action::WriteRelationships(updates).annotated(self.metadata),
+        };
+        let progressed_at = || progressed_at.lock().expect("INVARIANT: nothing panics while holding the time");
+        let begun = Instant::now();
+        let deadline = || {
+            let stalled = begun.max(*progressed_at()) + PROGRESS_TIMEOUT;
+            self.deadline.map_or(stalled, |deadline| deadline.min(stalled))
+        };
+        loop {
+            call.deadline = deadline();
+            let written = call.reauthorize_and_execute(draft.clone()).await;
+            let is_transient = matches!(
+                written,
+                Err(WriteError::Crowded(_)
+                    | WriteError::TooManyPending(_)
+                    | WriteError::NoLeader
+                    | WriteError::Unknown(_))
+            );
+            if written.is_ok() {
+                *progressed_at() = Instant::now();
+            }
+            if !is_transient || Instant::now() + RETRY_PAUSE >= deadline() {
+                return written;
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+impl Call<()> {
+    /// Applies a stream of updates in atomic writes, and yields the number of updates in each completed write.
+    pub fn import(self, tenant: TenantId, updates: Stream<Vec<Update>>, deadline: Instant) -> Stream<usize> {
+        let (metadata, deadline) = (Context::default(), Some(deadline));
+        let import = Import { tenant, reason: None, metadata, key: None, ack: Ack::Everywhere, deadline };
+        let writes = updates.map_ok(|updates| pieces(&updates)).try_flatten();
+        import.execute(self, writes).map_ok(|(count, _)| count).boxed()
+    }
+}
+
+/// The idempotency key of an import's `nth` write. A key that leaves no room for the number is replaced by its digest.
+fn key_of_write(key: &IdempotencyKey, nth: u64) -> IdempotencyKey {
+    IdempotencyKey::new(&format!("{key}-{nth}")).unwrap_or_else(|_| {
+        let hashed = format!("sha256-{:x}-{nth}", Sha256::digest(key.to_string()));
+        IdempotencyKey::new(&hashed).expect("INVARIANT: a digest and a number match the grammar")
+    })
+}
+
+/// Splits updates into batches that each fit in one write.
+fn pieces(updates: &[Update]) -> impl futures::Stream<Item = Result<Vec<Update>, Error>> + use<> {
+    let pieces: Vec<_> = updates.chunks(limit::UPDATES_MAX).map(|piece| Ok(piece.to_vec())).collect();
+    stream::iter(pieces)
+}
+
+/// Writes, or only validates, all relationships of a stream.
+pub(crate) async fn load(
+    call: Call<()>,
+    mut messages: Stream<v1::LoadRelationshipsRequest>,
+    deadline: Option<Instant>,
+) -> Result<Stream<v1::ImportRelationshipsResponse>, Error> {
+    let Some(mut first) = messages.try_next().await? else {
+        return Err(error::invalid("relationships", "at least one relationship is required"));
+    };
+    let tenant = wire::tenant(&first.tenant).map_err(error::field)?;
+    let call = call.needing(required_permissions::over(&[Right::Write], &tenant), &tenant).await?;
+    let import = Import::new(tenant, first.options.as_ref(), deadline).map_err(error::field)?;
+    let update: fn(Tuple) -> Update = match OnConflict::try_from(first.on_conflict) {
+        Ok(OnConflict::Unspecified | OnConflict::Skip) => |tuple| Update::CreateIfAbsent(Box::new(tuple)),
+        Ok(OnConflict::Touch) => Update::touch,
+        Ok(OnConflict::Fail) => Update::create,
+        Err(_) => {
+            return Err(error::invalid(
+                "on_conflict",
+                &format!("unknown value `{}`: see `OnConflict`", first.on_conflict),
+            ));
+        }
+    };
+    let validate_only = first.validate_only;
+    let opening = std::mem::take(&mut first.relationships);
+    let later = messages.map(move |message| relationships_of(&first, message?).map_err(error::field));
+    let batches = stream::iter([Ok(opening)]).chain(later).map(|texts| tuples(&texts?).map_err(error::field));
+    if validate_only {
+        return validate(call, import.tenant, batches.boxed()).await;
+    }
+    let node = Arc::clone(&call.node);
+    let writes = batches.map_ok(move |tuples| pieces(&tuples.into_iter().map(update).collect::<Vec<_>>()));
+    let written = import.execute(call, writes.try_flatten());
+    let progress = written.scan(v1::ImportRelationshipsResponse::default(), move |sum, written| {
+        let progress = written.and_then(|(count, written)| {
+            sum.written += count as u64;
+            sum.created += counts(&written.outcome)?.0;
+            sum.position = Some(position(&node, &written));
+            Ok(sum.clone())
+        });
+        std::future::ready(Some(progress))
+    });
+    Ok(progress.boxed())
+}
+
+/// Checks tuples against the current schema. The message before an error counts the valid tuples, which locates the invalid one.
+async fn validate(
+    call: Call<()>,
+    tenant: TenantId,
+    batches: Stream<Vec<Tuple>>,
+) -> Result<Stream<v1::ImportRelationshipsResponse>, Error> {
+    let source = call.source(None).await?;
+    call.require_tenant(&source, &tenant).await?;
+    let (schema, revision) = (call.node.published_schema(&tenant), source.revision());
+    let position = Some(wire::position(call.node.group_id(), revision));
+    let mut progress = v1::ImportRelationshipsResponse { position, ..Default::default() };
+    let results = batches.map_ok(move |tuples| {
+        let checked = tuples
+            .iter()
+            .try_for_each(|tuple| check_storable(schema.as_ref(), tuple).inspect(|()| progress.written += 1));
+        let refused = checked.err().map(|refusal| error::write(&WriteError::Refused { revision, refusal }));
+        stream::iter(std::iter::once(Ok(progress.clone())).chain(refused.map(Err)))
+    });
+    Ok(call.while_admitted(results.try_flatten().boxed()))
+}
+
+/// Returns the relationships of a later message, whose other fields must be unset or equal to those of the first.
+fn relationships_of(
+    first: &v1::LoadRelationshipsRequest,
+    later: v1::LoadRelationshipsRequest,
+) -> Result<Vec<String>, FieldError> {
+    let v1::LoadRelationshipsRequest { tenant, options, relationships, on_conflict, validate_only } = later;
+    let differences = [
+        ("tenant", !tenant.is_empty() && wire::tenant(&tenant)? != wire::tenant(&first.tenant)?),
+        (
+            "options",
+            options.is_some_and(|options| options != v1::WriteOptions::default() && Some(options) != first.options),
+        ),
+        ("on_conflict", on_conflict != 0 && on_conflict != first.on_conflict),
+        ("validate_only", validate_only && !first.validate_only),
+    ];
+    match differences.into_iter().find(|(_, differs)| *differs) {
+        Some((field, _)) => Err(FieldError::new(field, "the value differs from that in the first message: omit it")),
+        None => Ok(relationships),
+    }
+}
+
+fn tuples(texts: &[String]) -> Result<Vec<Tuple>, FieldError> {
+    texts.iter().enumerate().map(|(nth, text)| wire::field(&format!("relationships[{nth}]"), text)).collect()
+}
+
+/// Streams all relationships that match the filter.
+pub(crate) async fn export(
+    call: Call<v1::ExportRelationshipsRequest>,
+) -> Result<Stream<v1::ExportRelationshipsResponse>, Error> {
+    let message = &call.message;
+    let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+    let filter = wire::relationship_filter(message.filter.as_ref()).map_err(error::field)?;
+    let from = if message.page_token.is_empty() {
+        Place::First(freshness(message.consistency.as_ref())?)
+    } else if message.consistency.as_ref().is_some_and(|consistency| consistency.mode.is_some()) {
+        return Err(error::invalid(
+            "consistency",
+            "a page token already fixes the revision: omit one of the two fields",
+        ));
+    } else {
+        Place::parse(&message.page_token).map_err(|problem| error::invalid("page_token", &problem))?
+    };
+    let reading = Reading::begin(&call, tenant, filter, from, usize::MAX, EXPORTED).await?;
+    Ok(reading.pages(|cursors, tuples| v1::ExportRelationshipsResponse {
+        next_page_token: tuples.last().map(|last| cursors.after(last)).unwrap_or_default(),
+        relationships: tuples.iter().map(ToString::to_string).collect(),
+        position: Some(wire::position(cursors.token.group, cursors.token.revision)),
+    }))
+}

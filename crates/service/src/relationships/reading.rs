@@ -1,0 +1,112 @@
+//! Paged reads of relationships at a single revision, however long the read takes.
+
+use futures::stream::{self, StreamExt, TryStreamExt};
+use portcullis_model::{TenantId, Token, Tuple, TupleFilter};
+use portcullis_node::{Freshness, Node};
+use portcullis_wire::{page, page_token};
+
+use crate::call::Call;
+use crate::{Error, Stream, error};
+
+/// The position at which a read starts.
+pub enum Place {
+    /// At the first relationship.
+    First(Freshness),
+    /// After a given relationship, at a given revision.
+    Behind(Token, Vec<u8>),
+}
+
+impl Place {
+    /// Parses a cursor produced by [`Cursors::after`], or returns an error message.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let parsed = text.split_once('.').and_then(|(token, after)| {
+            let (_, after) = page(0, after).ok()?;
+            Some(Self::Behind(token.parse().ok()?, after?))
+        });
+        parsed.ok_or_else(|| {
+            format!("`{text}` is not a valid cursor: pass the cursor from an earlier response unchanged")
+        })
+    }
+}
+
+/// Issues the cursors of a read.
+#[derive(Clone, Copy)]
+pub struct Cursors {
+    /// The revision of the read.
+    pub token: Token,
+}
+
+impl Cursors {
+    /// Returns the cursor for the position after `tuple`.
+    pub fn after(self, tuple: &Tuple) -> String {
+        format!("{}.{}", self.token, page_token(Some(&Node::behind(&tuple.relationship))))
+    }
+}
+
+/// A read in progress.
+pub struct Reading {
+    call: Call<()>,
+    tenant: TenantId,
+    filter: TupleFilter,
+    token: Token,
+    after: Option<Vec<u8>>,
+    /// Number of relationships that may still be returned.
+    left: usize,
+    /// Page size.
+    piece: usize,
+    is_done: bool,
+}
+
+impl Reading {
+    /// Starts a read of at most `most` relationships, in pages of `piece`.
+    pub async fn begin<T>(
+        call: &Call<T>,
+        tenant: TenantId,
+        filter: TupleFilter,
+        from: Place,
+        most: usize,
+        piece: usize,
+    ) -> Result<Self, Error> {
+        let (token, after) = match from {
+            Place::First(freshness) => (call.standing(freshness).await?, None),
+            Place::Behind(token, after) => (token, Some(after)),
+        };
+        // The tenant is looked up in the current state, once the node has reached the token's revision.
+        let source = call.node.source(Freshness::AtLeast(token), call.deadline).await;
+        call.require_tenant(&source.map_err(|problem| call.hinted(error::view(&problem)))?, &tenant).await?;
+        Ok(Self { call: call.with(()), tenant, filter, token, after, left: most, piece, is_done: false })
+    }
+
+    /// Streams one message per page. No page is empty.
+    pub fn pages<M: Send + 'static>(self, message: impl Fn(Cursors, &[Tuple]) -> M + Send + 'static) -> Stream<M> {
+        let (caller, cursors) = (self.call.with(()), Cursors { token: self.token });
+        caller.while_admitted(self.tuples().map_ok(move |page| message(cursors, &page)).boxed())
+    }
+
+    /// Streams one message per relationship.
+    pub fn each<M: Send + 'static>(self, message: impl Fn(Cursors, &Tuple) -> M + Send + 'static) -> Stream<M> {
+        let (caller, cursors) = (self.call.with(()), Cursors { token: self.token });
+        let tuples = self.tuples().map_ok(|page| stream::iter(page).map(Ok::<_, Error>)).try_flatten();
+        caller.while_admitted(tuples.map_ok(move |tuple| message(cursors, &tuple)).boxed())
+    }
+
+    fn tuples(self) -> Stream<Vec<Tuple>> {
+        let next = async |mut reading: Self| Ok(reading.page().await?.map(|page| (page, reading)));
+        stream::try_unfold(self, next).boxed()
+    }
+
+    async fn page(&mut self) -> Result<Option<Vec<Tuple>>, Error> {
+        if self.is_done || self.left == 0 {
+            return Ok(None);
+        }
+        let source = self.call.node.source(Freshness::Exactly(self.token), self.call.deadline).await;
+        let source = source.map_err(|problem| self.call.hinted(error::view(&problem)))?;
+        let most = self.left.min(self.piece);
+        let read = self.call.node.relationships(&source, &self.tenant, &self.filter, self.after.as_deref(), most);
+        let found = read.map_err(|problem| error::view(&problem))?.found;
+        self.is_done = found.next.is_none();
+        self.left -= found.items.len();
+        self.after = found.next;
+        Ok((!found.items.is_empty()).then_some(found.items))
+    }
+}

@@ -1,0 +1,60 @@
+//! Schemas: the reads and writes that other APIs share, and `portcullis.v1.Schemas`.
+
+use portcullis_model::{TenantId, Token};
+use portcullis_node::{Action, Freshness};
+use portcullis_schema::Schema;
+use portcullis_wire::{self as wire, v1};
+
+use crate::call::{Call, position};
+use crate::{Error, Request, Service, error};
+
+#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
+impl Service {
+    pub async fn write_schema(
+        &self,
+        request: Request<v1::WriteSchemaRequest>,
+    ) -> Result<v1::WriteSchemaResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let options = call.message.options.clone();
+        let action = Action::WriteSchema(call.message.schema.clone());
+        let written = call.write(tenant, options.as_ref(), action).await?;
+        Ok(v1::WriteSchemaResponse { position: Some(position(&self.node, &written)) })
+    }
+
+    pub async fn read_schema(&self, request: Request<v1::ReadSchemaRequest>) -> Result<v1::ReadSchemaResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let source = call.source(call.message.consistency.as_ref()).await?;
+        let read = call.node.schema(&source, &tenant).map_err(|error| error::view(&error))?;
+        let schema = read.found.ok_or_else(|| {
+            let problem = format!("tenant `{tenant}` has no schema: write one with `schema write`");
+            error::not_found("SCHEMA_NOT_FOUND", problem)
+        })?;
+        Ok(v1::ReadSchemaResponse {
+            schema: schema.text,
+            version: schema.written.0,
+            position: Some(wire::position(call.node.group_id(), read.revision)),
+        })
+    }
+}
+
+impl<T> Call<T> {
+    /// Replaces a tenant's schema, and returns the consistency token of the write.
+    pub async fn write_schema(&self, tenant: TenantId, text: String) -> Result<Token, Error> {
+        Ok(self.token(self.write_with_new_key(tenant, Vec::new(), Action::WriteSchema(text)).await?.revision))
+    }
+
+    /// Returns the text of a tenant's schema, if it has one, and the consistency token of the read.
+    pub async fn read_schema(&self, tenant: &TenantId, freshness: Freshness) -> Result<(Option<String>, Token), Error> {
+        let source = self.node.source(freshness, self.deadline).await;
+        let source = source.map_err(|error| self.hinted(error::view(&error)))?;
+        let read = self.node.schema(&source, tenant).map_err(|error| error::view(&error))?;
+        Ok((read.found.map(|schema| schema.text), self.token(read.revision)))
+    }
+
+    /// Returns the newest schema that this node has for a tenant. It may be older than one acknowledged elsewhere.
+    pub fn published_schema(&self, tenant: &TenantId) -> Option<Schema> {
+        self.node.published_schema(tenant)
+    }
+}

@@ -1,0 +1,97 @@
+//! `portcullis.v1.Tenants`.
+
+use portcullis_machine::Outcome;
+use portcullis_machine::command::ConfigureTenant;
+use portcullis_model::{Tenant, TenantId};
+use portcullis_node::{Action, Node};
+use portcullis_wire::{self as wire, v1};
+
+use crate::call::{Call, position};
+use crate::{Error, Request, Service, error, paging};
+
+#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
+impl Service {
+    pub async fn create_tenant(
+        &self,
+        request: Request<v1::CreateTenantRequest>,
+    ) -> Result<v1::CreateTenantResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let id: TenantId = wire::field("id", &call.message.id).map_err(error::field)?;
+        let options = call.message.options.clone();
+        let written = call.write(TenantId::system(), options.as_ref(), Action::CreateTenant(id)).await?;
+        let position = Some(position(&self.node, &written));
+        let Outcome::Tenant(tenant) = written.outcome else { return Err(error::unexpected(&written.outcome)) };
+        Ok(v1::CreateTenantResponse { tenant: Some(wire::wire_tenant(&tenant)), position })
+    }
+
+    pub async fn list_tenants(
+        &self,
+        request: Request<v1::ListTenantsRequest>,
+    ) -> Result<v1::ListTenantsResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let message = &call.message;
+        let (most, after) = paging::parse("tenants", message.page_size, &message.page_token)?;
+        let source = call.source_of_now(message.consistency.as_ref()).await?;
+        let read = call.node.tenants(&source, after.as_deref(), most).map_err(|error| error::view(&error))?;
+        Ok(v1::ListTenantsResponse {
+            tenants: read.found.items.iter().map(|tenant| measured(&call.node, tenant)).collect(),
+            next_page_token: paging::token(&call, "tenants", read.found.next.as_deref()),
+            position: Some(wire::position(call.node.group_id(), read.revision)),
+        })
+    }
+
+    pub async fn get_tenant(&self, request: Request<v1::GetTenantRequest>) -> Result<v1::GetTenantResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let id: TenantId = wire::field("id", &call.message.id).map_err(error::field)?;
+        let source = call.source_of_now(call.message.consistency.as_ref()).await?;
+        let read = call.node.tenant(&source, &id).map_err(|error| error::view(&error))?;
+        let missing = || {
+            let message = format!("tenant `{id}` does not exist: see `tenant list`");
+            error::not_found("TENANT_NOT_FOUND", message)
+        };
+        Ok(v1::GetTenantResponse {
+            tenant: Some(measured(&call.node, &read.found.ok_or_else(missing)?)),
+            position: Some(wire::position(call.node.group_id(), read.revision)),
+        })
+    }
+
+    pub async fn configure_tenant(
+        &self,
+        request: Request<v1::ConfigureTenantRequest>,
+    ) -> Result<v1::ConfigureTenantResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let id: TenantId = wire::field("id", &call.message.id).map_err(error::field)?;
+        let quotas = wire::quotas(call.message.quotas.as_ref(), &call.message.lifted).map_err(error::field)?;
+        let (options, action) = (call.message.options.clone(), Action::ConfigureTenant(ConfigureTenant { id, quotas }));
+        let written = call.write(TenantId::system(), options.as_ref(), action).await?;
+        Ok(v1::ConfigureTenantResponse { position: Some(position(&self.node, &written)) })
+    }
+
+    pub async fn delete_tenant(
+        &self,
+        request: Request<v1::DeleteTenantRequest>,
+    ) -> Result<v1::DeleteTenantResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let id: TenantId = wire::field("id", &call.message.id).map_err(error::field)?;
+        let options = call.message.options.clone();
+        let written = call.write(TenantId::system(), options.as_ref(), Action::DeleteTenant(id)).await?;
+        Ok(v1::DeleteTenantResponse { position: Some(position(&self.node, &written)) })
+    }
+}
+
+/// Converts a tenant to its wire form, with its quotas and usage.
+fn measured(node: &Node, tenant: &Tenant) -> v1::Tenant {
+    let measured = node.measured(&tenant.id).unwrap_or_default();
+    v1::Tenant {
+        quotas: Some(wire::wire_quotas(&measured.quotas)),
+        usage: Some(v1::TenantUsage {
+            grants: measured.stored.grants,
+            relationships: measured.stored.relationships,
+            storage_bytes: measured.stored.bytes,
+            writes: measured.writes,
+            checks: measured.checks,
+            watchers: measured.watchers,
+        }),
+        ..wire::wire_tenant(tenant)
+    }
+}

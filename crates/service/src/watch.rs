@@ -1,0 +1,245 @@
+//! Watches: the event stream of every API, and `portcullis.v1.Watch`.
+//!
+//! A watcher is polled only when there is room for its next event, so a slow reader delays only its own watch. A client
+//! that leaves an event unread for longer than the watcher timeout is disconnected.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use portcullis_machine::Effect;
+use portcullis_machine::elevation::{Put, is_elevated_only};
+use portcullis_model::{GroupId, Revision, Token, limit};
+use portcullis_node::{ChangeKind, Node, ViewError, WatchEvent, WatchFilter, Watched, Watcher};
+use portcullis_wire::v1::change::Change;
+use portcullis_wire::{self as wire, FieldError, v1};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_stream::wrappers::ReceiverStream;
+
+use crate::call::Call;
+use crate::{Error, Request, Service, Stream, error, meter};
+
+/// Maximum number of events buffered per watch.
+const WAITING_EVENTS_MAX: usize = 1;
+
+#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
+impl Service {
+    pub async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Stream<v1::WatchResponse>, Error> {
+        let call = Call::new(self, request).await?;
+        let watched = watched(&call.message).map_err(error::field)?;
+        let since = &call.message.since;
+        let since: Option<Token> =
+            (!since.is_empty()).then(|| wire::field("since", since)).transpose().map_err(error::field)?;
+        // The watch must not keep a stopped node alive.
+        let node = Arc::downgrade(&self.node);
+        self.stream_changes(&call, watched, since, move |group, told| Some(response(&node, group, told))).await
+    }
+}
+
+impl Service {
+    /// Starts a watch after `since`, or at the present. Events for which `message` returns `None` are skipped.
+    pub async fn stream_changes<T, M: Send + 'static>(
+        &self,
+        call: &Call<T>,
+        watched: Watched,
+        since: Option<Token>,
+        message: impl Fn(GroupId, WatchEvent) -> Option<Result<M, Error>> + Send + 'static,
+    ) -> Result<Stream<M>, Error> {
+        let begun = call.node.watch(watched, since, call.deadline).await;
+        let begun = begun.map_err(|error| call.hinted(error::watch(&error)))?;
+        let messages = events(&self.node, begun, self.stopped.clone(), message)
+            .filter_map(|message| std::future::ready(message.unwrap_or_else(|error| Some(Err(error)))));
+        Ok(call.while_admitted(messages.boxed()))
+    }
+}
+
+/// Streams a watcher's events, converted by `say`, until the watch ends, the client disconnects or the node stops.
+fn events<T: Send + 'static>(
+    node: &Arc<Node>,
+    watcher: Watcher,
+    stopped: watch::Receiver<bool>,
+    say: impl Fn(GroupId, WatchEvent) -> T + Send + 'static,
+) -> Stream<T> {
+    let (events, waiting) = mpsc::channel(WAITING_EVENTS_MAX);
+    let (end, ended) = oneshot::channel();
+    let (group, patience) = (node.group_id(), node.watcher_patience());
+    tokio::spawn(async move {
+        if let Some(error) = tell(group, watcher, patience, stopped, &events, say).await {
+            // Sending fails only if the client has disconnected.
+            let _ = end.send(error);
+        }
+    });
+    // Buffered events are delivered before the final error.
+    let end = stream::once(ended).filter_map(async |error| error.ok().map(Err));
+    Box::pin(ReceiverStream::new(waiting).map(Ok).chain(end))
+}
+
+/// Forwards events until the watch ends. Returns the final error, or `None` if the client has disconnected.
+async fn tell<T>(
+    group: GroupId,
+    mut watcher: Watcher,
+    patience: Duration,
+    mut stopped: watch::Receiver<bool>,
+    events: &mpsc::Sender<T>,
+    say: impl Fn(GroupId, WatchEvent) -> T,
+) -> Option<Error> {
+    let mut told = watcher.position();
+    loop {
+        let next = tokio::select! {
+            next = watcher.next() => next,
+            () = events.closed() => return None,
+            _ = stopped.wait_for(|stopped| *stopped) => return Some(error::watch_stopped(token(group, told))),
+        };
+        let next = match next {
+            Ok(next) => next,
+            Err(error) => return Some(error::watch_ended(&error, token(group, told))),
+        };
+        let room = tokio::select! {
+            room = tokio::time::timeout(patience, events.reserve()) => room,
+            _ = stopped.wait_for(|stopped| *stopped) => return Some(error::watch_stopped(token(group, told))),
+        };
+        match room {
+            Ok(Ok(room)) => {
+                told = next.position();
+                room.send(say(group, next));
+                meter::told();
+            }
+            Ok(Err(_)) => return None,
+            Err(_) => {
+                meter::watcher_too_slow();
+                return Some(error::watcher_too_slow(patience, token(group, told)));
+            }
+        }
+    }
+}
+
+fn token(group: GroupId, revision: Revision) -> Token {
+    Token { group, revision }
+}
+
+fn watched(request: &v1::WatchRequest) -> Result<Watched, FieldError> {
+    let kinds = request.kinds.iter().enumerate();
+    let kinds = kinds.map(|(nth, given)| kind(nth, *given)).collect::<Result<BTreeSet<_>, _>>()?;
+    check_count("object_types", request.object_types.len())?;
+    check_count("relationships", request.relationships.len())?;
+    let filter = |(nth, filter)| {
+        wire::relationship_filter(Some(filter)).map_err(|error| error.within(&format!("relationships[{nth}]")))
+    };
+    Ok(Watched {
+        tenant: wire::tenant(&request.tenant)?,
+        wanted: WatchFilter {
+            kinds,
+            types: wire::fields("object_types", &request.object_types)?,
+            relationships: request.relationships.iter().enumerate().map(filter).collect::<Result<_, _>>()?,
+        },
+        checkpoint_every: checkpoint_every(request.checkpoint_every.as_ref())?,
+    })
+}
+
+fn kind(nth: usize, given: i32) -> Result<ChangeKind, FieldError> {
+    match v1::ChangeKind::try_from(given) {
+        Ok(v1::ChangeKind::Relationship) => Ok(ChangeKind::Relationship),
+        Ok(v1::ChangeKind::Grant) => Ok(ChangeKind::Grant),
+        Ok(v1::ChangeKind::Role) => Ok(ChangeKind::Role),
+        Ok(v1::ChangeKind::Schema) => Ok(ChangeKind::Schema),
+        Ok(v1::ChangeKind::Request) => Ok(ChangeKind::Request),
+        Ok(v1::ChangeKind::Lock) => Ok(ChangeKind::Lock),
+        Ok(v1::ChangeKind::RiskScore) => Ok(ChangeKind::RiskScore),
+        Ok(v1::ChangeKind::Unspecified) | Err(_) => Err(FieldError::new(
+            format!("kinds[{nth}]"),
+            format!("`{given}` is not a valid change kind: see `ChangeKind`"),
+        )),
+    }
+}
+
+fn check_count(field: &str, given: usize) -> Result<(), FieldError> {
+    let most = limit::WATCH_FILTERS_MAX;
+    if given <= most {
+        Ok(())
+    } else {
+        Err(FieldError::new(field, format!("{given} values exceed the limit of {most}")))
+    }
+}
+
+fn checkpoint_every(given: Option<&wire::Duration>) -> Result<Duration, FieldError> {
+    let Some(given) = given else { return Ok(Duration::from_millis(limit::CHECKPOINT_MS)) };
+    let (least, most) = (limit::CHECKPOINT_MS_MIN, limit::CHECKPOINT_MS_MAX);
+    match wire::duration_ms("checkpoint_every", given)?.get() {
+        ms if (least..=most).contains(&ms) => Ok(Duration::from_millis(ms)),
+        ms => {
+            let problem = format!("{ms} ms is out of range: use a value from {least} ms to {most} ms");
+            Err(FieldError::new("checkpoint_every", problem))
+        }
+    }
+}
+
+fn response(node: &Weak<Node>, group: GroupId, told: WatchEvent) -> Result<v1::WatchResponse, Error> {
+    let node = node.upgrade().ok_or_else(|| error::view(&ViewError::Stopping))?;
+    let position = Some(wire::position(group, told.position()));
+    Ok(match told {
+        WatchEvent::Checkpoint(_) => {
+            v1::WatchResponse { position, is_checkpoint: true, ..v1::WatchResponse::default() }
+        }
+        WatchEvent::Commit(commit) => v1::WatchResponse {
+            position,
+            is_checkpoint: false,
+            committed_at: Some(wire::wire_timestamp(commit.at)),
+            actor: Some(wire::wire_actor(&commit.actor)),
+            reason: commit.reason.map(|reason| reason.to_string()).unwrap_or_default(),
+            metadata: commit.metadata.map(|metadata| metadata.to_string()).unwrap_or_default(),
+            changes: commit
+                .effects
+                .iter()
+                .filter_map(|effect| change(&node, effect, &commit.effects).transpose())
+                .map(|change| change.map(|change| v1::Change { change: Some(change) }))
+                .collect::<Result<_, _>>()
+                .map_err(|problem| error::view(&problem))?,
+        },
+    })
+}
+
+/// Converts an effect to a watch change. `all` holds every effect of the same commit.
+fn change(node: &Node, effect: &Effect, all: &[Effect]) -> Result<Option<Change>, ViewError> {
+    Ok(Some(match effect {
+        Effect::PutRelationship { relationship, .. } => Change::RelationshipTouched(relationship.to_string()),
+        Effect::PutTuple { tuple, .. } => Change::RelationshipTouched(tuple.to_string()),
+        Effect::DeleteRelationship { relationship, .. } => Change::RelationshipDeleted(relationship.to_string()),
+        Effect::PutGrant { tenant, grant } => {
+            Change::Grant(Box::new(wire::wire_grant_under(grant, node.terms_of(tenant, grant)?.as_ref())))
+        }
+        Effect::PutRole { role, .. } => Change::Role(wire::wire_role(role, is_elevated_only(all, &role.id))),
+        Effect::DeleteRole { role, .. } => Change::RoleDeleted(role.to_string()),
+        Effect::PutSchema { schema, .. } => Change::Schema(schema.text.clone()),
+        Effect::Elevation { put: Put::Request(request), .. } => {
+            Change::Request(Box::new(wire::wire_access_request(request)))
+        }
+        Effect::PutLock { lock, .. } => Change::Lock(wire::wire_lock(lock)),
+        Effect::DeleteLock { id, .. } => Change::LockDeleted(id.to_string()),
+        Effect::PutRisk { risk, .. } => Change::RiskScore(wire::wire_risk(risk)),
+        Effect::DeleteRisk { subject, .. } => Change::RiskScoreDeleted(subject.to_string()),
+        // These are not watched.
+        Effect::Cluster(_)
+        | Effect::ActiveVersion(_)
+        | Effect::AdmitNode(_)
+        | Effect::RetireNode(_)
+        | Effect::PutTenant(_)
+        | Effect::DropTenant(_)
+        | Effect::Remember { .. }
+        | Effect::Forget { .. }
+        | Effect::Leases(_)
+        | Effect::HistoryFloor(_)
+        | Effect::EraseSubject { .. }
+        | Effect::Trust(_)
+        | Effect::SigningKeys(_)
+        | Effect::LeaderPreference(_)
+        | Effect::WitnessHead(_)
+        | Effect::RightsReduced(_)
+        | Effect::HoldingsReduced(..)
+        | Effect::PutQuotas { .. }
+        | Effect::PutNotBefore { .. }
+        | Effect::Elevation { .. }
+        | Effect::Webhook { .. }
+        | Effect::Alert { .. } => return Ok(None),
+    }))
+}

@@ -1,0 +1,178 @@
+//! `portcullis.v1.Webhooks`.
+
+pub(crate) mod event;
+pub(crate) mod post;
+
+use std::collections::BTreeSet;
+
+use portcullis_machine::Outcome;
+use portcullis_machine::command::{CreateWebhook, DeleteWebhook, RedeliverEvents};
+use portcullis_model::{ClusterId, EventKind, Revision, TenantId, WebhookId, WebhookUrl};
+use portcullis_node::{Action, AdministerError, Listed, WebhookStatus};
+use portcullis_webhook::Secret;
+use portcullis_webhook::send::SendError;
+use portcullis_wire::{self as wire, v1};
+
+use crate::call::{Call, position};
+use crate::{Error, Request, Service, error, paging};
+use post::id;
+
+#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
+impl Service {
+    pub async fn create_webhook(
+        &self,
+        request: Request<v1::CreateWebhookRequest>,
+    ) -> Result<v1::CreateWebhookResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let message = &call.message;
+        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let id: WebhookId = wire::field("id", &message.id).map_err(error::field)?;
+        let url: WebhookUrl = wire::field("url", &message.url).map_err(error::field)?;
+        let kinds = message.events.iter().enumerate();
+        let events = kinds.map(|(nth, kind)| wire::field(&format!("events[{nth}]"), kind)).collect::<Result<_, _>>();
+        let events: BTreeSet<EventKind> = events.map_err(error::field)?;
+        let confirms = message.confirms;
+        if confirms && !events.is_empty() && !events.contains(&EventKind::GrantCreated) {
+            let problem = "a webhook that confirms grants must subscribe to their creation: add `grant.created`";
+            return Err(error::invalid("events", problem));
+        }
+        self.post.sender().check(&url).map_err(|problem| error::webhook_url(&problem))?;
+        let (secret, made) = if message.secret.is_empty() {
+            let secret = Secret::generate(call.node.secret());
+            let shown = secret.reveal();
+            (secret, shown)
+        } else {
+            let given: Result<Secret, _> = message.secret.parse();
+            (given.map_err(|problem| error::invalid("secret", &problem.to_string()))?, String::new())
+        };
+        let sealed_secret = self.post.seal(cluster(&call)?, &secret);
+        let webhook = CreateWebhook { id: id.clone(), url, events, confirms, sealed_secret };
+        let action = Action::CreateWebhook(Box::new(webhook));
+        // Replace the caller's idempotency key: a repeated request would generate a different secret, or at least a
+        // different ciphertext.
+        let idempotency_key = call.node.new_key().to_string();
+        let options = v1::WriteOptions { idempotency_key, ..message.options.clone().unwrap_or_default() };
+        let written = call.write(tenant, Some(&options), action).await?;
+        Ok(v1::CreateWebhookResponse {
+            webhook: Some(v1::Webhook {
+                id: id.to_string(),
+                url: message.url.clone(),
+                events: message.events.clone(),
+                confirms,
+                created_revision: written.revision.0,
+                told_revision: written.revision.0,
+                ..v1::Webhook::default()
+            }),
+            secret: made,
+            position: Some(position(&call.node, &written)),
+        })
+    }
+
+    pub async fn get_webhook(&self, request: Request<v1::GetWebhookRequest>) -> Result<v1::GetWebhookResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let read = standing(&call, &call.message.tenant, &call.message.id).await?;
+        let position = Some(wire::position(call.node.group_id(), read.revision));
+        Ok(v1::GetWebhookResponse { webhook: Some(shown(&read.found)), position })
+    }
+
+    pub async fn list_webhooks(
+        &self,
+        request: Request<v1::ListWebhooksRequest>,
+    ) -> Result<v1::ListWebhooksResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let source = call.source(None).await?;
+        call.require_tenant(&source, &tenant).await?;
+        let read = call.node.webhooks(&source, &tenant).map_err(|problem| error::view(&problem))?;
+        let position = Some(wire::position(call.node.group_id(), read.revision));
+        Ok(v1::ListWebhooksResponse { webhooks: read.found.iter().map(shown).collect(), position })
+    }
+
+    pub async fn delete_webhook(
+        &self,
+        request: Request<v1::DeleteWebhookRequest>,
+    ) -> Result<v1::DeleteWebhookResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let id = wire::field("id", &call.message.id).map_err(error::field)?;
+        let action = Action::DeleteWebhook(DeleteWebhook { id });
+        let written = call.write(tenant, call.message.options.as_ref(), action).await?;
+        Ok(v1::DeleteWebhookResponse { position: Some(position(&call.node, &written)) })
+    }
+
+    pub async fn test_webhook(
+        &self,
+        request: Request<v1::TestWebhookRequest>,
+    ) -> Result<v1::TestWebhookResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let Listed { found: WebhookStatus { webhook, .. }, revision } =
+            standing(&call, &call.message.tenant, &call.message.id).await?;
+        let secret = self.post.open(cluster(&call)?, &webhook);
+        let secret =
+            secret.ok_or_else(|| Error::internal("the webhook's secret was encrypted with a different cluster key"))?;
+        let nth = call.node.new_key().to_string();
+        let tested = self.post.test((&tenant, &webhook), &secret, &call.admission.actor, (&nth, revision));
+        let (event_id, result) = match tokio::time::timeout_at(call.deadline, tested).await {
+            Ok(tested) => tested,
+            Err(_) => (String::new(), Err(SendError::Late)),
+        };
+        let error = result.err().map(|problem| problem.to_string()).unwrap_or_default();
+        Ok(v1::TestWebhookResponse { event_id, error })
+    }
+
+    pub async fn list_dead_letters(
+        &self,
+        request: Request<v1::ListDeadLettersRequest>,
+    ) -> Result<v1::ListDeadLettersResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let message = &call.message;
+        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let (most, after) = paging::parse("dead-letters", message.page_size, &message.page_token)?;
+        let webhook = standing(&call, &message.tenant, &message.id).await?.found.webhook.id;
+        let source = call.source(None).await?;
+        let read = call.node.dead_letters(&source, &tenant, &webhook, after.as_deref(), most);
+        let read = read.map_err(|problem| error::view(&problem))?;
+        let cluster = cluster(&call)?;
+        let letters = read.found.items.iter().map(|letter| wire::wire_dead_letter(letter, id(cluster, letter.place)));
+        Ok(v1::ListDeadLettersResponse {
+            dead_letters: letters.collect(),
+            next_page_token: paging::token(&call, "dead-letters", read.found.next.as_deref()),
+            position: Some(wire::position(call.node.group_id(), read.revision)),
+        })
+    }
+
+    pub async fn redeliver_events(
+        &self,
+        request: Request<v1::RedeliverEventsRequest>,
+    ) -> Result<v1::RedeliverEventsResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let id = wire::field("id", &call.message.id).map_err(error::field)?;
+        let revisions = call.message.revisions.iter().copied().map(Revision).collect();
+        let action = Action::RedeliverEvents(RedeliverEvents { id, revisions });
+        let written = call.write(tenant, call.message.options.as_ref(), action).await?;
+        let Outcome::Redelivered { events } = written.outcome else { return Err(error::unexpected(&written.outcome)) };
+        Ok(v1::RedeliverEventsResponse { events, position: Some(position(&call.node, &written)) })
+    }
+}
+
+/// Returns a webhook and its delivery state, or a not-found error.
+async fn standing<T>(call: &Call<T>, tenant: &str, id: &str) -> Result<Listed<WebhookStatus>, Error> {
+    let tenant: TenantId = wire::tenant(tenant).map_err(error::field)?;
+    let id: WebhookId = wire::field("id", id).map_err(error::field)?;
+    let source = call.source(None).await?;
+    let read = call.node.webhook(&source, &tenant, &id).map_err(|problem| error::view(&problem))?;
+    let missing =
+        || error::not_found("WEBHOOK_NOT_FOUND", format!("webhook `{id}` does not exist: see `webhook list`"));
+    Ok(Listed { found: read.found.ok_or_else(missing)?, revision: read.revision })
+}
+
+fn shown(standing: &WebhookStatus) -> v1::Webhook {
+    wire::wire_webhook(&standing.webhook, standing.progress, standing.letters.len())
+}
+
+/// Returns the cluster id, which exists whenever tenants do.
+fn cluster<T>(call: &Call<T>) -> Result<ClusterId, Error> {
+    call.node.cluster().ok_or_else(|| error::administer(&AdministerError::NotInitialised))
+}

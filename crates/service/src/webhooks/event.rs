@@ -1,0 +1,203 @@
+//! Defines which effects are webhook events. No other module does this.
+
+use portcullis_machine::elevation::{Put, is_elevated_only};
+use portcullis_machine::{Change, Command, Effect, StoredSchema};
+use portcullis_model::{
+    AccessRequest, Alert, EventKind, Grant, GrantState, Lock, LockId, RequestState, Role, RoleId, TenantId, Terms,
+};
+use portcullis_wire as wire;
+use portcullis_wire::v1::event_data;
+
+/// A webhook event.
+pub struct Event<'a> {
+    tenant: &'a TenantId,
+    /// The type of the event.
+    pub kind: EventKind,
+    /// The object that changed.
+    pub about: About<'a>,
+}
+
+/// The object of an event.
+#[expect(missing_docs, reason = "each variant is named after its object")]
+pub enum About<'a> {
+    Grant(&'a Grant),
+    /// A role, and whether it is elevated-only.
+    Role(&'a Role, bool),
+    RoleDeleted(&'a RoleId),
+    Schema(&'a StoredSchema),
+    Request(&'a AccessRequest),
+    Lock(&'a Lock),
+    LockDeleted(&'a LockId),
+    Alert(&'a Alert),
+}
+
+/// Returns the event for the effect at index `effect`, or `None` if there is no such effect or it is not an event.
+pub fn event(change: &Change, effect: u32) -> Option<Event<'_>> {
+    let (tenant, kind, about) = match change.effects.get(usize::try_from(effect).ok()?)? {
+        Effect::PutGrant { tenant, grant } => (tenant, grant_kind(grant, &change.command), About::Grant(grant)),
+        Effect::PutRole { tenant, role } => {
+            (tenant, EventKind::RoleChanged, About::Role(role, is_elevated_only(&change.effects, &role.id)))
+        }
+        Effect::DeleteRole { tenant, role } => (tenant, EventKind::RoleDeleted, About::RoleDeleted(role)),
+        Effect::PutSchema { tenant, schema } => (tenant, EventKind::SchemaChanged, About::Schema(schema)),
+        Effect::Elevation { tenant, put: Put::Request(request) } => {
+            let is_new = request.created == request.modified;
+            (tenant, request_kind(&request.state, is_new), About::Request(request))
+        }
+        Effect::PutLock { tenant, lock } => (tenant, EventKind::LockCreated, About::Lock(lock)),
+        Effect::DeleteLock { tenant, id, .. } => (tenant, EventKind::LockDeleted, About::LockDeleted(id)),
+        Effect::Alert { tenant, alert } => (tenant, EventKind::AlertRaised, About::Alert(alert)),
+        Effect::Elevation { .. }
+        | Effect::PutRelationship { .. }
+        | Effect::PutTuple { .. }
+        | Effect::DeleteRelationship { .. }
+        | Effect::Cluster(_)
+        | Effect::ActiveVersion(_)
+        | Effect::AdmitNode(_)
+        | Effect::RetireNode(_)
+        | Effect::PutTenant(_)
+        | Effect::DropTenant(_)
+        | Effect::Remember { .. }
+        | Effect::Forget { .. }
+        | Effect::Leases(_)
+        | Effect::HistoryFloor(_)
+        | Effect::EraseSubject { .. }
+        | Effect::Trust(_)
+        | Effect::SigningKeys(_)
+        | Effect::LeaderPreference(_)
+        | Effect::WitnessHead(_)
+        | Effect::PutRisk { .. }
+        | Effect::DeleteRisk { .. }
+        | Effect::RightsReduced(_)
+        | Effect::HoldingsReduced(..)
+        | Effect::PutQuotas { .. }
+        | Effect::PutNotBefore { .. }
+        | Effect::Webhook { .. } => return None,
+    };
+    Some(Event { tenant, kind, about })
+}
+
+/// Classifies a write of a grant, which happens on creation and on every state change.
+fn grant_kind(grant: &Grant, by: &Command) -> EventKind {
+    match &grant.state {
+        GrantState::Scheduled | GrantState::Active if grant.created == grant.modified => EventKind::GrantCreated,
+        GrantState::Active if matches!(by, Command::StartGrants(_)) => EventKind::GrantStarted,
+        GrantState::Scheduled | GrantState::Active | GrantState::Dormant => EventKind::GrantChanged,
+        GrantState::Ended { .. }
+        | GrantState::Relinquished { .. }
+        | GrantState::Lapsed { .. }
+        | GrantState::Consumed { .. } => EventKind::GrantEnded,
+        GrantState::Revoked { .. } => EventKind::GrantRevoked,
+    }
+}
+
+/// Classifies a write of an access request, which happens on creation, on each review and on every state change. A
+/// request that needs no approval is approved on creation.
+fn request_kind(state: &RequestState, is_new: bool) -> EventKind {
+    match state {
+        RequestState::Pending if is_new => EventKind::RequestCreated,
+        RequestState::Pending => EventKind::RequestReviewed,
+        RequestState::Approved { use_found: Some(None), .. } if !is_new => EventKind::RequestReviewed,
+        RequestState::Approved { use_found: Some(Some(_)), .. } => EventKind::RequestJudged,
+        RequestState::Approved { use_found: None | Some(None), .. } => EventKind::RequestApproved,
+        RequestState::Denied { .. } => EventKind::RequestDenied,
+        RequestState::Expired { .. } => EventKind::RequestExpired,
+        RequestState::Withdrawn { .. } => EventKind::RequestWithdrawn,
+        RequestState::Cancelled { .. } => EventKind::RequestCancelled,
+    }
+}
+
+impl About<'_> {
+    /// Converts the object to its wire form. `terms` are the constraints of a grant.
+    pub(super) fn object(&self, terms: Option<&Terms>) -> event_data::Object {
+        match self {
+            Self::Grant(grant) => event_data::Object::Grant(Box::new(wire::wire_grant_under(grant, terms))),
+            Self::Role(role, elevated_only) => event_data::Object::Role(wire::wire_role(role, *elevated_only)),
+            Self::RoleDeleted(role) => event_data::Object::RoleDeleted(role.to_string()),
+            Self::Schema(schema) => event_data::Object::Schema(schema.text.clone()),
+            Self::Request(request) => event_data::Object::Request(Box::new(wire::wire_access_request(request))),
+            Self::Lock(lock) => event_data::Object::Lock(wire::wire_lock(lock)),
+            Self::LockDeleted(lock) => event_data::Object::LockDeleted(lock.to_string()),
+            Self::Alert(alert) => event_data::Object::Alert(wire::wire_alert(alert)),
+        }
+    }
+}
+
+/// Returns a change's events for `tenant`, each with the index of its effect. The change may have been made in another
+/// tenant.
+pub fn events<'a>(change: &'a Change, tenant: &'a TenantId) -> impl Iterator<Item = (u32, Event<'a>)> {
+    let events = (0..).zip(&change.effects).filter_map(|(nth, _)| Some((nth, event(change, nth)?)));
+    events.filter(move |(_, event)| event.tenant == tenant)
+}
+
+#[cfg(test)]
+mod tests {
+    use portcullis_machine::command::{DeleteRole, StartGrants};
+    use portcullis_model::{Actor, Revision, Timestamp, Verdict, Verified, Window};
+
+    use super::*;
+
+    fn grant(state: GrantState, modified: u64) -> Grant {
+        let actor = Actor { caller: "user:admin".parse().unwrap(), on_behalf_of: None, verified: Verified::Assumed };
+        Grant {
+            id: "g".parse().unwrap(),
+            subject: "user:a".parse().unwrap(),
+            role: "viewer".parse().unwrap(),
+            scope: "document:plan".parse().unwrap(),
+            window: Window::default(),
+            state,
+            reason: None,
+            granted_by: actor,
+            granted_at: Timestamp(0),
+            created: Revision(3),
+            modified: Revision(modified),
+        }
+    }
+
+    #[test]
+    fn each_step_in_the_life_of_a_grant_is_an_event_of_its_own() {
+        let at = Timestamp(4);
+        let by = grant(GrantState::Active, 3).granted_by;
+        let starts = Command::StartGrants(StartGrants { due: Vec::new() });
+        let other = Command::DeleteRole(DeleteRole { id: "viewer".parse().unwrap() });
+        for (state, modified, command, expected) in [
+            (GrantState::Scheduled, 3, &other, EventKind::GrantCreated),
+            (GrantState::Active, 3, &other, EventKind::GrantCreated),
+            (GrantState::Active, 5, &starts, EventKind::GrantStarted),
+            (GrantState::Active, 5, &other, EventKind::GrantChanged),
+            (GrantState::Scheduled, 5, &other, EventKind::GrantChanged),
+            (GrantState::Dormant, 5, &other, EventKind::GrantChanged),
+            (GrantState::Ended { at }, 6, &other, EventKind::GrantEnded),
+            (GrantState::Relinquished { at }, 6, &other, EventKind::GrantEnded),
+            (GrantState::Lapsed { at }, 6, &other, EventKind::GrantEnded),
+            (GrantState::Consumed { at }, 6, &other, EventKind::GrantEnded),
+            (GrantState::Revoked { at, by, reason: None }, 6, &other, EventKind::GrantRevoked),
+        ] {
+            let grant = grant(state, modified);
+            assert_eq!(grant_kind(&grant, command), expected, "{grant:?}");
+        }
+    }
+
+    #[test]
+    fn each_step_of_a_request_is_an_event_of_its_own() {
+        let at = Timestamp(4);
+        let by = grant(GrantState::Active, 3).granted_by;
+        let approved = |use_found| RequestState::Approved { at, use_found };
+        for (state, is_new, expected) in [
+            (RequestState::Pending, true, EventKind::RequestCreated),
+            (RequestState::Pending, false, EventKind::RequestReviewed),
+            (approved(None), true, EventKind::RequestApproved),
+            (approved(None), false, EventKind::RequestApproved),
+            // Emergency access is approved immediately. Then one reviewer of its use responds, and finally all have.
+            (approved(Some(None)), true, EventKind::RequestApproved),
+            (approved(Some(None)), false, EventKind::RequestReviewed),
+            (approved(Some(Some(Verdict::Deny))), false, EventKind::RequestJudged),
+            (RequestState::Denied { at }, true, EventKind::RequestDenied),
+            (RequestState::Expired { at }, false, EventKind::RequestExpired),
+            (RequestState::Withdrawn { at }, false, EventKind::RequestWithdrawn),
+            (RequestState::Cancelled { at, by, reason: None }, false, EventKind::RequestCancelled),
+        ] {
+            assert_eq!(request_kind(&state, is_new), expected, "{state:?}");
+        }
+    }
+}

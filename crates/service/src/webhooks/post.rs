@@ -1,0 +1,231 @@
+//! Builds and sends webhook events: the envelope, the event id and the signing secret.
+
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use http::StatusCode;
+use portcullis_machine::Change;
+use portcullis_model::{
+    Actor, ClusterId, EventPlace, GroupId, Reason, Revision, TenantId, Terms, Timestamp, Webhook, limit,
+};
+use portcullis_node::Node;
+use portcullis_pki::ClusterKey;
+use portcullis_pki::tls::Credentials;
+use portcullis_webhook::Allowed;
+use portcullis_webhook::Secret;
+use portcullis_webhook::send::{Message, SendError, Sender};
+use portcullis_wire::{self as wire, v1};
+use serde_json::json;
+
+use super::event::event;
+
+/// Prefix of every event type.
+const TYPE: &str = "portcullis";
+/// The kind of a test event.
+const TEST: &str = "webhook.test";
+
+/// Webhook delivery settings.
+#[derive(Clone)]
+pub struct Webhooks {
+    sender: Sender,
+    attempts_max: u32,
+}
+
+impl Webhooks {
+    /// Additionally permits the `allowed` destinations, and gives up on an event after `attempts_max` attempts (at
+    /// least one).
+    pub fn new(allowed: Allowed, attempts_max: u32) -> Self {
+        Self { sender: Sender::new(allowed), attempts_max }
+    }
+}
+
+impl Default for Webhooks {
+    fn default() -> Self {
+        Self::new(Allowed::default(), limit::WEBHOOK_ATTEMPTS)
+    }
+}
+
+/// The context needed to deliver events.
+#[derive(Clone)]
+pub struct EventSender {
+    node: Weak<Node>,
+    webhooks: Webhooks,
+    credentials: Option<Credentials>,
+}
+
+/// An event before it is serialized.
+struct OutgoingEvent<'a> {
+    tenant: &'a TenantId,
+    id: String,
+    kind: &'a str,
+    at: Timestamp,
+    actor: &'a Actor,
+    reason: Option<&'a Reason>,
+    revision: Revision,
+    object: Option<v1::event_data::Object>,
+}
+
+impl EventSender {
+    /// Creates a sender. `credentials` hold the cluster key, with which webhook secrets are encrypted.
+    pub fn new(node: &Arc<Node>, webhooks: Webhooks, credentials: Option<Credentials>) -> Self {
+        Self { node: Arc::downgrade(node), webhooks, credentials }
+    }
+
+    pub(super) fn sender(&self) -> &Sender {
+        &self.webhooks.sender
+    }
+
+    /// Returns the number of attempts after which an event is given up.
+    pub fn attempts_max(&self) -> u32 {
+        self.webhooks.attempts_max.max(1)
+    }
+
+    /// Encrypts a secret, so that it is never stored in plaintext in the log or the state.
+    pub(super) fn seal(&self, cluster: ClusterId, secret: &Secret) -> Vec<u8> {
+        self.key(cluster).seal(cluster, secret.as_bytes())
+    }
+
+    /// Decrypts a webhook's secret. Returns `None` if it was encrypted with a different key.
+    pub fn open(&self, cluster: ClusterId, webhook: &Webhook) -> Option<Secret> {
+        self.key(cluster).open(cluster, &webhook.sealed_secret).ok().and_then(Secret::from_bytes)
+    }
+
+    fn key(&self, cluster: ClusterId) -> ClusterKey {
+        ClusterKey::of(self.credentials.as_ref(), cluster)
+    }
+
+    /// Delivers one event of a change to a webhook.
+    pub async fn tell(
+        &self,
+        (tenant, webhook): (&TenantId, &Webhook),
+        secret: &Secret,
+        cluster: ClusterId,
+        (change, effect): (&Change, u32),
+        terms: Option<&Terms>,
+    ) -> Result<(), SendError> {
+        let event = event(change, effect).expect("INVARIANT: only events are queued for delivery");
+        let letter = OutgoingEvent {
+            tenant,
+            id: id(cluster, EventPlace { revision: change.revision, effect }),
+            kind: event.kind.name(),
+            at: change.at,
+            actor: &change.actor,
+            reason: change.reason.as_ref(),
+            revision: change.revision,
+            object: Some(event.about.object(terms)),
+        };
+        self.send(webhook, secret, letter).await
+    }
+
+    /// Sends a test event, and returns its id and the result.
+    pub(super) async fn test(
+        &self,
+        (tenant, webhook): (&TenantId, &Webhook),
+        secret: &Secret,
+        actor: &Actor,
+        (nth, revision): (&str, Revision),
+    ) -> (String, Result<(), SendError>) {
+        let id = format!("test-{nth}");
+        let at = self.now();
+        let letter =
+            OutgoingEvent { tenant, id: id.clone(), kind: TEST, at, actor, reason: None, revision, object: None };
+        (id, self.send(webhook, secret, letter).await)
+    }
+
+    async fn send(&self, webhook: &Webhook, secret: &Secret, letter: OutgoingEvent<'_>) -> Result<(), SendError> {
+        let id = letter.id.clone();
+        let message = Message { id, timestamp_s: self.now().0.div_euclid(1_000), body: letter.body() };
+        let status = self.sender().send(&webhook.url, message, secret).await?;
+        if webhook.confirms && status == StatusCode::ACCEPTED { Err(SendError::Unfinished) } else { Ok(()) }
+    }
+
+    fn now(&self) -> Timestamp {
+        self.node.upgrade().map_or(Timestamp(0), |node| node.wall().reading)
+    }
+}
+
+/// Returns an event's id, which is the same for every attempt and on every node.
+pub(super) fn id(cluster: ClusterId, place: EventPlace) -> String {
+    format!("{cluster}-{}-{}", place.revision, place.effect)
+}
+
+impl OutgoingEvent<'_> {
+    /// Serializes the event as JSON. If it is too large, the object is omitted; the receiver can fetch it separately.
+    fn body(mut self) -> Bytes {
+        let whole = self.json();
+        if whole.len() <= limit::WEBHOOK_BODY_BYTES_MAX {
+            return whole;
+        }
+        self.object = None;
+        self.json()
+    }
+
+    fn json(&self) -> Bytes {
+        let data = v1::EventData {
+            tenant: self.tenant.to_string(),
+            actor: Some(wire::wire_actor(self.actor)),
+            reason: self.reason.map(ToString::to_string).unwrap_or_default(),
+            position: Some(wire::position(GroupId::FIRST, self.revision)),
+            object_omitted: self.object.is_none() && self.kind != TEST,
+            object: self.object.clone(),
+        };
+        let event = json!({
+            "specversion": "1.0",
+            "id": self.id,
+            "source": format!("/tenants/{}", self.tenant),
+            "type": format!("{TYPE}.{}", self.kind),
+            "time": self.at.to_string(),
+            "datacontenttype": "application/json",
+            "data": wire::json::to_json(&data).expect("INVARIANT: model timestamps are representable in JSON"),
+        });
+        event.to_string().into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use portcullis_model::Verified;
+    use serde_json::Value;
+
+    use super::*;
+
+    fn body(object: v1::event_data::Object) -> Value {
+        let actor = Actor { caller: "user:admin".parse().unwrap(), on_behalf_of: None, verified: Verified::Assumed };
+        let (tenant, reason) = ("acme".parse().unwrap(), "an audit".parse().unwrap());
+        let letter = OutgoingEvent {
+            tenant: &tenant,
+            id: id(ClusterId([1; 16]), EventPlace { revision: Revision(7), effect: 2 }),
+            kind: "role.deleted",
+            at: "2026-11-01T12:00:00Z".parse().unwrap(),
+            actor: &actor,
+            reason: Some(&reason),
+            revision: Revision(7),
+            object: Some(object),
+        };
+        serde_json::from_slice(&letter.body()).unwrap()
+    }
+
+    #[test]
+    fn an_event_is_a_cloud_event_with_actor_and_reason() {
+        let event = body(v1::event_data::Object::RoleDeleted("viewer".to_owned()));
+        for (field, expected) in [
+            ("specversion", "1.0"),
+            ("id", "01010101010101010101010101010101-7-2"),
+            ("source", "/tenants/acme"),
+            ("type", "portcullis.role.deleted"),
+            ("time", "2026-11-01T12:00:00Z"),
+        ] {
+            assert_eq!(event[field], expected, "{event}");
+        }
+        let data = &event["data"];
+        assert_eq!((&data["roleDeleted"], &data["reason"]), (&"viewer".into(), &"an audit".into()), "{event}");
+        assert_eq!(data["actor"]["caller"], "user:admin");
+        assert_eq!((&data["position"]["revision"], &data["objectOmitted"]), (&7.into(), &false.into()));
+    }
+
+    #[test]
+    fn an_oversized_object_is_omitted() {
+        let event = body(v1::event_data::Object::Schema("x".repeat(limit::WEBHOOK_BODY_BYTES_MAX)));
+        assert_eq!((&event["data"]["objectOmitted"], &event["data"]["schema"]), (&true.into(), &Value::Null));
+    }
+}

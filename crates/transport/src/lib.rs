@@ -1,0 +1,29 @@
+//! Connections: accepting and limiting them, TLS, the protocol between nodes, and the response guard.
+//!
+//! This crate is internal to Portcullis and has no stable API. It carries requests and responses without interpreting
+//! those of clients.
+//!
+//! INVARIANT: the value in a [`Guarded`] becomes a response only together with its revalidation, which the connection
+//! runs before it writes the response, over HTTP/1 and HTTP/2 alike.
+
+mod cluster_identity;
+mod connection;
+pub mod empty;
+mod error;
+mod listen;
+mod log_limiter;
+mod meter;
+mod peer;
+mod peer_transport;
+mod response_guard;
+mod serving;
+mod timeout;
+mod tls;
+
+pub use cluster_identity::require_own_cluster;
+pub use connection::{Connection, Dial};
+pub use listen::{serve_clients, serve_http, serve_peer_listener, serve_peers};
+pub use peer_transport::GrpcTransport;
+pub use response_guard::{Guarded, grpc_stream, http_stream};
+pub use timeout::{DEADLINE_MAX, asked_timeout};
+pub use tls::ConnectionInfo;

@@ -1,0 +1,91 @@
+//! Serves a bound listener, with or without TLS, until it is stopped.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+
+use futures::{Stream, StreamExt};
+use portcullis_node::Node;
+use portcullis_wire::peer::peer_server::PeerServer;
+use rustls::ServerConfig;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tonic::service::Routes;
+
+use crate::connection::{Accepted, Connection};
+use crate::peer_transport::PEER_MESSAGE_BYTES_MAX;
+use crate::serving::{self, Limits, Sources};
+use crate::{peer, tls};
+
+/// Serves gRPC to clients, with at most `source_connections` connections per IPv4 address or IPv6 network.
+pub fn serve_clients(
+    listener: TcpListener,
+    secured: Option<Arc<ServerConfig>>,
+    source_connections: NonZeroUsize,
+    services: Routes,
+    stopped: watch::Receiver<bool>,
+) -> JoinHandle<()> {
+    let limits = Limits { of_source: source_connections.get(), ..Limits::of_clients() };
+    serve_grpc("client", listener, secured, limits, services, stopped)
+}
+
+/// Serves the other nodes. With TLS, each must present its own node certificate.
+pub fn serve_peer_listener(
+    node: &Arc<Node>,
+    listener: TcpListener,
+    secured: Option<Arc<ServerConfig>>,
+    stopped: watch::Receiver<bool>,
+) -> JoinHandle<()> {
+    let services = peer_services(node, secured.is_some(), stopped.clone());
+    serve_grpc("peer", listener, secured, Limits::of_peers(), services, stopped)
+}
+
+/// Serves peers over connections from a source other than a TCP listener. Ends on `stopped`, or when the stream and all
+/// open connections have ended.
+pub fn serve_peers<C, I>(node: &Arc<Node>, connections: C, stopped: watch::Receiver<bool>) -> JoinHandle<()>
+where
+    C: Stream<Item = std::io::Result<I>> + Send + 'static,
+    I: Connection,
+{
+    let connections = connections.map(|connection| connection.map(|connection| Accepted(Box::new(connection))));
+    let services = peer_services(node, false, stopped.clone());
+    serving::serve_grpc("peer", connections, Limits::of_peers(), services, stopped)
+}
+
+/// Serves `router` over HTTP/1.
+pub fn serve_http(
+    listener: TcpListener,
+    secured: Option<Arc<ServerConfig>>,
+    router: axum::Router,
+    stopped: watch::Receiver<bool>,
+) -> JoinHandle<()> {
+    let sources = Sources::new("http", Limits::of_http().of_source);
+    match secured {
+        Some(config) => serving::serve_http("http", tls::accept("http", listener, sources, config), router, stopped),
+        None => serving::serve_http("http", serving::accept(listener, sources), router, stopped),
+    }
+}
+
+pub(crate) fn serve_grpc(
+    name: &'static str,
+    listener: TcpListener,
+    secured: Option<Arc<ServerConfig>>,
+    limits: Limits,
+    services: Routes,
+    stopped: watch::Receiver<bool>,
+) -> JoinHandle<()> {
+    let sources = Sources::new(name, limits.of_source);
+    match secured {
+        Some(config) => {
+            serving::serve_grpc(name, tls::accept(name, listener, sources, config), limits, services, stopped)
+        }
+        None => serving::serve_grpc(name, serving::accept(listener, sources), limits, services, stopped),
+    }
+}
+
+fn peer_services(node: &Arc<Node>, proves: bool, stopped: watch::Receiver<bool>) -> Routes {
+    let service = PeerServer::new(peer::Service { node: Arc::clone(node).into(), stopped, proves })
+        .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
+    Routes::new(service)
+}

@@ -1,0 +1,182 @@
+//! `portcullis.peer.v1.Peer`: calls from other nodes.
+
+mod exchange;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use portcullis_consensus::AnswerError;
+use portcullis_model::{ClusterId, GroupId, NodeId};
+use portcullis_node::{Node, TypeErased};
+use portcullis_wire::peer::peer_server::Peer;
+use portcullis_wire::peer::{CallRequest, CallResponse, ExchangeRequest, PostResponse};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tonic::{Code, Request, Response, Status, Streaming};
+use tonic_types::StatusExt;
+
+use crate::error;
+use crate::tls::ConnectionInfo;
+
+/// The error reason that informs a node that it was removed.
+const REMOVED: &str = "NODE_REMOVED";
+
+#[derive(Clone)]
+pub(crate) struct Service {
+    pub(crate) node: TypeErased<Arc<Node>>,
+    /// Whether the listener has stopped. A stream of one-way messages would otherwise keep it open.
+    pub(crate) stopped: watch::Receiver<bool>,
+    /// Whether peers must authenticate with a certificate.
+    pub(crate) proves: bool,
+}
+
+#[tonic::async_trait]
+impl Peer for Service {
+    type ExchangeStream = exchange::Responses;
+
+    async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallResponse>, Status> {
+        let body = self.answer(shown(&request), request.into_inner()).await?;
+        Ok(Response::new(CallResponse { body }))
+    }
+
+    async fn exchange(
+        &self,
+        request: Request<Streaming<ExchangeRequest>>,
+    ) -> Result<Response<Self::ExchangeStream>, Status> {
+        Ok(Response::new(exchange::serve(self.clone(), shown(&request), request.into_inner())))
+    }
+
+    async fn post(&self, request: Request<Streaming<CallRequest>>) -> Result<Response<PostResponse>, Status> {
+        let (shown, mut last_words) = (shown(&request), RetirementGrace::default());
+        let (mut notes, mut stopped) = (request.into_inner(), self.stopped.clone());
+        loop {
+            let note = tokio::select! {
+                note = notes.message() => note?,
+                _ = stopped.wait_for(|stopped| *stopped) => return Err(Status::unavailable("the node is stopping")),
+            };
+            let Some(note) = note else { return Ok(Response::new(PostResponse {})) };
+            self.check_shown(shown, note.from).map_err(Status::permission_denied)?;
+            if last_words.are_over(Instant::now(), || self.check_sender(note.from).is_err()) {
+                return Err(Status::failed_precondition(format!("node id {} is retired", note.from)));
+            }
+            self.check_addressee(&note).map_err(Status::failed_precondition)?;
+            let received = self.node.receive(NodeId(note.from), &note.body);
+            received.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        }
+    }
+}
+
+/// How long one-way messages are still accepted from a retired node. It may hold a lease for that long, and its
+/// registrations still matter.
+const RETIREMENT_GRACE: Duration = Duration::from_secs(90);
+/// How often to check whether the sender of a one-way stream has been retired.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// The grace period of a one-way stream that was open when its sender was retired.
+#[derive(Default)]
+struct RetirementGrace {
+    looked: Option<Instant>,
+    retired: Option<Instant>,
+}
+
+impl RetirementGrace {
+    /// Returns whether the sender is retired and its grace period has ended.
+    fn are_over(&mut self, now: Instant, is_retired: impl FnOnce() -> bool) -> bool {
+        if self.looked.is_none_or(|looked| now >= looked + LOOK_EVERY) {
+            self.looked = Some(now);
+            self.retired = is_retired().then(|| self.retired.unwrap_or(now));
+        }
+        self.retired.is_some_and(|retired| now >= retired + RETIREMENT_GRACE)
+    }
+}
+
+impl Service {
+    async fn answer(&self, shown: Option<NodeId>, request: CallRequest) -> Result<Vec<u8>, Status> {
+        self.check_shown(shown, request.from).map_err(Status::permission_denied)?;
+        self.check_addressee(&request).map_err(Status::failed_precondition)?;
+        self.check_sender(request.from)?;
+        self.node.answer(NodeId(request.from), &request.body).await.map_err(|error| match error {
+            AnswerError::GateClosed { .. } => Status::failed_precondition(error.to_string()),
+            AnswerError::Malformed(_) => Status::invalid_argument(error.to_string()),
+            AnswerError::Snapshot(_) | AnswerError::Stopped => Status::unavailable(error.to_string()),
+        })
+    }
+
+    /// Rejects calls addressed to another cluster, group or node.
+    fn check_addressee(&self, request: &CallRequest) -> Result<(), String> {
+        let own = self.node.cluster();
+        let theirs = <[u8; 16]>::try_from(request.cluster.as_slice()).ok().map(ClusterId);
+        match (own, theirs) {
+            (Some(own), Some(theirs)) if own == theirs => {}
+            (Some(own), Some(theirs)) => {
+                return Err(format!(
+                    "the cluster identities differ: this is a node of cluster {own}, and the call is from cluster {theirs}"
+                ));
+            }
+            // A node must not vote or follow before the cluster has admitted it under its id.
+            (None, _) => return Err("this node belongs to no cluster yet".to_owned()),
+            (_, None) => return Err("the call has no cluster id".to_owned()),
+        }
+        if request.group != GroupId::FIRST.0 {
+            return Err(format!("this node has no group {}", request.group));
+        }
+        if request.to != self.node.id().0 {
+            return Err(format!("this is node {}, and the call is for node {}", self.node.id(), request.to));
+        }
+        Ok(())
+    }
+
+    /// Rejects calls from a node that presented no certificate, or that of another node.
+    fn check_shown(&self, shown: Option<NodeId>, from: u64) -> Result<(), String> {
+        match shown {
+            _ if !self.proves => Ok(()),
+            Some(shown) if shown.0 == from => Ok(()),
+            Some(shown) => {
+                Err(format!("the call claims to be from node {from}, but the certificate belongs to node {shown}"))
+            }
+            None => Err("the peer presented no certificate".to_owned()),
+        }
+    }
+
+    /// Rejects calls from a retired node once it is no longer a voter.
+    fn check_sender(&self, from: u64) -> Result<(), Status> {
+        let from = NodeId(from);
+        match self.node.is_excluded(from) {
+            Ok(false) => Ok(()),
+            Ok(true) => {
+                let why =
+                    format!("node id {from} is retired: wipe the node's data folder and let it join under a new id");
+                // While its removal is in progress, the other nodes may still need its vote.
+                let reason = if self.node.has_left(from) { REMOVED } else { "NODE_RETIRED" };
+                Err(error::status(Code::FailedPrecondition, reason, why))
+            }
+            Err(error) => Err(Status::failed_precondition(error.to_string())),
+        }
+    }
+}
+
+/// Returns whether a status says that this node was removed.
+pub(crate) fn says_removed(status: &Status) -> bool {
+    status.get_details_error_info().is_some_and(|info| info.reason == REMOVED)
+}
+
+/// Returns the node id from the connection's certificate.
+fn shown<T>(request: &Request<T>) -> Option<NodeId> {
+    request.extensions().get::<ConnectionInfo>()?.node
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retired_node_is_accepted_until_its_lease_must_have_expired() {
+        let (mut last_words, begun) = (RetirementGrace::default(), Instant::now());
+        assert!(!last_words.are_over(begun, || false));
+        assert!(!last_words.are_over(begun, || unreachable!("the result is cached")));
+        let retired = begun + LOOK_EVERY;
+        assert!(!last_words.are_over(retired, || true));
+        assert!(!last_words.are_over(retired + RETIREMENT_GRACE - LOOK_EVERY, || true));
+        assert!(last_words.are_over(retired + RETIREMENT_GRACE, || true));
+    }
+}

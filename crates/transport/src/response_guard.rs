@@ -1,0 +1,137 @@
+//! The response guard (R7). An allow is revalidated when the connection polls for it, and again when it is written,
+//! however long a slow reader has delayed it. An allow that was revoked since the check becomes an error that is safe
+//! to retry.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use axum::response::IntoResponse;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt, TryStreamExt};
+use tonic::{Code, Status};
+
+use crate::error;
+
+/// A result that may allow access, together with the revalidation that must pass before it is sent.
+///
+/// The value has no accessor. It can be converted, and then turned into a response that carries the revalidation.
+#[must_use]
+pub struct Guarded<T> {
+    value: T,
+    guard: Option<ResponseGuard>,
+}
+
+impl<T> Guarded<T> {
+    /// Wraps a value that may be sent only while `may_send` returns `true`.
+    pub fn new(value: T, may_send: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        Self { value, guard: Some(ResponseGuard::new(may_send)) }
+    }
+
+    /// Wraps a denial, which is safe to send however late.
+    pub fn denial(value: T) -> Self {
+        Self { value, guard: None }
+    }
+
+    /// Converts the value and keeps its revalidation.
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Guarded<U> {
+        Guarded { value: convert(self.value), guard: self.guard }
+    }
+
+    /// Builds a gRPC response. If the revalidation fails, the caller receives `ANSWER_CHANGING` instead.
+    pub fn into_grpc(self) -> tonic::Response<T> {
+        let mut response = tonic::Response::new(self.value);
+        if let Some(guard) = self.guard {
+            response.extensions_mut().insert(guard);
+        }
+        response
+    }
+}
+
+/// If the revalidation fails, the caller receives status 503 instead.
+impl<T: IntoResponse> IntoResponse for Guarded<T> {
+    fn into_response(self) -> axum::response::Response {
+        let mut response = self.value.into_response();
+        if let Some(guard) = self.guard {
+            let guard = match response.extensions_mut().remove::<ResponseGuard>() {
+                Some(inner) => ResponseGuard::new(move || guard.may_send() && inner.may_send()),
+                None => guard,
+            };
+            response.extensions_mut().insert(guard);
+        }
+        response
+    }
+}
+
+/// Builds a streamed gRPC response. A message that a slow reader delays is revalidated before it is written.
+pub fn grpc_stream<T: 'static>(
+    messages: impl Stream<Item = Result<Guarded<T>, Status>> + Send + 'static,
+) -> tonic::Response<BoxStream<'static, Result<T, Status>>> {
+    let guards = StreamGuards::default();
+    let mut response = tonic::Response::new(guards.open(messages));
+    response.extensions_mut().insert(guards);
+    response
+}
+
+/// Like [`grpc_stream`], for the chunks of an HTTP body.
+pub fn http_stream<E: Into<axum::BoxError> + 'static>(
+    chunks: impl Stream<Item = Result<Guarded<Bytes>, E>> + Send + 'static,
+) -> axum::response::Response {
+    let guards = StreamGuards::default();
+    let mut response = axum::body::Body::from_stream(guards.open(chunks)).into_response();
+    response.extensions_mut().insert(guards);
+    response
+}
+
+/// Decides whether a response may still be sent.
+#[derive(Clone)]
+pub(crate) struct ResponseGuard(Arc<dyn Fn() -> bool + Send + Sync>);
+
+impl ResponseGuard {
+    pub(crate) fn new(may_send: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        Self(Arc::new(may_send))
+    }
+
+    pub(crate) fn may_send(&self) -> bool {
+        (self.0)()
+    }
+}
+
+/// Guards for the individual messages of a streamed response.
+#[derive(Clone, Default)]
+pub(crate) struct StreamGuards(Arc<Mutex<Vec<ResponseGuard>>>);
+
+impl StreamGuards {
+    /// Unwraps each message when it is polled, and keeps its guard for the frame that will carry it.
+    fn open<T: 'static, E: 'static>(
+        &self,
+        messages: impl Stream<Item = Result<Guarded<T>, E>> + Send + 'static,
+    ) -> BoxStream<'static, Result<T, E>> {
+        let guards = self.clone();
+        let open = move |Guarded { value, guard }| {
+            guards.told().extend(guard);
+            value
+        };
+        messages.map_ok(open).boxed()
+    }
+
+    /// Takes the guards added since the last call, if any, and combines them into one.
+    pub(crate) fn take(&self) -> Option<ResponseGuard> {
+        let mut told = std::mem::take(&mut *self.told());
+        let last = told.pop()?;
+        Some(if told.is_empty() {
+            last
+        } else {
+            ResponseGuard::new(move || last.may_send() && told.iter().all(ResponseGuard::may_send))
+        })
+    }
+
+    fn told(&self) -> MutexGuard<'_, Vec<ResponseGuard>> {
+        self.0.lock().expect("INVARIANT: nothing panics while holding the guards")
+    }
+}
+
+/// Returns the error that replaces an allow that failed revalidation.
+pub(crate) fn changed() -> Status {
+    let why = "access was revoked or the node's read lease expired before the response was sent: retry the request";
+    error::status(Code::Unavailable, "ANSWER_CHANGING", why.to_owned())
+}

@@ -1,0 +1,250 @@
+//! An outgoing response body, revalidated before it is written and accounted for until it is read.
+
+use std::cell::Cell;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use http::{HeaderMap, Response};
+use http_body::{Frame, SizeHint};
+use tokio::time::Instant;
+use tonic::body::Body;
+use tonic::{Code, Status};
+
+use super::account::{Account, InFlightCall};
+use crate::error;
+use crate::response_guard::{self, ResponseGuard, StreamGuards};
+
+/// How long a response may wait to be written before it is revalidated again; longer than an unobstructed write takes.
+/// If that revalidation fails, the connection is closed, along with its other calls.
+pub(super) const REVALIDATE_AFTER: Duration = Duration::from_millis(1);
+
+/// A response body.
+pub(crate) struct Answer {
+    body: Body,
+    /// Guard for the whole response; `emissions` guards individual messages instead.
+    emission: Option<ResponseGuard>,
+    emissions: Option<StreamGuards>,
+    stage: Stage,
+    protocol: Protocol,
+    call: Arc<InFlightCall>,
+}
+
+/// Determines how a response that has begun is ended with an error.
+#[derive(Clone, Copy)]
+pub(crate) enum Protocol {
+    /// The error is sent in the trailers.
+    Grpc,
+    /// The status line cannot be taken back, so the connection is closed.
+    Http1,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// No frame has been polled yet.
+    Waits,
+    /// The first frame has been polled.
+    Leaves,
+    /// The body was ended with an error by this layer.
+    Refused,
+}
+
+impl Answer {
+    /// Wraps the response of a call.
+    pub(crate) fn to(call: Arc<InFlightCall>, protocol: Protocol, mut response: Response<Body>) -> Response<Self> {
+        let emission = response.extensions_mut().remove::<ResponseGuard>();
+        let emissions = response.extensions_mut().remove::<StreamGuards>();
+        response.map(|body| Self { body, emission, emissions, stage: Stage::Waits, protocol, call })
+    }
+
+    /// Returns the error that ends the response, if too much is unread or revalidation fails.
+    fn refusal(&self) -> Option<Status> {
+        if self.call.account.exceeds_unread_limit() {
+            return Some(untaken(self.call.account.limits().untaken_bytes));
+        }
+        // Frames after the first belong to the same response, which has already been revalidated.
+        let emission = self.emission.as_ref().filter(|_| self.stage == Stage::Waits)?;
+        (!emission.may_send()).then(response_guard::changed)
+    }
+}
+
+impl http_body::Body for Answer {
+    type Data = Piece;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Piece>, Self::Error>>> {
+        if self.stage == Stage::Refused {
+            return Poll::Ready(None);
+        }
+        if let Some(refusal) = self.refusal() {
+            self.stage = Stage::Refused;
+            return Poll::Ready(Some(match self.protocol {
+                Protocol::Grpc => trailers(&refusal).map(Frame::trailers),
+                Protocol::Http1 => Err(refusal),
+            }));
+        }
+        self.stage = Stage::Leaves;
+        let frame = std::task::ready!(Pin::new(&mut self.body).poll_frame(context));
+        let emission = self.emission.clone().or_else(|| self.emissions.as_ref()?.take());
+        // HTTP/1 queues a chunk behind earlier bytes without reading it, so `Piece::chunk` may come too late.
+        if let (Protocol::Http1, Some(emission)) = (self.protocol, &emission) {
+            self.call.account.write(emission);
+        }
+        let piece = |bytes| Piece::new(bytes, emission, &self.call.account);
+        Poll::Ready(frame.map(|frame| frame.map(|frame| frame.map_data(piece))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self.stage {
+            Stage::Waits => self.emission.is_none() && self.body.is_end_stream(),
+            Stage::Leaves => self.body.is_end_stream(),
+            Stage::Refused => true,
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// A chunk of a response. Flow control may delay it, so it is revalidated when it is written.
+pub(crate) struct Piece {
+    bytes: Bytes,
+    emission: Option<ResponseGuard>,
+    /// Whether any of it has been written.
+    is_written: Cell<bool>,
+    /// When it was last revalidated.
+    looked: Cell<Instant>,
+    account: Arc<Account>,
+}
+
+impl Piece {
+    fn new(bytes: Bytes, emission: Option<ResponseGuard>, account: &Arc<Account>) -> Self {
+        account.wait(bytes.len());
+        Self {
+            bytes,
+            emission,
+            is_written: Cell::new(false),
+            looked: Cell::new(Instant::now()),
+            account: Arc::clone(account),
+        }
+    }
+
+    fn look(&self) {
+        let Some(emission) = &self.emission else { return };
+        let now = Instant::now();
+        let is_held_up = now.saturating_duration_since(self.looked.get()) > REVALIDATE_AFTER;
+        if is_held_up || !self.is_written.replace(true) {
+            self.account.write(emission);
+        }
+        if is_held_up {
+            self.looked.set(now);
+            self.account.revalidate();
+        }
+    }
+}
+
+impl Buf for Piece {
+    fn remaining(&self) -> usize {
+        self.bytes.len()
+    }
+
+    fn chunk(&self) -> &[u8] {
+        self.look();
+        &self.bytes
+    }
+
+    fn advance(&mut self, count: usize) {
+        self.bytes.advance(count);
+        self.account.take(count);
+    }
+}
+
+impl Drop for Piece {
+    fn drop(&mut self) {
+        self.account.forget(self.bytes.len());
+    }
+}
+
+fn untaken(most: usize) -> Status {
+    let message = format!(
+        "this connection has more than {most} bytes of unread responses: read them before sending more requests"
+    );
+    error::status(Code::ResourceExhausted, "CONNECTION_CROWDED", message)
+}
+
+fn trailers(status: &Status) -> Result<HeaderMap, Status> {
+    let mut trailers = HeaderMap::new();
+    status.add_header(&mut trailers)?;
+    Ok(trailers)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use http_body::Body as _;
+
+    use super::super::limits::Limits;
+    use super::*;
+
+    fn account() -> Arc<Account> {
+        Account::open(Arc::new(Limits::of_clients()))
+    }
+
+    async fn first_frame(account: &Arc<Account>, emission: ResponseGuard) -> Frame<Piece> {
+        let mut response = Response::new(Body::new("allow".to_owned()));
+        response.extensions_mut().insert(emission);
+        let mut body = Answer::to(Arc::new(account.begin_call()), Protocol::Grpc, response).into_body();
+        let frame = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await.unwrap().unwrap();
+        assert!(
+            poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await.is_none(),
+            "expected exactly one frame"
+        );
+        frame
+    }
+
+    #[tokio::test]
+    async fn a_revoked_allow_is_sent_as_an_error() {
+        let account = account();
+        let allowed = first_frame(&account, ResponseGuard::new(|| true)).await.into_data().ok();
+        assert_eq!(allowed.map(|piece| piece.chunk().to_vec()).as_deref(), Some(b"allow".as_slice()));
+        let trailers = first_frame(&account, ResponseGuard::new(|| false)).await.into_trailers();
+        assert_eq!(trailers.ok().expect("no data may be sent")["grpc-status"], "14");
+        assert!(!account.is_poisoned());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_allow_revoked_while_waiting_for_the_reader_is_not_sent() {
+        let account = account();
+        let holds = Arc::new(AtomicBool::new(true));
+        let emission = ResponseGuard::new({
+            let holds = Arc::clone(&holds);
+            move || holds.load(Ordering::Relaxed)
+        });
+        let piece = first_frame(&account, emission).await.into_data().ok().expect("the allow is still valid");
+        holds.store(false, Ordering::Relaxed);
+        let _ = piece.chunk();
+        assert!(!account.is_poisoned(), "it was just revalidated");
+        tokio::time::advance(REVALIDATE_AFTER * 2).await;
+        let _ = piece.chunk();
+        assert!(account.is_poisoned(), "the connection must not write it");
+    }
+
+    #[tokio::test]
+    async fn responses_over_the_unread_limit_become_errors() {
+        let account = account();
+        let piece = first_frame(&account, ResponseGuard::new(|| true)).await;
+        account.wait(account.limits().untaken_bytes);
+        let trailers = first_frame(&account, ResponseGuard::new(|| true)).await.into_trailers();
+        assert_eq!(trailers.ok().expect("the unread limit is exceeded")["grpc-status"], "8");
+        drop(piece);
+        assert!(!account.exceeds_unread_limit());
+    }
+}

@@ -1,0 +1,155 @@
+//! Plain HTTP.
+
+use std::convert::Infallible;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::StatusCode;
+use axum::response::IntoResponse;
+use futures::Stream;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tonic::body::Body;
+use tower::ServiceExt;
+
+use super::account::InFlightCall;
+use super::answer::{Answer, Protocol};
+use super::connection_table::Slot;
+use super::guarded_io::GuardedIo;
+use super::limits::Limits;
+use crate::response_guard::{self, ResponseGuard};
+
+/// Maximum lifetime of a connection. One with an unread response is closed soon afterwards.
+const CONNECTION_MAX: Duration = Duration::from_mins(5);
+
+/// Serves connections as [`serve`](super::serve) does.
+pub(crate) fn serve<C, I>(
+    name: &'static str,
+    connections: C,
+    router: Router,
+    stopped: watch::Receiver<bool>,
+) -> JoinHandle<()>
+where
+    C: Stream<Item = io::Result<I>> + Send + 'static,
+    I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    super::serve(name, connections, Limits::of_http(), stopped, move |connection, place, stopped| {
+        serve_one(connection, place, router.clone(), stopped)
+    })
+}
+
+async fn serve_one<I>(connection: I, place: Slot, router: Router, mut stopped: watch::Receiver<bool>)
+where
+    I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let account = Arc::clone(&place.account);
+    let connection = TokioIo::new(GuardedIo::new(connection, Arc::clone(&account)));
+    let service = service_fn(move |request| answer(router.clone(), Arc::new(account.begin_call()), request));
+    let mut served = pin!(Limits::http1().serve_connection(connection, service));
+    tokio::select! {
+        served = &mut served => return ended(&place, served),
+        () = super::overdue(&place) => return,
+        () = tokio::time::sleep(CONNECTION_MAX) => {}
+        () = super::until_stopped(&mut stopped) => {}
+    }
+    served.as_mut().graceful_shutdown();
+    if let Ok(served) = tokio::time::timeout(place.account.limits().untaken_for, served).await {
+        ended(&place, served);
+    }
+}
+
+async fn answer(
+    router: Router,
+    call: Arc<InFlightCall>,
+    request: Request<Incoming>,
+) -> Result<Response<Answer>, Infallible> {
+    let answered = router.oneshot(request.map(axum::body::Body::new));
+    let within = call.account.limits().answer_within.unwrap_or(CONNECTION_MAX);
+    let mut response = match tokio::time::timeout(within, answered).await {
+        Ok(answered) => answered?,
+        Err(_) => StatusCode::SERVICE_UNAVAILABLE.into_response(),
+    };
+    // The status line alone may allow access, so the guard covers the head as well as the body.
+    match response.extensions().get::<ResponseGuard>() {
+        Some(guard) if guard.may_send() => call.account.write(guard),
+        Some(_) => {
+            let message = format!("{}\n", response_guard::changed().message());
+            response = (StatusCode::SERVICE_UNAVAILABLE, message).into_response();
+        }
+        None => {}
+    }
+    Ok(Answer::to(call, Protocol::Http1, response.map(Body::new)))
+}
+
+fn ended(place: &Slot, served: hyper::Result<()>) {
+    if let Err(error) = served {
+        tracing::debug!(?error, listener = place.listener(), "connection failed");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use axum::routing::get;
+    use bytes::Bytes;
+    use futures::stream;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+    use crate::{Guarded, http_stream};
+
+    /// When access is revoked.
+    #[derive(Clone, Copy, PartialEq)]
+    enum Revoked {
+        Never,
+        BeforeTheResponse,
+        AfterTheFirstByte,
+    }
+
+    /// Requests `path` over a connection that buffers one byte, and returns all that the client receives.
+    async fn received(path: &str, revoked: Revoked) -> String {
+        let holds = Arc::new(AtomicBool::new(revoked != Revoked::BeforeTheResponse));
+        let allow = {
+            let holds = Arc::clone(&holds);
+            move || Guarded::new(Bytes::from("allow"), move || holds.load(Ordering::Relaxed))
+        };
+        let (whole, head) = (allow.clone(), allow.clone());
+        let router = Router::new()
+            .route("/whole", get(|| async move { whole() }))
+            .route("/head", get(|| async move { head().map(|_| [("decision", "allow")]) }))
+            .route("/stream", get(|| async move { http_stream(stream::iter([Ok::<_, Infallible>(allow())])) }));
+        let ((near, mut client), (_stop, stopped)) = (tokio::io::duplex(1), watch::channel(false));
+        serve("test", stream::iter([Ok(near)]), router, stopped);
+        let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
+        client.write_all(request.as_bytes()).await.unwrap();
+        let mut received = String::from(char::from(client.read_u8().await.unwrap()));
+        holds.fetch_and(revoked != Revoked::AfterTheFirstByte, Ordering::Relaxed);
+        client.read_to_string(&mut received).await.unwrap();
+        received
+    }
+
+    #[tokio::test]
+    async fn an_allow_revoked_before_the_response_is_sent_as_an_error() {
+        let received = received("/whole", Revoked::BeforeTheResponse).await;
+        assert!(received.starts_with("HTTP/1.1 503") && !received.contains("allow"), "{received}");
+    }
+
+    #[tokio::test]
+    async fn an_allow_revoked_while_waiting_for_the_reader_is_not_sent() {
+        for path in ["/whole", "/head", "/stream"] {
+            let kept = received(path, Revoked::Never).await;
+            assert!(kept.starts_with("HTTP/1.1 200") && kept.contains("allow"), "{path}: {kept}");
+            let revoked = received(path, Revoked::AfterTheFirstByte).await;
+            assert!(!revoked.contains("allow"), "{path}: {revoked}");
+        }
+    }
+}

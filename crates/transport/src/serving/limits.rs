@@ -1,0 +1,185 @@
+//! Resource limits for connections. Each is defined here once, with its rationale; `docs/limits.md` repeats them.
+
+use std::time::Duration;
+
+use hyper::server::conn::{http1, http2};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use nix::sys::resource::{Resource, getrlimit};
+use portcullis_model::limit;
+
+use crate::peer_transport::PEER_MESSAGE_BYTES_MAX;
+use crate::timeout::DEADLINE_MAX;
+
+const KIB: u32 = 1_024;
+const MIB: usize = 1_024 * 1_024;
+
+/// Maximum number of client connections, if the open-file limit allows it.
+const CLIENTS_MAX: usize = 10_000;
+/// Clients may use one in this many file descriptors. The rest are for peers, databases and handshakes.
+const CLIENTS_SHARE: usize = 2;
+/// Maximum number of peer connections. Each peer has up to four, and reconnects when one fails.
+const PEERS_MAX: usize = 1_024;
+/// Maximum number of HTTP connections, which serve probes and metrics scrapers.
+const HTTP_MAX: usize = 256;
+
+/// Maximum header size of one call, in bytes: enough for a signed token. Larger headers are rejected before they are
+/// buffered.
+const HEADERS_BYTES_MAX: u32 = 16 * KIB;
+/// Size of the HPACK header table, in bytes. This is the HTTP/2 default.
+const HEADER_TABLE_BYTES: u32 = 4 * KIB;
+/// Maximum frame size, in bytes. This is the HTTP/2 minimum; larger frames would let one call block the others.
+const FRAME_BYTES_MAX: u32 = 16 * KIB;
+/// Maximum number of streams that may be reset because the client violated HTTP/2. Correct clients cause none.
+const ERRORS_MAX: usize = 100;
+
+/// Maximum number of headers in an HTTP/1 request, and their total size in bytes.
+const HTTP_HEADERS_MAX: usize = 64;
+const HTTP_HEAD_BYTES_MAX: usize = 16 * 1_024;
+/// Timeout for receiving the next HTTP/1 request, including its headers.
+const HTTP_HEAD_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The resource limits of one listener's connections.
+#[derive(Clone, Debug)]
+pub(crate) struct Limits {
+    /// Maximum number of open connections.
+    pub(crate) connections: usize,
+    /// Maximum number of open connections per IPv4 address or IPv6 network.
+    pub(crate) of_source: usize,
+    /// Maximum number of in-flight calls per connection.
+    pub(crate) calls: u32,
+    /// Flow-control windows in bytes: per call and per connection.
+    pub(crate) windows: (u32, u32),
+    /// Bytes of a response that may be buffered beyond the caller's flow-control window.
+    pub(crate) send_buffer_bytes: usize,
+    /// Maximum message size, in bytes.
+    pub(crate) message_bytes: usize,
+    /// Maximum total size of in-flight request messages per connection, in bytes.
+    pub(crate) asked_bytes: usize,
+    /// Maximum unread response bytes per connection.
+    pub(crate) untaken_bytes: usize,
+    /// Timeout for receiving one message, from its first byte to its last.
+    pub(crate) message_within: Duration,
+    /// Maximum time until a response starts, regardless of the caller's deadline.
+    pub(crate) answer_within: Option<Duration>,
+    /// How long a connection may be open before its first call.
+    pub(crate) first_call_within: Duration,
+    /// Idle timeout after the first call.
+    pub(crate) idle: Duration,
+    /// How long the remote end may leave pending responses unread. Only watches outlast this, and they have a shorter
+    /// timeout of their own.
+    pub(crate) untaken_for: Duration,
+    /// Keepalive ping interval and ping timeout.
+    pub(crate) silent: (Duration, Duration),
+}
+
+impl Limits {
+    /// Returns the limits for clients, which may be untrusted.
+    pub(crate) fn of_clients() -> Self {
+        Self {
+            connections: clients_max(files()),
+            of_source: limit::SOURCE_CONNECTIONS.get(),
+            calls: 1_000,
+            // One call cannot exhaust the connection's window.
+            windows: (256 * KIB, 1_024 * KIB),
+            send_buffer_bytes: 256 * 1_024,
+            message_bytes: limit::MESSAGE_BYTES_MAX,
+            asked_bytes: 64 * MIB,
+            untaken_bytes: 64 * MIB,
+            message_within: Duration::from_secs(30),
+            // The maximum deadline, plus time for the node to report the timeout itself.
+            answer_within: Some(DEADLINE_MAX + Duration::from_secs(1)),
+            first_call_within: Duration::from_mins(1),
+            idle: Duration::from_hours(1),
+            untaken_for: DEADLINE_MAX,
+            silent: (Duration::from_secs(20), Duration::from_secs(10)),
+        }
+    }
+
+    /// Returns the limits for peers, which send more data over longer distances and enforce their own timeouts.
+    pub(crate) fn of_peers() -> Self {
+        Self {
+            connections: PEERS_MAX,
+            // A whole cluster may run on one machine.
+            of_source: usize::MAX,
+            // Senders pace themselves, up to 16 MiB in flight. Credit is returned when half of a window is used.
+            windows: (32 * 1_024 * KIB, 32 * 1_024 * KIB),
+            send_buffer_bytes: MIB,
+            message_bytes: PEER_MESSAGE_BYTES_MAX,
+            asked_bytes: 4 * PEER_MESSAGE_BYTES_MAX,
+            untaken_bytes: 4 * PEER_MESSAGE_BYTES_MAX,
+            message_within: DEADLINE_MAX,
+            // One-way messages use a single call that lasts as long as its connection.
+            answer_within: None,
+            silent: (Duration::from_secs(10), Duration::from_secs(10)),
+            ..Self::of_clients()
+        }
+    }
+
+    /// Returns the limits for the HTTP/1 monitoring listener.
+    pub(crate) fn of_http() -> Self {
+        Self {
+            connections: HTTP_MAX,
+            // The total is small, and when it is reached new connections evict idle ones.
+            of_source: usize::MAX,
+            // Requests have no body, and responses are built from local data.
+            answer_within: Some(Duration::from_secs(10)),
+            idle: HTTP_HEAD_TIMEOUT,
+            untaken_for: Duration::from_secs(30),
+            ..Self::of_clients()
+        }
+    }
+
+    /// Returns the HTTP/2 connection settings.
+    pub(crate) fn http2(&self) -> http2::Builder<TokioExecutor> {
+        let mut builder = http2::Builder::new(TokioExecutor::new());
+        builder
+            .timer(TokioTimer::new())
+            .max_concurrent_streams(self.calls)
+            // Streams reset before the node accepted them. A client whose calls all time out at once resets every
+            // stream that it may have open; one that keeps resetting (rapid reset) is disconnected.
+            .max_pending_accept_reset_streams(self.calls as usize)
+            .max_local_error_reset_streams(ERRORS_MAX)
+            .max_header_list_size(HEADERS_BYTES_MAX)
+            .header_table_size(HEADER_TABLE_BYTES)
+            .max_frame_size(FRAME_BYTES_MAX)
+            .initial_stream_window_size(self.windows.0)
+            .initial_connection_window_size(self.windows.1)
+            .adaptive_window(false)
+            .max_send_buf_size(self.send_buffer_bytes)
+            .keep_alive_interval(self.silent.0)
+            .keep_alive_timeout(self.silent.1);
+        builder
+    }
+
+    /// Returns the HTTP/1 connection settings.
+    pub(crate) fn http1() -> http1::Builder {
+        let mut builder = http1::Builder::new();
+        builder
+            .timer(TokioTimer::new())
+            .header_read_timeout(HTTP_HEAD_TIMEOUT)
+            .max_headers(HTTP_HEADERS_MAX)
+            .max_buf_size(HTTP_HEAD_BYTES_MAX);
+        builder
+    }
+}
+
+/// Returns the process's open-file limit.
+fn files() -> usize {
+    // Treat an unknown limit as unlimited.
+    getrlimit(Resource::RLIMIT_NOFILE).map_or(usize::MAX, |(soft, _)| usize::try_from(soft).unwrap_or(usize::MAX))
+}
+
+/// Returns the client connection limit for a given open-file limit.
+fn clients_max(files: usize) -> usize {
+    CLIENTS_MAX.min(files / CLIENTS_SHARE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_leave_files_for_the_node() {
+        assert_eq!([1_024, 20_000, 1_048_576].map(clients_max), [512, 10_000, 10_000]);
+    }
+}

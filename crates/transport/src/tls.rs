@@ -1,0 +1,194 @@
+//! Accepting and dialing TLS connections.
+
+use std::any::Any;
+use std::collections::VecDeque;
+use std::io;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::{FutureExt, Stream};
+use portcullis_model::NodeId;
+use portcullis_pki::NodeName;
+use portcullis_pki::tls::{self, Credentials};
+use rustls::ServerConfig;
+use rustls::pki_types::{CertificateDer, ServerName};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
+use tokio::task::AbortHandle;
+use tokio::time::Instant;
+use tokio_rustls::server::TlsStream;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::server::Connected;
+
+use crate::connection::{Connection, Dial};
+use crate::log_limiter::LogLimiter;
+use crate::meter;
+use crate::peer_transport::CONNECT_TIMEOUT;
+use crate::serving::{Arrival, Counted, Sources};
+
+/// Timeout of a TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of concurrent handshakes per listener. A new one evicts the oldest, so stalled handshakes cannot lock
+/// other clients out for long.
+const HANDSHAKES_MAX: usize = 1_024;
+/// Maximum number of established connections waiting to be served.
+const ACCEPTED_MAX: usize = 64;
+/// The server name used when dialing a peer. The peer's identity is verified from its certificate.
+const PEER_NAME: &str = "node.portcullis";
+
+/// A connection that has completed its TLS handshake.
+pub(crate) struct Secured {
+    stream: TlsStream<Counted>,
+}
+
+/// Connection information that is available to each call.
+#[derive(Clone, Debug)]
+pub struct ConnectionInfo {
+    /// The remote address.
+    pub from: Option<IpAddr>,
+    /// Whether the remote end is on this machine.
+    pub is_local: bool,
+    /// The client certificate, if any. Its chain has been verified.
+    pub certificate: Option<CertificateDer<'static>>,
+    /// The node id in the certificate, if it is a node certificate.
+    pub(crate) node: Option<NodeId>,
+    state: Arc<OnceLock<Box<dyn Any + Send + Sync>>>,
+}
+
+impl ConnectionInfo {
+    /// Returns the state that the calls of this connection share, and creates it on first use.
+    ///
+    /// # Panics
+    ///
+    /// If the connection already has state of another type.
+    pub fn state<T: Any + Default + Send + Sync>(&self) -> &T {
+        let state = self.state.get_or_init(|| Box::new(T::default()));
+        (**state).downcast_ref().expect("INVARIANT: a connection has one type of state")
+    }
+}
+
+/// Accepts connections and yields those that complete a TLS handshake. Stops when the stream is dropped.
+pub(crate) fn accept(
+    name: &'static str,
+    listener: TcpListener,
+    sources: Sources,
+    config: Arc<ServerConfig>,
+) -> impl Stream<Item = io::Result<Secured>> + Send + 'static {
+    let (accepted, connections) = mpsc::channel(ACCEPTED_MAX);
+    tokio::spawn(async move {
+        let acceptor = TlsAcceptor::from(config);
+        let mut under_way: VecDeque<AbortHandle> = VecDeque::new();
+        let told = Arc::new(LogLimiter::default());
+        loop {
+            let Arrival { stream, from } = tokio::select! {
+                () = accepted.closed() => return,
+                arrival = sources.next(&listener) => arrival,
+            };
+            under_way.retain(|handshake| !handshake.is_finished());
+            if under_way.len() >= HANDSHAKES_MAX
+                && let Some(oldest) = under_way.pop_front()
+            {
+                meter::handshake(name, "crowded_out");
+                oldest.abort();
+            }
+            let (acceptor, accepted, told) = (acceptor.clone(), accepted.clone(), Arc::clone(&told));
+            let handshake = tokio::spawn(async move {
+                match shake_hands(&acceptor, stream).await {
+                    // Sending fails only if the listener has stopped.
+                    Ok(stream) => drop(accepted.send(Ok(Secured { stream })).await),
+                    Err(error) => {
+                        meter::handshake(name, "failed");
+                        if told.may_log(Instant::now()) {
+                            let why = explained(&error);
+                            tracing::info!(%why, %from, listener = name, "a handshake failed");
+                        }
+                    }
+                }
+            });
+            under_way.push_back(handshake.abort_handle());
+        }
+    });
+    ReceiverStream::new(connections)
+}
+
+async fn shake_hands(acceptor: &TlsAcceptor, stream: Counted) -> io::Result<TlsStream<Counted>> {
+    match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
+        Ok(done) => done,
+        Err(_) => {
+            Err(io::Error::new(io::ErrorKind::TimedOut, format!("the handshake timed out after {HANDSHAKE_TIMEOUT:?}")))
+        }
+    }
+}
+
+/// Returns a readable description of a TLS or I/O error.
+fn explained(error: &io::Error) -> String {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+        Some(error) => tls::explain(error),
+        None => error.to_string(),
+    }
+}
+
+/// Returns a dialer that connects with TLS and verifies that the peer is `node`.
+pub(crate) fn dial(credentials: &Credentials, node: NodeId) -> Result<Dial, String> {
+    let config = credentials.connect_peer(node).map_err(|error| error.to_string())?;
+    let connector = TlsConnector::from(config);
+    let name = ServerName::try_from(PEER_NAME).map_err(|error| error.to_string())?;
+    Ok(Arc::new(move |address: String| {
+        let (connector, name) = (connector.clone(), name.clone());
+        let connected = async move {
+            let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
+            stream.set_nodelay(true)?;
+            let secured = connector.connect(name, stream).await;
+            let secured = secured.map_err(|error| io::Error::new(error.kind(), explained(&error)))?;
+            Ok(Box::new(secured) as Box<dyn Connection>)
+        };
+        let timed = async { tokio::time::timeout(HANDSHAKE_TIMEOUT, connected).await.map_err(io::Error::from)? };
+        timed.boxed() as BoxFuture<'static, io::Result<Box<dyn Connection>>>
+    }))
+}
+
+impl Connected for Secured {
+    type ConnectInfo = ConnectionInfo;
+
+    fn connect_info(&self) -> ConnectionInfo {
+        let (connection, session) = self.stream.get_ref();
+        let stream = connection.socket();
+        let certificate = session.peer_certificates().and_then(|chain| chain.first()).cloned();
+        let node = certificate.as_ref().and_then(|shown| NodeName::of_certificate(shown).ok()).map(|name| name.node);
+        // A connection whose source and destination addresses are equal is local.
+        let from = stream.peer_addr().map(|from| from.ip()).ok();
+        let to = stream.local_addr().map(|to| to.ip()).ok();
+        let is_local = from.is_some_and(|from| from.is_loopback() || to == Some(from));
+        ConnectionInfo { from, is_local, certificate, node, state: Arc::default() }
+    }
+}
+
+impl AsyncRead for Secured {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for Secured {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
