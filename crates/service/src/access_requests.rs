@@ -9,7 +9,7 @@ use portcullis_node::{Action, Concern, Written};
 use portcullis_wire::{self as wire, v1};
 
 use crate::auth::hide_existence::LOCKED;
-use crate::call::{Call, position};
+use crate::call::{Call, check_dry_run, position};
 use crate::{Error, Request, Service, entitlements, error, paging};
 
 /// Placeholder for the id that the leader generates.
@@ -137,6 +137,7 @@ async fn create(
     let message = &call.message;
     let asked = asked(call, tenant).await?;
     if message.validate_only {
+        check_dry_run(message.options.as_ref()).map_err(error::field)?;
         return preview(call, tenant, &asked).await;
     }
     let is_named = !message.id.is_empty();

@@ -362,6 +362,17 @@ pub(crate) fn ack(options: Option<&v1::WriteOptions>) -> Result<Ack, FieldError>
     }
 }
 
+/// Validates the options of a dry run, which cannot evaluate preconditions because it proposes nothing.
+pub(crate) fn check_dry_run(options: Option<&v1::WriteOptions>) -> Result<(), FieldError> {
+    wire::reason(options)?;
+    wire::idempotency_key(options)?;
+    if options.is_some_and(|options| !options.preconditions.is_empty()) {
+        return Err(FieldError::new("options.preconditions", "a dry run does not evaluate preconditions: omit them"));
+    }
+    ack(options)?;
+    wire::metadata(options).map(drop)
+}
+
 fn preconditions(options: Option<&v1::WriteOptions>) -> Result<Vec<Precondition>, FieldError> {
     let given = options.map(|options| options.preconditions.as_slice()).unwrap_or_default();
     if given.len() > limit::UPDATES_MAX {
@@ -386,6 +397,9 @@ fn precondition_of(precondition: &v1::Precondition) -> Result<Precondition, Fiel
         }
     };
     match Expectation::try_from(precondition.expectation) {
+        Ok(Expectation::Exists | Expectation::Missing) if precondition.revision != 0 => {
+            Err(FieldError::new("revision", "only `EXPECTATION_AT_REVISION` compares a revision: omit the field"))
+        }
         Ok(Expectation::Exists) => Ok(Precondition::Exists(target)),
         Ok(Expectation::Missing) => Ok(Precondition::Missing(target)),
         Ok(Expectation::AtRevision) => Ok(Precondition::At(target, Revision(precondition.revision))),

@@ -81,6 +81,13 @@ impl Service {
         let key = wire::optional("idempotency_key", &call.message.idempotency_key).map_err(error::field)?;
         let admission = join_tokens::admission(&call.message, id)?;
         let proves = admission.is_some();
+        // With TLS, the missing token is the error to report.
+        if !proves && self.credentials.is_none() && !call.message.certificate_request.is_empty() {
+            return Err(error::invalid(
+                "certificate_request",
+                "a certificate is issued only for a token: omit the field",
+            ));
+        }
         let command_version = call.message.command_version;
         let newcomer = Newcomer { id, addresses, region, command_version, key, admission };
         let cluster = call.node.join(newcomer, call.deadline).await;

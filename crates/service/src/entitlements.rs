@@ -50,6 +50,12 @@ impl Service {
         // Without `read`, a caller sees only the entitlements that it may request itself.
         if (who.is_none() || who != own) && !call.has(&[Right::Read], &tenant).await? {
             let caller = call.admission.actor.person();
+            if who.is_some() {
+                return Err(error::denied(format!(
+                    "`{caller}` lacks the `read` permission in tenant `{tenant}`, which `who` requires for another \
+                     subject: omit the field"
+                )));
+            }
             who = Some(own.ok_or_else(|| error::denied(format!("`{caller}` may not read tenant `{tenant}`")))?);
         }
         let (most, after) = paging::parse("entitlements", message.page_size, &message.page_token)?;

@@ -48,11 +48,11 @@ impl Service {
         let sealed_secret = self.post.seal(cluster(&call)?, &secret);
         let webhook = CreateWebhook { id: id.clone(), url, events, confirms, sealed_secret };
         let action = Action::CreateWebhook(Box::new(webhook));
-        // Replace the caller's idempotency key: a repeated request would generate a different secret, or at least a
-        // different ciphertext.
-        let idempotency_key = call.node.new_key().to_string();
-        let options = v1::WriteOptions { idempotency_key, ..message.options.clone().unwrap_or_default() };
-        let written = call.write(tenant, Some(&options), action).await?;
+        // The generated key covers a leader change. If the caller repeats the call with a key of its own, it is rejected
+        // as a reuse of that key, because the encrypted secret differs.
+        let mut draft = call.draft(tenant, message.options.as_ref(), action).await?;
+        draft.idempotency_key.get_or_insert_with(|| call.node.new_key());
+        let written = call.execute(draft).await.map_err(|problem| call.hinted(error::write(&problem)))?;
         Ok(v1::CreateWebhookResponse {
             webhook: Some(v1::Webhook {
                 id: id.to_string(),

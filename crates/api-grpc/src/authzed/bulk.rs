@@ -11,6 +11,8 @@ use tonic::{Response, Status};
 
 use super::{Reply, error, read};
 
+/// The name of the list in its cursors.
+const LIST: &str = "authzed-export";
 /// Default number of relationships per export message.
 const EXPORTED: usize = 1_000;
 
@@ -62,11 +64,11 @@ pub(super) async fn export(
     let filter = wire::filter("optional_relationship_filter", message.optional_relationship_filter.as_ref());
     let filter = filter.map_err(native::field)?;
     read::check_filter(&call, &tenant, &filter).await?;
-    let from = read::from(message.consistency.as_ref(), message.optional_cursor.as_ref())?;
+    let from = read::from(LIST, message.consistency.as_ref(), message.optional_cursor.as_ref())?;
     // In this method the limit applies to each message, not to the whole export.
     let most = usize::try_from(message.optional_limit).unwrap_or(usize::MAX);
     let piece = if most == 0 { EXPORTED } else { most.min(limit::PAGE_MAX) };
-    let reading = Reading::begin(&call, tenant, filter, from, usize::MAX, piece).await?;
+    let reading = Reading::begin(&call, LIST, tenant, filter, from, usize::MAX, piece).await?;
     Ok(reading.pages(|cursors, tuples| v1::ExportBulkRelationshipsResponse {
         after_result_cursor: tuples.last().map(|last| wire::cursor(cursors.after(last))),
         relationships: tuples.iter().map(wire::relationship).collect(),

@@ -51,7 +51,11 @@ pub(super) async fn subjects(
         subject_relation: field(relation)?,
         context: field(wire::context("context", message.context.as_ref()))?,
     };
-    let with_wildcards = message.wildcard_option() != WildcardOption::ExcludeWildcards;
+    let Ok(wildcards) = WildcardOption::try_from(message.wildcard_option) else {
+        let problem = format!("unknown value `{}`: see `WildcardOption`", message.wildcard_option);
+        return Err(native::invalid("wildcard_option", &problem));
+    };
+    let with_wildcards = wildcards != WildcardOption::ExcludeWildcards;
     let from = (message.consistency.as_ref(), message.optional_cursor.as_ref());
     let under = begin(&call, tenant, sought, from, message.optional_concrete_limit).await?;
     Ok(under.each(move |under, found| match &found.who {

@@ -7,6 +7,9 @@ use portcullis_wire::authzed::{self as wire, v1};
 
 use super::{error, freshness, token};
 
+/// The name of the list in its cursors.
+const LIST: &str = "authzed-read";
+
 pub(super) async fn relationships(
     call: Call<v1::ReadRelationshipsRequest>,
     tenant: TenantId,
@@ -21,12 +24,12 @@ pub(super) async fn relationships(
         ));
     }
     check_filter(&call, &tenant, &filter).await?;
-    let from = from(message.consistency.as_ref(), message.optional_cursor.as_ref())?;
+    let from = from(LIST, message.consistency.as_ref(), message.optional_cursor.as_ref())?;
     let most = match message.optional_limit {
         0 => usize::MAX,
         most => usize::try_from(most).unwrap_or(usize::MAX),
     };
-    let reading = Reading::begin(&call, tenant, filter, from, most, limit::PAGE_DEFAULT).await?;
+    let reading = Reading::begin(&call, LIST, tenant, filter, from, most, limit::PAGE_DEFAULT).await?;
     Ok(reading.each(|cursors, tuple| v1::ReadRelationshipsResponse {
         read_at: token(cursors.token),
         relationship: Some(wire::relationship(tuple)),
@@ -35,9 +38,13 @@ pub(super) async fn relationships(
 }
 
 /// Returns the position at which a read starts.
-pub(super) fn from(consistency: Option<&v1::Consistency>, cursor: Option<&v1::Cursor>) -> Result<Place, Error> {
+pub(super) fn from(
+    list: &str,
+    consistency: Option<&v1::Consistency>,
+    cursor: Option<&v1::Cursor>,
+) -> Result<Place, Error> {
     let Some(cursor) = cursor else { return Ok(Place::First(freshness(consistency)?)) };
-    Place::parse(&cursor.token).map_err(|problem| error::new(Code::InvalidArgument, "INVALID_CURSOR", problem))
+    Place::parse(list, &cursor.token).map_err(|problem| error::new(Code::InvalidArgument, "INVALID_CURSOR", problem))
 }
 
 /// Rejects a filter that names a type or relation that is not in the schema.

@@ -27,6 +27,11 @@ fn is_begun(name: &str, filter: &str) -> bool {
     !filter.is_empty() && name.starts_with(filter)
 }
 
+/// Returns whether a filter selects among the relations or permissions of a definition.
+pub(super) fn narrows(filter: &v1::ReflectionSchemaFilter) -> bool {
+    !filter.optional_relation_name_filter.is_empty() || !filter.optional_permission_name_filter.is_empty()
+}
+
 fn selected(one: &Definition, filters: &[v1::ReflectionSchemaFilter]) -> Option<v1::ReflectionDefinition> {
     let name = one.name().as_str();
     let of_definitions: Vec<&v1::ReflectionSchemaFilter> =
@@ -35,10 +40,7 @@ fn selected(one: &Definition, filters: &[v1::ReflectionSchemaFilter]) -> Option<
         return None;
     }
     let mut reflected = definition(one);
-    let narrows = |filter: &&&v1::ReflectionSchemaFilter| {
-        !filter.optional_relation_name_filter.is_empty() || !filter.optional_permission_name_filter.is_empty()
-    };
-    if !of_definitions.is_empty() && of_definitions.iter().all(|filter| narrows(&filter)) {
+    if !of_definitions.is_empty() && of_definitions.iter().all(|filter| narrows(filter)) {
         let is_wanted = |name: &str, of: fn(&v1::ReflectionSchemaFilter) -> &String| {
             of_definitions.iter().any(|filter| is_begun(name, of(filter)))
         };

@@ -65,6 +65,12 @@ async fn reflect_schema(
 ) -> Result<v1::ReflectSchemaResponse, Error> {
     let (schema, read_at) = compiled(&call, call.message.consistency.as_ref(), &tenant).await?;
     let filters = &call.message.optional_filters;
+    if let Some(nth) =
+        filters.iter().position(|one| reflect::narrows(one) && one.optional_definition_name_filter.is_empty())
+    {
+        let field = format!("optional_filters[{nth}].optional_definition_name_filter");
+        return Err(native::invalid(&field, "a value is required to filter by relation or permission"));
+    }
     Ok(v1::ReflectSchemaResponse {
         definitions: reflect::definitions(&schema, filters),
         caveats: reflect::caveats(&schema, filters),

@@ -34,7 +34,13 @@ async fn watch(
     tenant: TenantId,
 ) -> Result<Stream<v1::WatchResponse>, Error> {
     let message = &call.message;
-    let kinds: BTreeSet<WatchKind> = message.optional_update_kinds().collect();
+    let kind = |(nth, given): (usize, &i32)| {
+        let field = format!("optional_update_kinds[{nth}]");
+        WatchKind::try_from(*given)
+            .map_err(|_| native::invalid(&field, &format!("unknown value `{given}`: see `WatchKind`")))
+    };
+    let kinds: BTreeSet<WatchKind> =
+        message.optional_update_kinds.iter().enumerate().map(kind).collect::<Result<_, _>>()?;
     let since = message.optional_start_cursor.as_ref();
     let since = since.map(|since| portcullis_wire::field::<Token>("optional_start_cursor", &since.token)).transpose();
     let since = since.map_err(native::field)?;

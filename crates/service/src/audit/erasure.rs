@@ -5,7 +5,7 @@ use portcullis_model::{Object, TenantId};
 use portcullis_node::{Action, Erasing, ErasureError, WriteRequest};
 use portcullis_wire::{self as wire, v1};
 
-use crate::call::{Call, position};
+use crate::call::{Call, ack, position};
 use crate::{Code, Error, error};
 
 /// Runs one step of an erasure: scans the next part of the stored data and erases the subject's name from it.
@@ -60,7 +60,7 @@ fn refuse_unsupported(options: &v1::WriteOptions) -> Result<(), Error> {
         ),
         (!metadata.is_empty(), "options.metadata", "metadata would be stored and could identify the subject: omit it"),
         (
-            options.ack() == v1::Ack::Quorum,
+            ack(Some(options)).map_err(error::field)? == Ack::Quorum,
             "options.ack",
             "an erasure is always acknowledged everywhere: omit the field",
         ),

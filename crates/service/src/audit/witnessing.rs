@@ -45,6 +45,12 @@ fn read(request: &v1::WitnessHeadRequest) -> Result<WitnessHead, FieldError> {
     };
     let (head, key) = open("checkpoint", checkpoint)?;
     let before = match previous_checkpoint.as_str() {
+        "" if !path.is_empty() => {
+            return Err(FieldError::new(
+                "path",
+                "a proof needs the head at which it starts: set `previous_checkpoint`",
+            ));
+        }
         "" => None,
         signed => Some(open("previous_checkpoint", signed)?.0),
     };

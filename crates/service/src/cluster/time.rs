@@ -7,7 +7,7 @@ use portcullis_model::TenantId;
 use portcullis_node::{Action, AdministerError, Node, TimeFinding, WriteError};
 use portcullis_wire::{self as wire, v1, wire_timestamp};
 
-use crate::call::{Call, position};
+use crate::call::{Call, check_dry_run, position};
 use crate::{Error, error};
 
 /// Returns the confirmed time, or an error if no majority of voters confirms it.
@@ -17,6 +17,9 @@ pub(crate) fn confirmed(node: &Node) -> Result<SystemTime, Error> {
 }
 
 pub(crate) async fn reset(call: Call<v1::ResetTimeRequest>) -> Result<v1::ResetTimeResponse, Error> {
+    if call.message.dry_run {
+        check_dry_run(call.message.options.as_ref()).map_err(error::field)?;
+    }
     let node = call.node.clone();
     let report = node.time_report(call.deadline).await.map_err(|error| error::administer(&error))?;
     let mut response = v1::ResetTimeResponse {

@@ -25,6 +25,8 @@ const UNDER_WAY_MAX: usize = 32;
 const PROGRESS_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long a write of an import waits before it is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The name of the list in its cursors.
+const LIST: &str = "export";
 /// Number of relationships per export message.
 const EXPORTED: usize = 1_000;
 
@@ -261,9 +263,9 @@ pub(crate) async fn export(
             "a page token already fixes the revision: omit one of the two fields",
         ));
     } else {
-        Place::parse(&message.page_token).map_err(|problem| error::invalid("page_token", &problem))?
+        Place::parse(LIST, &message.page_token).map_err(|problem| error::invalid("page_token", &problem))?
     };
-    let reading = Reading::begin(&call, tenant, filter, from, usize::MAX, EXPORTED).await?;
+    let reading = Reading::begin(&call, LIST, tenant, filter, from, usize::MAX, EXPORTED).await?;
     Ok(reading.pages(|cursors, tuples| v1::ExportRelationshipsResponse {
         next_page_token: tuples.last().map(|last| cursors.after(last)).unwrap_or_default(),
         relationships: tuples.iter().map(ToString::to_string).collect(),

@@ -6,7 +6,7 @@ use portcullis_node::{Freshness, Node};
 use portcullis_wire::{page, page_token};
 
 use crate::call::Call;
-use crate::{Error, Stream, error};
+use crate::{Error, Stream, error, paging};
 
 /// The position at which a read starts.
 pub enum Place {
@@ -17,9 +17,10 @@ pub enum Place {
 }
 
 impl Place {
-    /// Parses a cursor produced by [`Cursors::after`], or returns an error message.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let parsed = text.split_once('.').and_then(|(token, after)| {
+    /// Parses a cursor produced by [`Cursors::after`] for `list`, or returns an error message.
+    pub fn parse(list: &str, text: &str) -> Result<Self, String> {
+        let parsed = paging::position(list, text).and_then(|position| {
+            let (token, after) = position.split_once('.')?;
             let (_, after) = page(0, after).ok()?;
             Some(Self::Behind(token.parse().ok()?, after?))
         });
@@ -34,12 +35,18 @@ impl Place {
 pub struct Cursors {
     /// The revision of the read.
     pub token: Token,
+    /// The list that the cursors name, once every node reads such cursors.
+    list: Option<&'static str>,
 }
 
 impl Cursors {
     /// Returns the cursor for the position after `tuple`.
     pub fn after(self, tuple: &Tuple) -> String {
-        format!("{}.{}", self.token, page_token(Some(&Node::behind(&tuple.relationship))))
+        let (token, after) = (self.token, page_token(Some(&Node::behind(&tuple.relationship))));
+        match self.list {
+            Some(list) => format!("{list}:{token}.{after}"),
+            None => format!("{token}.{after}"),
+        }
     }
 }
 
@@ -48,7 +55,7 @@ pub struct Reading {
     call: Call<()>,
     tenant: TenantId,
     filter: TupleFilter,
-    token: Token,
+    cursors: Cursors,
     after: Option<Vec<u8>>,
     /// Number of relationships that may still be returned.
     left: usize,
@@ -58,9 +65,10 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// Starts a read of at most `most` relationships, in pages of `piece`.
+    /// Starts a read of at most `most` relationships, in pages of `piece`. Its cursors name `list`.
     pub async fn begin<T>(
         call: &Call<T>,
+        list: &'static str,
         tenant: TenantId,
         filter: TupleFilter,
         from: Place,
@@ -74,18 +82,19 @@ impl Reading {
         // The tenant is looked up in the current state, once the node has reached the token's revision.
         let source = call.node.source(Freshness::AtLeast(token), call.deadline).await;
         call.require_tenant(&source.map_err(|problem| call.hinted(error::view(&problem)))?, &tenant).await?;
-        Ok(Self { call: call.with(()), tenant, filter, token, after, left: most, piece, is_done: false })
+        let cursors = Cursors { token, list: paging::names_lists(call).then_some(list) };
+        Ok(Self { call: call.with(()), tenant, filter, cursors, after, left: most, piece, is_done: false })
     }
 
     /// Streams one message per page. No page is empty.
     pub fn pages<M: Send + 'static>(self, message: impl Fn(Cursors, &[Tuple]) -> M + Send + 'static) -> Stream<M> {
-        let (caller, cursors) = (self.call.with(()), Cursors { token: self.token });
+        let (caller, cursors) = (self.call.with(()), self.cursors);
         caller.while_admitted(self.tuples().map_ok(move |page| message(cursors, &page)).boxed())
     }
 
     /// Streams one message per relationship.
     pub fn each<M: Send + 'static>(self, message: impl Fn(Cursors, &Tuple) -> M + Send + 'static) -> Stream<M> {
-        let (caller, cursors) = (self.call.with(()), Cursors { token: self.token });
+        let (caller, cursors) = (self.call.with(()), self.cursors);
         let tuples = self.tuples().map_ok(|page| stream::iter(page).map(Ok::<_, Error>)).try_flatten();
         caller.while_admitted(tuples.map_ok(move |tuple| message(cursors, &tuple)).boxed())
     }
@@ -99,7 +108,7 @@ impl Reading {
         if self.is_done || self.left == 0 {
             return Ok(None);
         }
-        let source = self.call.node.source(Freshness::Exactly(self.token), self.call.deadline).await;
+        let source = self.call.node.source(Freshness::Exactly(self.cursors.token), self.call.deadline).await;
         let source = source.map_err(|problem| self.call.hinted(error::view(&problem)))?;
         let most = self.left.min(self.piece);
         let read = self.call.node.relationships(&source, &self.tenant, &self.filter, self.after.as_deref(), most);
