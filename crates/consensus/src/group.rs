@@ -18,8 +18,8 @@ use portcullis_lease::{Fault, Faults};
 use portcullis_model::NodeId;
 use portcullis_storage::codec;
 use portcullis_storage::log::Log;
+use portcullis_storage::sst::SstFiles;
 use portcullis_storage::state::Store;
-use portcullis_storage::tables::Tables;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -125,7 +125,7 @@ pub struct Group {
     pub(crate) followers: Arc<Followers>,
     pub(crate) log_sizes: Arc<LogSizes>,
     /// The log store's tables.
-    pub(crate) tables: Tables,
+    pub(crate) tables: SstFiles,
 }
 
 impl Group {

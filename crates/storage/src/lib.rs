@@ -11,8 +11,8 @@ pub mod codec;
 pub mod golden;
 pub mod log;
 pub mod resident;
+pub mod sst;
 pub mod state;
-pub mod tables;
 mod wal;
 
 /// The default number of threads that open a database's SST files.

@@ -36,7 +36,7 @@ use tail::Tail;
 use writer::{Operation, Writer};
 
 use crate::OPENING_THREADS;
-use crate::tables::Tables;
+use crate::sst::SstFiles;
 
 /// The position of an entry: the term of the leader that created it, and its log index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -234,8 +234,8 @@ impl Log {
     }
 
     /// Returns a handle to the SST files, which may contain removed entries until they are compacted.
-    pub fn tables(&self) -> Tables {
-        Tables(Arc::downgrade(&self.shared.rows.db))
+    pub fn tables(&self) -> SstFiles {
+        SstFiles(Arc::downgrade(&self.shared.rows.db))
     }
 
     /// Returns a handle that binds the store to a cluster.

@@ -25,8 +25,7 @@ use std::sync::Arc;
 use foldhash::fast::FixedState;
 use imbl::shared_ptr::DefaultSharedPtr;
 use portcullis_model::{
-    Grant, Lock, LockId, Object, Quotas, Relationship, Risk, Role, RoleId, TenantId, Timestamp, Tuple, Webhook,
-    WebhookId,
+    Grant, Lock, LockId, Object, Quotas, Relationship, Role, RoleId, TenantId, Timestamp, Tuple, Webhook, WebhookId,
 };
 use portcullis_schema::Schema;
 
@@ -143,16 +142,6 @@ impl Resident {
         self.change(tenant, |index| index.delete_lock(lock));
     }
 
-    /// Sets a subject's risk score.
-    pub fn put_risk(&mut self, tenant: &TenantId, risk: &Risk) {
-        self.change(tenant, |index| index.put_risk(risk));
-    }
-
-    /// Removes a subject's risk score.
-    pub fn delete_risk(&mut self, tenant: &TenantId, subject: &Object) {
-        self.change(tenant, |index| index.delete_risk(subject));
-    }
-
     /// Adds a relationship with its qualifier, replacing any existing version.
     pub fn put_tuple(&mut self, tenant: &TenantId, tuple: &Tuple) {
         if !self.is_spilled(tenant) {
@@ -229,7 +218,7 @@ impl Resident {
         self.spilled > 0 && self.tenant(tenant).is_some_and(|index| index.is_spilled())
     }
 
-    fn change(&mut self, tenant: &TenantId, change: impl FnOnce(&mut TenantIndex)) {
+    pub(crate) fn change(&mut self, tenant: &TenantId, change: impl FnOnce(&mut TenantIndex)) {
         let index = self.tenants.get_mut(tenant).expect("INVARIANT: effects are for tenants that exist");
         let before = index.bytes_estimate();
         change(Arc::make_mut(index));

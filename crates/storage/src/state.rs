@@ -7,14 +7,10 @@
 //!
 //! INVARIANT: the log is never purged beyond the position that this store has flushed (see [`Store::snapshot`]).
 
-mod access_reviews;
-mod audit;
 mod batch;
 mod changes;
 mod compaction;
 mod db_snapshot;
-mod due;
-mod elevated;
 mod erasure;
 mod folder;
 mod historical;
@@ -23,39 +19,43 @@ mod keys;
 mod latest;
 mod load;
 mod machine_state;
-mod measure;
 mod moment;
 mod oldest;
 mod open;
 mod pending;
 mod reader;
 mod reads;
-mod requests;
 mod row;
 mod row_cache;
 mod schemas;
 mod snapshot;
+mod source;
 mod speculative;
 mod spilled;
 mod store;
 mod sum;
+mod table;
+mod tables;
 
 pub use changes::{ReadLimits, Record, Records};
 pub use compaction::CompactionRange;
-pub use erasure::{InUse, SubjectRows};
+pub use erasure::SubjectRows;
 pub use historical::{HistoricalReader, HistoryError};
 pub use incoming::{Inbox, Incoming, ReceiveError, Received};
-pub use keys::{Key, Keys, Table, place};
+pub use keys::{Key, Keys};
 pub use latest::LatestReader;
 pub use moment::{Moment, TimeResets};
 pub use open::{OpenError, Options, Progress};
-pub use reader::{Due, Page, Reader, View};
+pub use reader::{Due, Reader, View};
 pub use reads::StoreError;
 pub use snapshot::{Chunk, Header, Snapshot};
+pub use source::{Page, TableReader};
 pub use speculative::SpeculativeState;
 pub use spilled::{Reading, Spilled, Stored};
 pub use store::{ApplyError, InstallError, Store};
 pub use sum::Sum;
+pub use tables::InUse;
+pub use tables::relationships::place;
 
 #[cfg(test)]
 mod golden_tests;

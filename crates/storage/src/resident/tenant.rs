@@ -187,11 +187,11 @@ impl TenantIndex {
         self.locks.delete(lock);
     }
 
-    pub(super) fn put_risk(&mut self, risk: &Risk) {
+    pub(crate) fn put_risk(&mut self, risk: &Risk) {
         self.risks.insert(risk.subject.clone(), risk.score);
     }
 
-    pub(super) fn delete_risk(&mut self, subject: &Object) {
+    pub(crate) fn delete_risk(&mut self, subject: &Object) {
         self.risks.remove(subject);
     }
 

@@ -233,7 +233,7 @@ fn scripts_give_the_same_results_as_over_plain_maps() {
                     Fact::Grant(grant) => resident.put_grant(&tenant(), grant),
                     Fact::Tuple(tuple) => resident.put_tuple(&tenant(), tuple),
                     Fact::Lock(lock) => resident.put_lock(&tenant(), lock),
-                    Fact::Risk(risk) => resident.put_risk(&tenant(), risk),
+                    Fact::Risk(risk) => resident.change(&tenant(), |index| index.put_risk(risk)),
                     // Only the script's last schema applies.
                     Fact::Schema(_) if has_schema => {}
                     Fact::Schema(schema) => {

@@ -6,10 +6,10 @@
 use portcullis_machine::Change;
 use portcullis_model::Revision;
 
-use super::keys::Table;
 use super::reader::Reader;
-use super::reads::StoreError;
-use super::row;
+use super::reads::{StoreError, decode};
+use super::table::Global;
+use super::tables::cluster::CHANGE;
 
 /// Limits for one read.
 #[derive(Clone, Copy, Debug)]
@@ -43,9 +43,9 @@ impl Reader {
     /// revision, because later changes must not be exposed. Blocks on disk I/O.
     pub fn changes(&self, after: Revision, upto: Revision, most: ReadLimits) -> Result<Records, StoreError> {
         let reads = self.reads();
-        let last = reads.keys.change(upto);
+        let last = CHANGE.key(reads.keys, Global, upto);
         let (mut records, mut bytes): (Vec<Record>, usize) = (Vec::new(), 0);
-        for row in reads.rows_after(&reads.keys.global(Table::Change), Some(&after.0.to_be_bytes())) {
+        for row in reads.change_rows(after) {
             let (key, value) = row?;
             if *key > *last.as_bytes() {
                 break;
@@ -57,8 +57,7 @@ impl Reader {
                 let reached = before.change.revision;
                 return Ok(Records { records, reached });
             }
-            let change = row::decode(&value).map_err(|source| StoreError::Damaged { key: key.to_vec(), source })?;
-            records.push(Record { change, bytes: value.len() });
+            records.push(Record { change: decode(&key, &value)?, bytes: value.len() });
         }
         Ok(Records { records, reached: upto })
     }

@@ -7,14 +7,16 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_machine::{Change, Effect};
 use portcullis_model::{Revision, Timestamp};
 
-use super::keys::{Key, Keys, Table, lifetime};
+use super::batch::Batch;
+use super::keys::{Key, lifetime};
 use super::moment::TimeResets;
 use super::reads::{Reads, StoreError};
-use super::row;
-use crate::codec::DecodeError;
+use super::source::Source;
+use super::table::Global;
+use super::tables::cluster::HISTORY_FLOOR;
+use super::tables::replaced;
 
 /// The maximum number of changes examined in one step.
 const CHANGES_MAX: usize = 1_000;
@@ -37,7 +39,7 @@ pub(super) fn ripe(reads: &Reads, after: Revision, by: Timestamp) -> Result<Opti
     let mut ripe: Option<CompactionRange> = None;
     let (mut changes, mut effects) = (0, 0);
     let resets = TimeResets::read(reads)?;
-    for change in changes_after(reads, after) {
+    for change in reads.changes_after(after) {
         let change = change?;
         if resets.time_of(&change) > by {
             break;
@@ -54,11 +56,21 @@ pub(super) fn ripe(reads: &Reads, after: Revision, by: Timestamp) -> Result<Opti
     Ok(ripe)
 }
 
+impl Batch<'_> {
+    /// Makes history begin at `floor`, and deletes the versions that are then unreachable.
+    pub(super) fn compact_history(&mut self, floor: Revision) -> Result<(), StoreError> {
+        for key in outdated(self.reads, floor)? {
+            self.write(key, None);
+        }
+        self.set(&HISTORY_FLOOR, &floor)
+    }
+}
+
 /// Returns the history rows to delete when history begins at `floor`.
-pub(super) fn outdated(reads: &Reads, floor: Revision) -> Result<Vec<Key>, StoreError> {
-    let before = reads.get(&reads.keys.history_floor())?.unwrap_or_default();
+fn outdated(reads: &Reads, floor: Revision) -> Result<Vec<Key>, StoreError> {
+    let before = reads.get(&HISTORY_FLOOR, Global, ())?.unwrap_or_default();
     let mut rows = BTreeSet::new();
-    for change in changes_after(reads, before) {
+    for change in reads.changes_after(before) {
         let change = change?;
         if change.revision > floor {
             break;
@@ -67,10 +79,9 @@ pub(super) fn outdated(reads: &Reads, floor: Revision) -> Result<Vec<Key>, Store
     }
     let mut outdated = Vec::new();
     for row in rows {
-        for version in reads.rows(&row) {
+        for version in reads.rows(&row.history()) {
             let (key, _) = version?;
-            let damaged = || StoreError::Damaged { key: key.to_vec(), source: DecodeError::Empty };
-            let (_, deleted) = lifetime(&key).ok_or_else(damaged)?;
+            let (_, deleted) = lifetime(&key).ok_or_else(|| StoreError::malformed(&key))?;
             // Versions are in revision order, so the rest are newer.
             if deleted > floor {
                 break;
@@ -79,57 +90,4 @@ pub(super) fn outdated(reads: &Reads, floor: Revision) -> Result<Vec<Key>, Store
         }
     }
     Ok(outdated)
-}
-
-fn changes_after(reads: &Reads, after: Revision) -> impl Iterator<Item = Result<Change, StoreError>> {
-    let records = reads.keys.global(Table::Change);
-    reads.rows_after(&records, Some(&after.0.to_be_bytes())).map(|row| {
-        let (key, value) = row?;
-        row::decode(&value).map_err(|source| StoreError::Damaged { key: key.to_vec(), source })
-    })
-}
-
-/// Returns the history key prefix of the row that an effect replaces, if that row can have earlier versions. Dropping a
-/// tenant deletes its history with it.
-fn replaced(keys: Keys, effect: &Effect) -> Option<Key> {
-    let (tenant, key) = match effect {
-        Effect::PutRole { tenant, role } if role.created < role.modified => (tenant, keys.role(tenant, &role.id)),
-        Effect::DeleteRole { tenant, role } => (tenant, keys.role(tenant, role)),
-        Effect::PutGrant { tenant, grant } if grant.created < grant.modified => (tenant, keys.grant(tenant, &grant.id)),
-        Effect::PutRelationship { tenant, relationship } | Effect::DeleteRelationship { tenant, relationship } => {
-            (tenant, keys.tuple(tenant, relationship))
-        }
-        Effect::PutTuple { tenant, tuple } => (tenant, keys.tuple(tenant, &tuple.relationship)),
-        Effect::PutSchema { tenant, .. } => (tenant, keys.schema(tenant)),
-        Effect::Elevation { tenant, put } => (tenant, keys.of_put(tenant, put)),
-        Effect::DeleteLock { tenant, id, .. } => (tenant, keys.lock(tenant, id)),
-        Effect::PutRisk { tenant, risk } => (tenant, keys.risk(tenant, &risk.subject)),
-        Effect::DeleteRisk { tenant, subject } => (tenant, keys.risk(tenant, subject)),
-        Effect::PutRole { .. }
-        | Effect::PutGrant { .. }
-        // A new lock never replaces an existing row.
-        | Effect::PutLock { .. }
-        | Effect::Cluster(_)
-        | Effect::ActiveVersion(_)
-        | Effect::Leases(_)
-        | Effect::HistoryFloor(_)
-        | Effect::EraseSubject { .. }
-        | Effect::Trust(_)
-        | Effect::SigningKeys(_)
-        | Effect::LeaderPreference(_)
-        | Effect::WitnessHead(_)
-        | Effect::RightsReduced(_)
-        | Effect::HoldingsReduced(..)
-        | Effect::AdmitNode(_)
-        | Effect::RetireNode(_)
-        | Effect::PutTenant(_)
-        | Effect::DropTenant(_)
-        | Effect::PutQuotas { .. }
-        | Effect::PutNotBefore { .. }
-        | Effect::Webhook { .. }
-        | Effect::Alert { .. }
-        | Effect::Remember { .. }
-        | Effect::Forget { .. } => return None,
-    };
-    Some(keys.history_of(tenant, &key))
 }

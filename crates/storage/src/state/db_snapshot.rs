@@ -4,14 +4,15 @@ use std::fmt;
 use std::sync::Arc;
 
 use rocksdb::{
-    DB, DBIteratorWithThreadMode, DBPinnableSlice, DBRawIteratorWithThreadMode, IteratorMode, ReadOptions,
+    DB, DBIteratorWithThreadMode, DBPinnableSlice, DBRawIteratorWithThreadMode, Direction, IteratorMode, ReadOptions,
     SnapshotWithThreadMode,
 };
 use self_cell::self_cell;
+use serde::de::DeserializeOwned;
 
 use super::folder::Database;
 use super::keys::{Key, Keys};
-use super::reads::StoreError;
+use super::reads::{RawRow, StoreError, decode};
 
 type Frozen<'a> = SnapshotWithThreadMode<'a, DB>;
 
@@ -42,6 +43,22 @@ impl DbSnapshot {
         Ok(self.held.borrow_dependent().get_pinned(key.as_bytes())?)
     }
 
+    /// Reads and decodes a row.
+    pub(super) fn read<V: DeserializeOwned>(&self, key: &Key) -> Result<Option<V>, StoreError> {
+        self.get(key)?.map(|value| decode(key.as_bytes(), &value)).transpose()
+    }
+
+    /// Returns the rows with `prefix`, starting at the key `first`.
+    pub(super) fn rows_from<'a>(
+        &'a self,
+        prefix: &Key,
+        first: &[u8],
+    ) -> impl Iterator<Item = Result<RawRow, StoreError>> + use<'a> {
+        let mut options = ReadOptions::default();
+        options.set_iterate_upper_bound(prefix.end_of_prefix());
+        self.iterate(IteratorMode::From(first, Direction::Forward), options).map(|row| Ok(row?))
+    }
+
     /// Returns an iterator over the rows.
     pub(super) fn iterate(&self, from: IteratorMode<'_>, options: ReadOptions) -> DBIteratorWithThreadMode<'_, DB> {
         self.held.borrow_dependent().iterator_opt(from, options)
@@ -55,6 +72,6 @@ impl DbSnapshot {
 
 impl fmt::Debug for DbSnapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Still").finish_non_exhaustive()
+        f.debug_struct("DbSnapshot").finish_non_exhaustive()
     }
 }

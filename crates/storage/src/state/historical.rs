@@ -7,23 +7,24 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use portcullis_machine::{Change, StoredSchema};
-use portcullis_model::{
-    Grant, GrantFilter, GrantId, Lock, LockId, Object, Revision, Risk, Role, RoleId, TenantId, Timestamp, Tuple,
-    TupleFilter,
-};
+use portcullis_machine::Change;
+use portcullis_model::{Revision, TenantId, Timestamp};
 use rocksdb::{Direction, IteratorMode, ReadOptions};
 use serde::de::DeserializeOwned;
 
 use super::db_snapshot::DbSnapshot;
-use super::keys::{Key, Keys, LIFETIME_BYTES, Table, lifetime};
+use super::keys::{Key, Keys, lifetime, suffix};
 use super::load::{self, Rows};
 use super::moment::TimeResets;
-use super::reader::{Page, View, page};
-use super::reads::{RawRow, Reads, StoreError, whole_tuple};
+use super::reader::View;
+use super::reads::{RawRow, Reads, StoreError, decode};
 use super::row;
+use super::source::{Page, Source, TableReader, first_page};
 use super::spilled::Earlier;
-use crate::codec::DecodeError;
+use super::table::{Global, TableInfo};
+use super::tables::cluster::{CHANGE, HISTORY_FLOOR};
+use super::tables::relationships::TUPLE;
+use super::tables::tenants::TENANT;
 
 /// The maximum number of rows in a view that is rebuilt from history.
 const ROWS_MAX: usize = 1_000_000;
@@ -56,9 +57,12 @@ pub enum HistoryError {
     Store(#[from] StoreError),
 }
 
-/// A reader of the state at an earlier revision. Cheap to clone. Every method blocks on disk I/O.
+/// A reader of the state at an earlier revision. Cheap to clone.
+pub type HistoricalReader = TableReader<Historical>;
+
+/// The rows as of an earlier revision.
 #[derive(Clone)]
-pub struct HistoricalReader {
+pub struct Historical {
     pub(super) reads: Arc<Reads>,
     pub(super) revision: Revision,
 }
@@ -67,179 +71,104 @@ impl HistoricalReader {
     /// Returns the leader's clock time of the last change up to this revision. Returns `None` if the tenant did not
     /// exist then, or has since been deleted along with its history.
     pub fn stamp(&self, tenant: &TenantId) -> Result<Option<Timestamp>, HistoryError> {
-        let frozen = self.freeze()?;
+        let frozen = self.rows.freeze()?;
         if !frozen.has_tenant(tenant)? {
             return Ok(None);
         }
-        Ok(Some(frozen.stamp(&TimeResets::read(&self.reads)?)?))
+        Ok(Some(frozen.stamp(&TimeResets::read(&self.rows.reads)?)?))
     }
 
     /// Rebuilds the in-memory index of one tenant. Its relationships stay on disk if the tenant is currently spilled or
     /// had too many. Stops early once `is_late` returns true.
     pub fn view(&self, tenant: &TenantId, is_spilled: bool, is_late: &dyn Fn() -> bool) -> Result<View, HistoryError> {
-        let frozen = self.freeze()?;
+        let frozen = self.rows.freeze()?;
         let counted = || Counted { frozen: &frozen, is_late, count: Cell::new(0) };
         if !is_spilled {
             match load::one(&counted(), tenant) {
                 Err(HistoryError::TooLarge) => {}
-                resident => return Ok(View::in_memory(resident?, self.revision)),
+                resident => return Ok(View::in_memory(resident?, frozen.revision)),
             }
         }
         let resident = load::spilled(&counted(), tenant)?;
         let earlier = frozen.since(tenant, &counted())?;
-        let Frozen { still, revision } = frozen;
-        Ok(View { resident, revision, still: Some(still), earlier: Some(earlier) })
+        let Frozen { snapshot, revision } = frozen;
+        Ok(View { resident, revision, snapshot: Some(snapshot), earlier: Some(earlier) })
+    }
+}
+
+impl Source for Historical {
+    type Error = HistoryError;
+
+    fn keys(&self) -> Keys {
+        self.reads.keys
     }
 
-    /// A role.
-    pub fn role(&self, tenant: &TenantId, role: &RoleId) -> Result<Option<Role>, HistoryError> {
-        self.get(tenant, &self.reads.keys.role(tenant, role))
+    fn read_latest<V: DeserializeOwned>(&self, key: &Key) -> Result<Option<V>, StoreError> {
+        self.reads.read_latest(key)
     }
 
-    /// A grant, live or not.
-    pub fn grant(&self, tenant: &TenantId, grant: &GrantId) -> Result<Option<Grant>, HistoryError> {
-        self.get(tenant, &self.reads.keys.grant(tenant, grant))
+    fn read<V: DeserializeOwned>(&self, key: &Key) -> Result<Option<V>, HistoryError> {
+        Ok(self.freeze()?.get(key)?)
     }
 
-    /// Lists a tenant's roles, ordered by ID.
-    pub fn roles(&self, tenant: &TenantId, after: Option<&[u8]>, most: usize) -> Result<Page<Role>, HistoryError> {
-        self.page(tenant, Table::Role, after, most, |key, value| decode(key, value).map(Some))
-    }
-
-    /// Lists a tenant's matching grants, ordered by ID. Includes ended grants unless `live_only` is set.
-    pub fn grants(
+    fn scan<T>(
         &self,
-        tenant: &TenantId,
-        filter: &GrantFilter,
-        live_only: bool,
+        prefix: &Key,
         after: Option<&[u8]>,
         most: usize,
-    ) -> Result<Page<Grant>, HistoryError> {
-        let wanted = |grant: &Grant| filter.matches(grant) && (!live_only || grant.state.is_live());
-        self.page(tenant, Table::Grant, after, most, |key, value| Ok(Some(decode(key, value)?).filter(wanted)))
-    }
-
-    /// Returns a lock as of this revision.
-    pub fn lock(&self, tenant: &TenantId, lock: &LockId) -> Result<Option<Lock>, HistoryError> {
-        self.freeze()?.get(tenant, &self.reads.keys.lock(tenant, lock))
-    }
-
-    /// Lists a tenant's locks, ordered by ID.
-    pub fn locks(&self, tenant: &TenantId, after: Option<&[u8]>, most: usize) -> Result<Page<Lock>, HistoryError> {
-        self.page(tenant, Table::Lock, after, most, |key, value| decode(key, value).map(Some))
-    }
-
-    /// Returns a subject's risk score.
-    pub fn risk(&self, tenant: &TenantId, subject: &Object) -> Result<Option<Risk>, HistoryError> {
-        self.get(tenant, &self.reads.keys.risk(tenant, subject))
-    }
-
-    /// Lists a tenant's risk scores, ordered by subject.
-    pub fn risks(&self, tenant: &TenantId, after: Option<&[u8]>, most: usize) -> Result<Page<Risk>, HistoryError> {
-        self.page(tenant, Table::Risk, after, most, |key, value| decode(key, value).map(Some))
-    }
-
-    /// The schema of a tenant, if it had one.
-    pub fn schema(&self, tenant: &TenantId) -> Result<Option<StoredSchema>, HistoryError> {
-        self.get(tenant, &self.reads.keys.schema(tenant))
-    }
-
-    /// Lists a tenant's matching relationships with their qualifiers, in key order.
-    pub fn relationships(
-        &self,
-        tenant: &TenantId,
-        filter: &TupleFilter,
-        after: Option<&[u8]>,
-        most: usize,
-    ) -> Result<Page<Tuple>, HistoryError> {
-        let skip = self.reads.keys.of(tenant, Table::Tuple).as_bytes().len();
-        self.page(tenant, Table::Tuple, after, most, |key, value| {
-            let tuple = whole_tuple(key, skip, value)?;
-            Ok(Some(tuple).filter(|tuple| filter.matches(&tuple.relationship)))
-        })
-    }
-
-    pub(super) fn get<T: DeserializeOwned>(&self, tenant: &TenantId, key: &Key) -> Result<Option<T>, HistoryError> {
-        self.freeze()?.get(tenant, key)
-    }
-
-    pub(super) fn page<T>(
-        &self,
-        tenant: &TenantId,
-        family: Table,
-        after: Option<&[u8]>,
-        most: usize,
-        decode: impl Fn(&[u8], &[u8]) -> Result<Option<T>, StoreError>,
-    ) -> Result<Page<T>, HistoryError> {
-        self.page_below(tenant, (family, &self.reads.keys.of(tenant, family)), after, most, decode)
-    }
-
-    /// Like [`page`](Self::page), but limited to the rows of a table that have a given key prefix.
-    pub(super) fn page_below<T>(
-        &self,
-        tenant: &TenantId,
-        (family, beginning): (Table, &Key),
-        after: Option<&[u8]>,
-        most: usize,
-        decode: impl Fn(&[u8], &[u8]) -> Result<Option<T>, StoreError>,
+        item: impl Fn(&[u8], &[u8]) -> Result<Option<T>, StoreError>,
     ) -> Result<Page<T>, HistoryError> {
         let frozen = self.freeze()?;
-        let (beginning, skip) = (beginning.as_bytes(), frozen.keys().of(tenant, family).as_bytes().len());
-        let after = [&beginning[skip..], after.unwrap_or_default()].concat();
-        let rows = frozen.rows(tenant, family, Some(&after));
-        let rows = rows.take_while(|row| row.as_ref().map_or(true, |(key, _)| key.starts_with(beginning)));
-        Ok(page(rows, beginning.len(), most, decode)?)
+        Ok(first_page(frozen.rows(prefix, after), prefix, most, item)?)
     }
+}
 
+impl Historical {
     /// Takes a database snapshot and checks that its history reaches back far enough.
     fn freeze(&self) -> Result<Frozen, HistoryError> {
         let (keys, asked) = (self.reads.keys, self.revision);
-        let still = Arc::new(DbSnapshot::now(Arc::clone(&self.reads.db), keys));
-        let key = keys.history_floor();
-        let floor = still.get(&key)?.map(|floor| decode(key.as_bytes(), &floor)).transpose()?.unwrap_or_default();
+        let snapshot = Arc::new(DbSnapshot::now(Arc::clone(&self.reads.db), keys));
+        let floor = snapshot.read(&HISTORY_FLOOR.key(keys, Global, ()))?.unwrap_or_default();
         if asked < floor {
             return Err(HistoryError::Compacted { asked, floor });
         }
-        Ok(Frozen { still, revision: asked })
+        Ok(Frozen { snapshot, revision: asked })
     }
 }
 
 /// A database snapshot, read as of a revision.
 struct Frozen {
-    still: Arc<DbSnapshot>,
+    snapshot: Arc<DbSnapshot>,
     revision: Revision,
 }
 
 impl Frozen {
     fn keys(&self) -> Keys {
-        self.still.keys
+        self.snapshot.keys
     }
 
     fn has_tenant(&self, tenant: &TenantId) -> Result<bool, StoreError> {
-        let key = self.keys().tenant(tenant);
-        let row = self.still.get(&key)?;
-        let made =
-            row.map(|row| row::revision(&row).map_err(|source| StoreError::damaged(&key, source))).transpose()?;
-        Ok(made.is_some_and(|made| made <= self.revision))
+        let key = TENANT.key(self.keys(), Global, tenant);
+        self.snapshot.get(&key)?.map_or(Ok(false), |row| self.stands(key.as_bytes(), &row))
     }
 
     /// When the last change up to the revision was made.
     fn stamp(&self, resets: &TimeResets) -> Result<Timestamp, StoreError> {
         let mut options = ReadOptions::default();
-        options.set_iterate_lower_bound(self.keys().global(Table::Change).as_bytes());
-        let last = self.keys().change(self.revision);
+        options.set_iterate_lower_bound(CHANGE.prefix(self.keys(), Global).as_bytes());
+        let last = CHANGE.key(self.keys(), Global, self.revision);
         let from = IteratorMode::From(last.as_bytes(), Direction::Reverse);
-        let Some(row) = self.still.iterate(from, options).next() else { return Ok(Timestamp(0)) };
+        let Some(row) = self.snapshot.iterate(from, options).next() else { return Ok(Timestamp(0)) };
         let (key, value) = row?;
         Ok(resets.time_of(&decode::<Change>(&key, &value)?))
     }
 
-    fn get<T: DeserializeOwned>(&self, tenant: &TenantId, key: &Key) -> Result<Option<T>, HistoryError> {
-        let now = self.still.get(key)?;
+    fn get<T: DeserializeOwned>(&self, key: &Key) -> Result<Option<T>, StoreError> {
+        let now = self.snapshot.get(key)?;
         if let Some(value) = now.filter(|value| row::revision(value).is_ok_and(|made| made <= self.revision)) {
             return Ok(Some(decode(key.as_bytes(), &value)?));
         }
-        for version in self.iterate(&self.keys().history_of(tenant, key), None) {
+        for version in self.iterate(&key.history(), None) {
             let (version, value) = version?;
             if self.lived(&version)? {
                 return Ok(Some(decode(&version, &value)?));
@@ -248,19 +177,17 @@ impl Frozen {
         Ok(None)
     }
 
-    /// Returns the rows of a tenant's table as of the revision, in order and under their original keys, starting after
-    /// the key suffix `after`.
-    fn rows(
-        &self,
-        tenant: &TenantId,
-        family: Table,
+    /// Returns the rows with `prefix` as of the revision, in order and under their original keys, starting after the
+    /// key suffix `after`.
+    fn rows<'a>(
+        &'a self,
+        prefix: &Key,
         after: Option<&[u8]>,
-    ) -> impl Iterator<Item = Result<RawRow, StoreError>> {
-        let prefix = self.keys().of(tenant, family);
+    ) -> impl Iterator<Item = Result<RawRow, StoreError>> + use<'a> {
         let skip = prefix.as_bytes().len();
-        let now = self.iterate(&prefix, after).filter_map(|row| counting(row, |key, value| self.stands(key, value)));
+        let now = self.iterate(prefix, after).filter_map(|row| counting(row, |key, value| self.stands(key, value)));
         let mut now = now.peekable();
-        let mut before = self.gone(tenant, family, after).peekable();
+        let mut before = self.gone(prefix, after).peekable();
         // At most one version of each row was current at the revision, so no key appears twice.
         let merged = std::iter::from_fn(move || match (now.peek(), before.peek()) {
             (Some(Ok((now_key, _))), Some(Ok((before_key, _)))) if now_key > before_key => before.next(),
@@ -268,36 +195,31 @@ impl Frozen {
             (Some(_), _) => now.next(),
         });
         let after = after.map(<[u8]>::to_vec);
-        let is_behind = move |key: &[u8]| after.as_ref().is_none_or(|after| key[skip..] > **after);
-        merged.filter(move |row| row.as_ref().map_or(true, |(key, _)| is_behind(key)))
+        let is_after = move |key: &[u8]| after.as_ref().is_none_or(|after| key[skip..] > **after);
+        merged.filter(move |row| row.as_ref().map_or(true, |(key, _)| is_after(key)))
     }
 
-    /// Returns the rows of a tenant's table that existed at the revision and have since been changed or deleted, under
-    /// their original keys.
-    fn gone(
-        &self,
-        tenant: &TenantId,
-        family: Table,
+    /// Returns the rows with `prefix` that existed at the revision and have since been changed or deleted, under their
+    /// original keys.
+    fn gone<'a>(
+        &'a self,
+        prefix: &Key,
         after: Option<&[u8]>,
-    ) -> impl Iterator<Item = Result<RawRow, StoreError>> {
-        let prefix = self.keys().of(tenant, family);
-        let history = self.keys().history_of(tenant, &prefix);
-        let skip = history.as_bytes().len();
-        let lived = self.iterate(&history, after).filter_map(|row| counting(row, |key, _| self.lived(key)));
-        lived.map(move |row| {
-            let (key, value) = row?;
-            let tail = key.get(skip..key.len().saturating_sub(LIFETIME_BYTES)).unwrap_or_default();
-            Ok(([prefix.as_bytes(), tail].concat().into(), value))
+    ) -> impl Iterator<Item = Result<RawRow, StoreError>> + use<'a> {
+        let lived = self.iterate(&prefix.history(), after).filter_map(|row| counting(row, |key, _| self.lived(key)));
+        lived.map(|row| {
+            let (version, value) = row?;
+            let key = Key::of_version(&version).ok_or_else(|| StoreError::malformed(&version))?;
+            Ok((key.into_bytes(), value))
         })
     }
 
     /// Collects the tenant's relationships that have been changed or deleted since the revision.
     fn since(&self, tenant: &TenantId, counted: &Counted<'_>) -> Result<Earlier, HistoryError> {
-        let skip = self.keys().of(tenant, Table::Tuple).as_bytes().len();
         let mut earlier = Earlier::new(self.revision);
-        for row in counted.count(self.gone(tenant, Table::Tuple, None)) {
+        for row in counted.count(self.gone(&TUPLE.prefix(self.keys(), tenant), None)) {
             let (key, value) = row?;
-            earlier.add(&key[skip..], &value);
+            earlier.add(suffix(&key), &value);
         }
         Ok(earlier)
     }
@@ -308,10 +230,7 @@ impl Frozen {
         prefix: &Key,
         after: Option<&[u8]>,
     ) -> impl Iterator<Item = Result<RawRow, StoreError>> + use<'a> {
-        let first = [prefix.as_bytes(), after.unwrap_or_default()].concat();
-        let mut options = ReadOptions::default();
-        options.set_iterate_upper_bound(prefix.end_of_prefix());
-        self.still.iterate(IteratorMode::From(&first, Direction::Forward), options).map(|row| Ok(row?))
+        self.snapshot.rows_from(prefix, &[prefix.as_bytes(), after.unwrap_or_default()].concat())
     }
 
     /// Whether the current version of a row already existed at the revision.
@@ -322,8 +241,7 @@ impl Frozen {
 
     /// Whether a history row was the current version at the revision.
     fn lived(&self, key: &[u8]) -> Result<bool, StoreError> {
-        let damaged = || StoreError::Damaged { key: key.to_vec(), source: DecodeError::Empty };
-        let (created, deleted) = lifetime(key).ok_or_else(damaged)?;
+        let (created, deleted) = lifetime(key).ok_or_else(|| StoreError::malformed(key))?;
         Ok((created..deleted).contains(&self.revision))
     }
 }
@@ -347,12 +265,8 @@ struct Counted<'a> {
 impl Rows for Counted<'_> {
     type Error = HistoryError;
 
-    fn keys(&self) -> Keys {
-        self.frozen.keys()
-    }
-
-    fn of(&self, tenant: &TenantId, family: Table) -> impl Iterator<Item = Result<RawRow, HistoryError>> {
-        self.count(self.frozen.rows(tenant, family, None))
+    fn of(&self, tenant: &TenantId, table: &TableInfo) -> impl Iterator<Item = Result<RawRow, HistoryError>> {
+        self.count(self.frozen.rows(&Key::new(self.frozen.keys().group, Some(tenant), table.tag), None))
     }
 }
 
@@ -373,15 +287,4 @@ impl Counted<'_> {
             Ok(row?)
         })
     }
-}
-
-pub(super) fn decode<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<T, StoreError> {
-    row::decode(value).map_err(|source| StoreError::Damaged { key: key.to_vec(), source })
-}
-
-/// Decodes the values of rows, in order.
-pub(super) fn decoded<T: DeserializeOwned>(
-    rows: impl Iterator<Item = Result<RawRow, StoreError>>,
-) -> Result<Vec<T>, StoreError> {
-    rows.map(|row| row.and_then(|(key, value)| decode(&key, &value))).collect()
 }

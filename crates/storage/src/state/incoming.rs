@@ -8,12 +8,15 @@ use portcullis_fault::{Failed, Fault, Faults, Point, Points};
 use rocksdb::{DB, IteratorMode, Options as RocksOptions, WriteBatch};
 
 use super::folder::{Folder, Removal};
-use super::keys::{Keys, Table};
+use super::keys::{Keys, tag};
 use super::open::Options;
 use super::reads::StoreError;
 use super::row;
 use super::snapshot::{Chunk, Header, Row, sum_of};
 use super::sum::Sum;
+use super::table::Global;
+use super::tables::cluster::{APPLIED, MEMBERSHIP, META, STATE_HASH};
+use super::tables::idempotency::{REMEMBERED, REMEMBERED_BY_AGE};
 use crate::codec::{self, DecodeError};
 use crate::wal;
 
@@ -94,7 +97,7 @@ impl Inbox {
         } else {
             clear(&path)?;
             let db = open(&path, &self.options, true)?;
-            let key = keys.global(Table::Meta).text(MARK);
+            let key = META.key(keys, Global, MARK);
             db.put(key.as_bytes(), row::encode(header.revision(), &mark))?;
             db
         };
@@ -157,16 +160,15 @@ impl Incoming {
         if faults.has(Fault::SnapshotForgetsOutcomes) {
             forget_outcomes(&db)?;
         }
-        let meta = |name: &str| keys.global(Table::Meta).text(name);
         let revision = header.revision();
         let mut batch = WriteBatch::default();
-        batch.delete(meta(MARK).as_bytes());
+        batch.delete(META.key(keys, Global, MARK).as_bytes());
         if let Some(applied) = &header.applied {
-            batch.put(meta("applied").as_bytes(), row::encode(revision, applied));
+            batch.put(APPLIED.key(keys, Global, ()).as_bytes(), row::encode(revision, applied));
         }
-        batch.put(meta("sum").as_bytes(), row::encode(revision, &header.sum));
+        batch.put(STATE_HASH.key(keys, Global, ()).as_bytes(), row::encode(revision, &header.sum));
         if let Some(membership) = &header.membership {
-            batch.put(meta("membership").as_bytes(), row::encode(revision, membership));
+            batch.put(MEMBERSHIP.key(keys, Global, ()).as_bytes(), row::encode(revision, membership));
         }
         db.write(batch)?;
         db.flush_wal(true)?;
@@ -179,7 +181,8 @@ impl Incoming {
 
 /// Deletes the idempotency records after the state hash has been verified, for the `SnapshotForgetsOutcomes` mutant.
 fn forget_outcomes(db: &DB) -> Result<(), rocksdb::Error> {
-    let is_outcome = |key: &[u8]| matches!(Table::of(key), Some(Table::Remembered | Table::RememberedByAge));
+    let is_outcome =
+        |key: &[u8]| tag(key).is_some_and(|tag| [REMEMBERED.info.tag, REMEMBERED_BY_AGE.info.tag].contains(&tag));
     for row in db.iterator(IteratorMode::Start) {
         let (key, _) = row?;
         if is_outcome(&key) {
@@ -200,12 +203,12 @@ fn open(path: &Path, options: &Options, create: bool) -> Result<DB, rocksdb::Err
 }
 
 fn marked(db: &DB, keys: Keys) -> Option<(u64, Header)> {
-    let mark = db.get(keys.global(Table::Meta).text(MARK).as_bytes()).ok()??;
+    let mark = db.get(META.key(keys, Global, MARK).as_bytes()).ok()??;
     row::decode(&mark).ok()
 }
 
 fn last_key(db: &DB, keys: Keys) -> Result<Option<Vec<u8>>, ReceiveError> {
-    let meta = keys.global(Table::Meta);
+    let meta = META.prefix(keys, Global);
     for row in db.iterator(IteratorMode::End) {
         let (key, _) = row?;
         if !key.starts_with(meta.as_bytes()) {

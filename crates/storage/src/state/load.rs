@@ -3,16 +3,19 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use portcullis_machine::StoredSchema;
-use portcullis_model::{Grant, Lock, Role, Tenant, TenantId};
+use portcullis_model::{Grant, Role, TenantId};
 
-use super::keys::{Keys, Table, texts};
-use super::measure::measure;
+use super::keys::{Key, suffix, texts};
 use super::open::Progress;
-use super::reads::{RawRow, Reads, StoreError, whole_tuple};
-use super::row;
-use super::store::compiled;
-use crate::codec::DecodeError;
+use super::reads::{RawRow, Reads, StoreError, decode};
+use super::source::Source;
+use super::table::{Global, TableInfo};
+use super::tables;
+use super::tables::cluster::NOT_BEFORE;
+use super::tables::grants::GRANT;
+use super::tables::relationships::{SCHEMA, TUPLE, compiled, whole_tuple};
+use super::tables::roles::ROLE;
+use super::tables::tenants::TENANT;
 use crate::resident::{Resident, TenantIndex, Usage, UsageDelta};
 
 /// How many rows are loaded between two calls of [`Progress`].
@@ -25,22 +28,15 @@ pub(super) trait Rows {
     /// The error from reading rows.
     type Error: From<StoreError>;
 
-    /// The keys of the rows.
-    fn keys(&self) -> Keys;
-
     /// Returns the rows of a tenant's table, in order.
-    fn of(&self, tenant: &TenantId, family: Table) -> impl Iterator<Item = Result<RawRow, Self::Error>>;
+    fn of(&self, tenant: &TenantId, table: &TableInfo) -> impl Iterator<Item = Result<RawRow, Self::Error>>;
 }
 
 impl Rows for Reads {
     type Error = StoreError;
 
-    fn keys(&self) -> Keys {
-        self.keys
-    }
-
-    fn of(&self, tenant: &TenantId, family: Table) -> impl Iterator<Item = Result<RawRow, StoreError>> {
-        self.rows(&self.keys.of(tenant, family))
+    fn of(&self, tenant: &TenantId, table: &TableInfo) -> impl Iterator<Item = Result<RawRow, StoreError>> {
+        self.rows(&Key::new(self.keys.group, Some(tenant), table.tag))
     }
 }
 
@@ -48,17 +44,14 @@ impl Rows for Reads {
 pub(super) fn everything(reads: &Reads, budget: u64, progress: Progress<'_>) -> Result<Resident, StoreError> {
     let mut loader =
         Loader { rows: reads, resident: Resident::default(), budget, count: 0, usage: Usage::default(), progress };
-    let tenants: Vec<RawRow> = reads.rows(&reads.keys.global(Table::Tenant)).collect::<Result<_, _>>()?;
-    for (key, value) in tenants {
-        let tenant: Tenant = decode(&key, &value)?;
+    for tenant in reads.all(&TENANT, Global)? {
         loader.tenant(&tenant.id)?;
         spill_to_budget(&mut loader.resident, budget);
     }
-    let prefix = reads.keys.global(Table::NotBefore);
-    for row in reads.rows(&prefix) {
+    for row in reads.rows(&NOT_BEFORE.prefix(reads.keys, Global)) {
         let (key, value) = row?;
-        let subject = texts(&key, prefix.as_bytes().len()).first().and_then(|text| text.parse().ok());
-        let subject = subject.ok_or_else(|| StoreError::Damaged { key: key.to_vec(), source: DecodeError::Empty })?;
+        let subject = texts(suffix(&key), 0).first().and_then(|text| text.parse().ok());
+        let subject = subject.ok_or_else(|| StoreError::malformed(&key))?;
         loader.resident.put_not_before(&subject, decode(&key, &value)?);
     }
     Ok(loader.resident)
@@ -112,17 +105,16 @@ impl<'a, R: Rows> Loader<'a, R> {
 
     fn tenant(&mut self, tenant: &TenantId) -> Result<(), R::Error> {
         self.all_but_relationships(tenant)?;
-        let skip = self.rows.keys().of(tenant, Table::Tuple).as_bytes().len();
         let mut is_spilled = false;
-        for row in self.rows.of(tenant, Table::Tuple) {
+        for row in self.rows.of(tenant, &TUPLE.info) {
             let (key, value) = row?;
-            self.measure(Table::Tuple, &key, &value);
+            self.measure(&TUPLE.info, &key, &value);
             self.count();
             // Spilled relationships still count toward the tenant's usage.
             if is_spilled {
                 continue;
             }
-            self.resident.put_tuple(tenant, &whole_tuple(&key, skip, &value)?);
+            self.resident.put_tuple(tenant, &whole_tuple(&key, &value)?);
             if self.count.is_multiple_of(ROWS_BETWEEN_LOOKS) {
                 spill_to_budget(&mut self.resident, self.budget);
                 is_spilled = self.resident.tenant(tenant).is_some_and(|index| index.is_spilled());
@@ -134,38 +126,29 @@ impl<'a, R: Rows> Loader<'a, R> {
 
     fn all_but_relationships(&mut self, tenant: &TenantId) -> Result<(), R::Error> {
         self.resident.put_tenant(tenant);
-        for row in self.rows.of(tenant, Table::Schema) {
+        for row in self.rows.of(tenant, &SCHEMA.info) {
             let (key, value) = row?;
-            self.measure(Table::Schema, &key, &value);
-            self.resident.put_schema(tenant, &compiled(&decode::<StoredSchema>(&key, &value)?));
-        }
-        for row in self.rows.of(tenant, Table::Quotas) {
-            let (key, value) = row?;
-            self.resident.put_quotas(tenant, &decode(&key, &value)?);
-        }
-        for row in self.rows.of(tenant, Table::Webhook) {
-            let (key, value) = row?;
-            self.resident.put_webhook(tenant, &decode(&key, &value)?);
+            self.measure(&SCHEMA.info, &key, &value);
+            self.resident.put_schema(tenant, &compiled(&decode(&key, &value)?));
         }
         self.roles(tenant)?;
-        for row in self.rows.of(tenant, Table::Grant) {
+        for row in self.rows.of(tenant, &GRANT.info) {
             let (key, value) = row?;
             let grant: Grant = decode(&key, &value)?;
             if grant.state.is_live() {
-                self.measure(Table::Grant, &key, &value);
+                self.measure(&GRANT.info, &key, &value);
                 self.resident.put_grant(tenant, &grant);
             }
             self.count();
         }
-        for row in self.rows.of(tenant, Table::Lock) {
-            let (key, value) = row?;
-            self.resident.put_lock(tenant, &decode::<Lock>(&key, &value)?);
-        }
-        for row in self.rows.of(tenant, Table::Risk) {
-            let (key, value) = row?;
-            self.measure(Table::Risk, &key, &value);
-            self.resident.put_risk(tenant, &decode(&key, &value)?);
-            self.count();
+        for table in tables::all() {
+            let Some(load) = table.load else { continue };
+            for row in self.rows.of(tenant, table) {
+                let (key, value) = row?;
+                self.measure(table, &key, &value);
+                load(&mut self.resident, tenant, &key, &value)?;
+                self.count();
+            }
         }
         Ok(())
     }
@@ -173,10 +156,10 @@ impl<'a, R: Rows> Loader<'a, R> {
     /// Loads roles in dependency order, each after the roles that it inherits.
     fn roles(&mut self, tenant: &TenantId) -> Result<(), R::Error> {
         let mut waiting = Vec::new();
-        for row in self.rows.of(tenant, Table::Role) {
+        for row in self.rows.of(tenant, &ROLE.info) {
             let (key, value) = row?;
             let role: Role = decode(&key, &value)?;
-            self.measure(Table::Role, &key, &value);
+            self.measure(&ROLE.info, &key, &value);
             waiting.push(role);
         }
         let mut loaded = BTreeSet::new();
@@ -196,8 +179,8 @@ impl<'a, R: Rows> Loader<'a, R> {
         Ok(())
     }
 
-    fn measure(&mut self, family: Table, key: &[u8], value: &[u8]) {
-        self.usage = self.usage.plus(measure(family, key, value));
+    fn measure(&mut self, table: &TableInfo, key: &[u8], value: &[u8]) {
+        self.usage = self.usage.plus(table.measure(key, value));
     }
 
     fn count(&mut self) {
@@ -206,8 +189,4 @@ impl<'a, R: Rows> Loader<'a, R> {
             (self.progress)(self.count);
         }
     }
-}
-
-fn decode<T: serde::de::DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<T, StoreError> {
-    row::decode(value).map_err(|source| StoreError::Damaged { key: key.to_vec(), source })
 }

@@ -11,102 +11,112 @@ use portcullis_model::{
 };
 use portcullis_schema::Schema;
 
-use super::batch::Totals;
-use super::historical::decode;
-use super::keys::{Table, texts};
-use super::reads::{RawRow, Reads, StoreError};
-use super::row;
-use super::store::compiled;
-use crate::codec::DecodeError;
+use super::reads::Reads;
+use super::source::Source;
+use super::table::Global;
+use super::tables::access_reviews::{ACCESS_REVIEW, OPEN_ACCESS_REVIEW, REVIEWED_GRANT};
+use super::tables::audit::{SIGNING_KEYS, WITNESSED_HEAD};
+use super::tables::cluster;
+use super::tables::constraints::{ELEVATED_ONLY, GRANT_BY_GROUP, SEPARATION, TERMS};
+use super::tables::entitlements::ENTITLEMENT;
+use super::tables::externals::{EXTERNAL, EXTERNAL_BY_SPONSOR};
+use super::tables::grants::{GRANT, GRANT_BY_ROLE};
+use super::tables::idempotency::REMEMBERED;
+use super::tables::locks::LOCK;
+use super::tables::requests::{ACCESS_REQUEST, UNREVIEWED_USE};
+use super::tables::risk::RISK;
+use super::tables::roles::{ROLE, ROLE_HEIR};
+use super::tables::tenants::{QUOTAS, TENANT, TOTALS};
+use super::tables::webhooks::{DEAD_LETTER, WEBHOOK, WEBHOOK_PROGRESS};
 
 impl State for Reads {
     fn active_version(&self) -> Read<u32> {
-        Ok(self.get(&self.keys.global(Table::Cluster).text("version"))?.unwrap_or(1))
+        Ok(self.get(&cluster::VERSION, Global, ())?.unwrap_or(1))
     }
 
     fn last_stamp(&self) -> Read<Timestamp> {
-        Ok(self.get(&self.keys.global(Table::Cluster).text("stamp"))?.map_or(Timestamp(0), Timestamp))
+        Ok(self.get(&cluster::STAMP, Global, ())?.map_or(Timestamp(0), Timestamp))
     }
 
     fn cluster(&self) -> Read<Option<ClusterId>> {
-        Ok(self.get(&self.keys.global(Table::Cluster).text("id"))?)
+        Ok(self.get(&cluster::ID, Global, ())?)
     }
 
     fn leases(&self) -> Read<Configuration> {
-        Ok(self.get(&self.keys.global(Table::Cluster).text("leases"))?.unwrap_or_default())
+        Ok(self.get(&cluster::LEASES, Global, ())?.unwrap_or_default())
     }
 
     fn trust(&self) -> Read<Trust> {
-        Ok(self.get(&self.keys.global(Table::Cluster).text("trust"))?.unwrap_or_default())
+        Ok(self.get(&cluster::TRUST, Global, ())?.unwrap_or_default())
     }
 
     fn signing_keys(&self) -> Read<SigningKeys> {
-        Ok(self.get(&self.keys.signing_keys())?.unwrap_or_default())
+        Ok(self.get(&SIGNING_KEYS, Global, ())?.unwrap_or_default())
     }
 
     fn witnessed_heads(&self) -> Read<Vec<WitnessedHead>> {
-        Ok(super::historical::decoded(self.rows(&self.keys.global(Table::WitnessedHead)))?)
+        Ok(self.all(&WITNESSED_HEAD, Global)?)
     }
 
     fn not_before(&self, subject: &Object) -> Read<Option<Timestamp>> {
-        Ok(self.get(&self.keys.not_before(subject))?)
+        Ok(self.get(&cluster::NOT_BEFORE, Global, subject)?)
     }
 
     fn rights_reduced(&self) -> Read<Revision> {
-        Ok(self.get(&self.keys.rights_reduced())?.unwrap_or_default())
+        Ok(self.get(&cluster::RIGHTS_REDUCED, Global, ())?.unwrap_or_default())
     }
 
     fn holdings_reduced(&self, tenant: &TenantId) -> Read<Revision> {
-        Ok(self.get(&self.keys.holdings_reduced(tenant))?.unwrap_or_default())
+        Ok(self.get(&cluster::HOLDINGS_REDUCED, tenant, ())?.unwrap_or_default())
     }
 
     fn history_floor(&self) -> Read<Revision> {
-        Ok(self.get(&self.keys.history_floor())?.unwrap_or_default())
+        Ok(self.get(&cluster::HISTORY_FLOOR, Global, ())?.unwrap_or_default())
     }
 
     fn is_admitted(&self, node: NodeId) -> Read<bool> {
-        Ok(self.raw(&self.keys.admitted(node))?.is_some())
+        Ok(self.has(&cluster::ADMITTED_NODE, Global, node)?)
     }
 
     fn is_retired(&self, node: NodeId) -> Read<bool> {
-        Ok(self.raw(&self.keys.retired(node))?.is_some())
+        Ok(self.has(&cluster::RETIRED_NODE, Global, node)?)
     }
 
     fn tenant(&self, tenant: &TenantId) -> Read<Option<Tenant>> {
-        Ok(self.get(&self.keys.tenant(tenant))?)
+        Ok(self.get(&TENANT, Global, tenant)?)
     }
 
     fn quotas(&self, tenant: &TenantId) -> Read<Quotas> {
-        Ok(self.get(&self.keys.quotas(tenant))?.unwrap_or_default())
+        Ok(self.get(&QUOTAS, tenant, ())?.unwrap_or_default())
     }
 
     fn has_tenant(&self, tenant: &TenantId) -> Read<bool> {
-        Ok(self.raw(&self.keys.tenant(tenant))?.is_some())
+        Ok(self.has(&TENANT, Global, tenant)?)
     }
 
     fn has_role(&self, tenant: &TenantId, role: &RoleId) -> Read<bool> {
-        Ok(self.raw(&self.keys.role(tenant, role))?.is_some())
+        Ok(self.has(&ROLE, tenant, role)?)
     }
 
     fn role(&self, tenant: &TenantId, role: &RoleId) -> Read<Option<Role>> {
-        Ok(self.get(&self.keys.role(tenant, role))?)
+        Ok(self.get(&ROLE, tenant, role)?)
     }
 
     fn role_user(&self, tenant: &TenantId, role: &RoleId) -> Read<Option<RoleUser>> {
-        let grant = self.last_texts(&self.keys.grants_by_role(tenant, role)).next().transpose()?;
+        let grant = self.last_texts(&GRANT_BY_ROLE.under(self.keys, tenant, role)).next().transpose()?;
         if let Some(grant) = grant {
             return Ok(Some(RoleUser::Grant(grant)));
         }
-        let heir = self.last_texts(&self.keys.role_heirs(tenant, role)).next().transpose()?;
+        let heir = self.last_texts(&ROLE_HEIR.under(self.keys, tenant, role)).next().transpose()?;
         Ok(heir.map(RoleUser::Role))
     }
 
     fn role_heirs(&self, tenant: &TenantId, role: &RoleId) -> Read<Vec<RoleId>> {
-        Ok(self.last_texts(&self.keys.role_heirs(tenant, role)).collect::<Result<_, _>>()?)
+        Ok(self.last_texts(&ROLE_HEIR.under(self.keys, tenant, role)).collect::<Result<_, _>>()?)
     }
 
     fn grant(&self, tenant: &TenantId, grant: &GrantId) -> Read<Option<Grant>> {
-        Ok(self.get(&self.keys.grant(tenant, grant))?)
+        Ok(self.get(&GRANT, tenant, grant)?)
     }
 
     fn live_grants(&self, tenant: &TenantId, filter: &GrantFilter, most: usize) -> Read<Vec<Grant>> {
@@ -114,35 +124,23 @@ impl State for Reads {
     }
 
     fn lock(&self, tenant: &TenantId, lock: &LockId) -> Read<Option<Lock>> {
-        Ok(self.get(&self.keys.lock(tenant, lock))?)
+        Ok(self.get(&LOCK, tenant, lock)?)
     }
 
     fn locks(&self, tenant: &TenantId) -> Read<Vec<Lock>> {
         let resident = self.ahead.as_ref().and_then(|ahead| ahead.resident.as_ref());
-        let Some(index) = resident.and_then(|all| all.tenant(tenant)) else { return Ok(self.locks_of(tenant)?) };
+        let Some(index) = resident.and_then(|all| all.tenant(tenant)) else { return Ok(self.all(&LOCK, tenant)?) };
         let mut locks: Vec<Lock> = index.all_locks().map(|lock| (**lock).clone()).collect();
         locks.sort_by(|one, other| one.id.cmp(&other.id));
         Ok(locks)
     }
 
     fn risk(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Risk>> {
-        Ok(self.get(&self.keys.risk(tenant, subject))?)
+        Ok(self.get(&RISK, tenant, subject)?)
     }
 
     fn schema(&self, tenant: &TenantId) -> Read<Option<Schema>> {
-        let key = self.keys.schema(tenant);
-        let Some(stored) = self.raw(&key)? else { return Ok(None) };
-        let written = row::revision(&stored).map_err(|error| StoreError::damaged(&key, error))?;
-        let known = self.ahead.as_ref().map(|ahead| &ahead.schemas);
-        if let Some(schema) = known.and_then(|known| known.get(tenant, written)) {
-            return Ok(Some(schema));
-        }
-        let Some(stored) = self.stored_schema(tenant)? else { return Ok(None) };
-        let schema = compiled(&stored);
-        if let Some(known) = known {
-            known.put(tenant, written, schema.clone());
-        }
-        Ok(Some(schema))
+        Ok(self.compiled_schema(tenant)?)
     }
 
     fn has_relationship(&self, tenant: &TenantId, relationship: &Relationship) -> Read<bool> {
@@ -164,43 +162,43 @@ impl State for Reads {
     }
 
     fn entitlement(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<Option<Entitlement>> {
-        Ok(self.get(&self.keys.entitlement(tenant, entitlement))?)
+        Ok(self.get(&ENTITLEMENT, tenant, entitlement)?)
     }
 
     fn access_request(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<AccessRequest>> {
-        Ok(self.get(&self.keys.access_request(tenant, request))?)
+        Ok(self.get(&ACCESS_REQUEST, tenant, request)?)
     }
 
     fn terms(&self, tenant: &TenantId, grant: &GrantId) -> Read<Option<Terms>> {
-        Ok(self.get(&self.keys.terms(tenant, grant))?)
+        Ok(self.get(&TERMS, tenant, grant)?)
     }
 
     fn grouped(&self, tenant: &TenantId, group: &Group, most: usize) -> Read<Vec<GrantId>> {
-        Ok(self.grouped_ids(tenant, group, most)?)
+        Ok(self.last_texts(&GRANT_BY_GROUP.under(self.keys, tenant, group)).take(most).collect::<Result<_, _>>()?)
     }
 
     fn is_elevated_only(&self, tenant: &TenantId, role: &RoleId) -> Read<bool> {
-        Ok(self.raw(&self.keys.elevated_only(tenant, role))?.is_some())
+        Ok(self.has(&ELEVATED_ONLY, tenant, role)?)
     }
 
     fn external(&self, tenant: &TenantId, subject: &Object) -> Read<Option<External>> {
-        Ok(self.get(&self.keys.external(tenant, subject))?)
+        Ok(self.get(&EXTERNAL, tenant, subject)?)
     }
 
     fn is_sponsor(&self, tenant: &TenantId, who: &Object) -> Read<bool> {
-        Ok(self.rows(&self.keys.sponsored(tenant, who)).next().transpose()?.is_some())
+        Ok(self.rows(&EXTERNAL_BY_SPONSOR.under(self.keys, tenant, who)).next().transpose()?.is_some())
     }
 
     fn separations(&self, tenant: &TenantId) -> Read<Vec<Separation>> {
-        Ok(self.separated(tenant)?)
+        Ok(self.all(&SEPARATION, tenant)?)
     }
 
     fn access_review(&self, tenant: &TenantId, review: &AccessReviewId) -> Read<Option<AccessReview>> {
-        Ok(self.get(&self.keys.access_review(tenant, review))?)
+        Ok(self.get(&ACCESS_REVIEW, tenant, review)?)
     }
 
     fn open_access_reviews(&self, tenant: &TenantId) -> Read<usize> {
-        let mut open = self.rows(&self.keys.open_access_reviews(tenant));
+        let mut open = self.rows(&OPEN_ACCESS_REVIEW.prefix(self.keys, tenant));
         Ok(open.try_fold(0, |count, row| row.map(|_| count + 1))?)
     }
 
@@ -210,11 +208,11 @@ impl State for Reads {
         review: &AccessReviewId,
         grant: &GrantId,
     ) -> Read<Option<ReviewedGrant>> {
-        Ok(self.get(&self.keys.reviewed_grant(tenant, review, grant))?)
+        Ok(self.get(&REVIEWED_GRANT, tenant, (review, grant))?)
     }
 
     fn reviewed_grants(&self, tenant: &TenantId, review: &AccessReviewId) -> Read<Vec<ReviewedGrant>> {
-        Ok(self.grants_of_review(tenant, review)?)
+        Ok(self.page_under(&REVIEWED_GRANT, tenant, review, None, usize::MAX)?.items)
     }
 
     fn last_held(&self, tenant: &TenantId, entitlement: &EntitlementId, who: &Object) -> Read<Option<Timestamp>> {
@@ -222,63 +220,34 @@ impl State for Reads {
     }
 
     fn unreviewed_emergency(&self, tenant: &TenantId, who: &Object) -> Read<Option<RequestId>> {
-        Ok(self.first_use_to_judge(tenant, who)?)
+        Ok(self.last_texts(&UNREVIEWED_USE.under(self.keys, tenant, who)).next().transpose()?)
     }
 
     fn webhook(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<Option<Webhook>> {
-        Ok(self.get(&self.keys.webhook(tenant, webhook))?)
+        Ok(self.get(&WEBHOOK, tenant, webhook)?)
     }
 
     fn webhooks(&self, tenant: &TenantId) -> Read<Vec<Webhook>> {
-        let rows = self.rows(&self.keys.of(tenant, Table::Webhook));
-        let webhooks = rows.map(|row| row.and_then(|(key, value)| decode(&key, &value)));
-        Ok(webhooks.collect::<Result<_, _>>()?)
+        Ok(self.all(&WEBHOOK, tenant)?)
     }
 
     fn webhook_progress(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<Option<WebhookProgress>> {
-        Ok(self.get(&self.keys.webhook_progress(tenant, webhook))?)
+        Ok(self.get(&WEBHOOK_PROGRESS, tenant, webhook)?)
     }
 
     fn dead_letters(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<Vec<DeadLetter>> {
-        let letter = |row: Result<RawRow, StoreError>| {
-            let (key, value) = row?;
-            row::decode(&value).map_err(|source| StoreError::Damaged { key: key.to_vec(), source })
-        };
-        let letters = self.rows(&self.keys.dead_letters(tenant, webhook)).map(letter);
-        Ok(letters.collect::<Result<_, StoreError>>()?)
+        Ok(self.page_under(&DEAD_LETTER, tenant, webhook, None, usize::MAX)?.items)
     }
 
     fn remembered(&self, key: &IdempotencyRecordKey) -> Read<Option<Remembered>> {
-        Ok(self.get(&self.keys.remembered(key))?)
+        Ok(self.get(&REMEMBERED, &key.tenant, (&key.caller, &key.key))?)
     }
 
     fn remembered_count(&self, tenant: &TenantId) -> Read<u64> {
-        let totals = self.get::<Totals>(&self.keys.of(tenant, Table::Totals))?;
-        Ok(totals.map_or(0, |totals| totals.remembered))
+        Ok(self.get(&TOTALS, tenant, ())?.map_or(0, |totals| totals.remembered))
     }
 
     fn oldest_remembered(&self, tenant: &TenantId, most: usize) -> Read<Vec<(IdempotencyRecordKey, Remembered)>> {
-        let known = self.ahead.as_ref().map(|ahead| &ahead.oldest);
-        if most == 1
-            && let Some(oldest) = known.and_then(|known| known.get(tenant))
-        {
-            return Ok(vec![oldest]);
-        }
-        let prefix = self.keys.of(tenant, Table::RememberedByAge);
-        let skip = prefix.as_bytes().len() + size_of::<Revision>();
-        let mut oldest = Vec::new();
-        for row in self.rows(&prefix).take(most) {
-            let (key, _) = row?;
-            let damaged = || StoreError::Damaged { key: key.to_vec(), source: DecodeError::Empty };
-            let [caller, name] = texts(&key, skip)[..] else { return Err(damaged().into()) };
-            let (Ok(caller), Ok(name)) = (caller.parse(), name.parse()) else { return Err(damaged().into()) };
-            let memory = IdempotencyRecordKey { tenant: tenant.clone(), caller, key: name };
-            let remembered = self.remembered(&memory)?.ok_or_else(damaged)?;
-            oldest.push((memory, remembered));
-        }
-        if let Some((known, first)) = known.zip(oldest.first()) {
-            known.put(tenant, first.clone());
-        }
-        Ok(oldest)
+        Ok(self.oldest_records(tenant, most)?)
     }
 }

@@ -8,10 +8,11 @@ use portcullis_machine::Change;
 use portcullis_model::{Revision, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::keys::Table;
 use super::reader::Reader;
 use super::reads::{Reads, StoreError};
-use super::row;
+use super::source::Source;
+use super::table::Global;
+use super::tables::cluster::{HISTORY_FLOOR, TIME_RESETS};
 
 /// The position of a point in time in the sequence of changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +35,7 @@ impl TimeResets {
     }
 
     pub(super) fn read(reads: &Reads) -> Result<Self, StoreError> {
-        Ok(reads.get(&reads.keys.time_resets())?.unwrap_or_default())
+        Ok(reads.get(&TIME_RESETS, Global, ())?.unwrap_or_default())
     }
 
     pub(super) fn with(mut self, reset: &Change) -> Self {
@@ -71,7 +72,7 @@ impl Reader {
     /// write. Blocks on disk I/O.
     pub fn history_begins(&self) -> Result<Option<(Revision, Timestamp)>, StoreError> {
         let reads = self.reads();
-        let floor: Revision = reads.get(&reads.keys.history_floor())?.unwrap_or_default();
+        let floor: Revision = reads.get(&HISTORY_FLOOR, Global, ())?.unwrap_or_default();
         let first = next(&reads, Revision(floor.0.saturating_sub(1)), Revision(u64::MAX))?;
         let resets = TimeResets::read(&reads)?;
         Ok(first.map(|change| (change.revision, resets.time_of(&change))))
@@ -80,9 +81,5 @@ impl Reader {
 
 /// Returns the first change after a revision.
 fn next(reads: &Reads, after: Revision, upto: Revision) -> Result<Option<Change>, StoreError> {
-    let mut rows = reads.rows_after(&reads.keys.global(Table::Change), Some(&after.0.to_be_bytes()));
-    let Some(row) = rows.next() else { return Ok(None) };
-    let (key, value) = row?;
-    let change: Change = row::decode(&value).map_err(|source| StoreError::Damaged { key: key.to_vec(), source })?;
-    Ok(Some(change).filter(|change| change.revision <= upto))
+    Ok(reads.changes_after(after).next().transpose()?.filter(|change| change.revision <= upto))
 }

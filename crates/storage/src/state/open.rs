@@ -12,13 +12,16 @@ use portcullis_model::{GroupId, Revision};
 use rocksdb::{BlockBasedOptions, Cache, DB, DBCompressionType, DataBlockIndexType, Options as RocksOptions};
 
 use super::folder::{Database, Folder};
-use super::keys::{Keys, Table};
+use super::keys::Keys;
 use super::load;
 use super::reader::View;
 use super::reads::{Reads, StoreError};
-use super::requests;
+use super::source::Source;
 use super::store::{Shared, Store};
 use super::sum::Sum;
+use super::table::Global;
+use super::tables::cluster::{APPLIED, MEMBERSHIP, STATE_HASH};
+use super::tables::requests;
 use crate::OPENING_THREADS;
 use crate::log::LogId;
 use crate::resident::Resident;
@@ -183,12 +186,9 @@ impl Loaded {
     }
 
     fn load(reads: Reads, budget: u64, progress: Progress<'_>) -> Result<Self, StoreError> {
-        let meta = |name: &str| reads.keys.global(Table::Meta).text(name);
-        let applied: Option<(u64, u64)> = reads.get(&meta("applied"))?;
-        let applied = applied.map(|(term, index)| LogId { term, index });
-        let membership: Option<Vec<u8>> = reads.get(&meta("membership"))?;
-        let sum: Option<[u8; 32]> = reads.get(&meta("sum"))?;
-        let sum = sum.map(Sum::from_bytes).unwrap_or_default();
+        let applied = reads.get(&APPLIED, Global, ())?.map(|(term, index)| LogId { term, index });
+        let membership = reads.get(&MEMBERSHIP, Global, ())?;
+        let sum = reads.get(&STATE_HASH, Global, ())?.map(Sum::from_bytes).unwrap_or_default();
         requests::rebuild_if_stale(&reads, applied)?;
         let resident = load::everything(&reads, budget, progress)?;
         Ok(Self { reads, resident, applied, membership, sum })

@@ -1,29 +1,30 @@
 //! Reading the published state.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arc_swap::Guard;
 use portcullis_lease::Configuration;
 use portcullis_machine::command::{DueEnd, DueLock, DueRelationship, DueStart};
-use portcullis_machine::elevation::DueRequest;
 use portcullis_machine::elevation::access_review::CompleteReview;
+use portcullis_machine::elevation::{self, DueRequest, Memberships, Preview, RequestAccess};
 use portcullis_machine::{Change, Effect, IdempotencyRecordKey, Read, Remembered, State};
 use portcullis_model::{
-    ClusterId, Grant, GrantId, GrantState, Lock, LockId, NodeId, Region, Relationship, Revision, TenantId, Timestamp,
-    Trust,
+    Actor, Clock, ClusterId, Grant, GrantState, NodeId, Object, Reason, Region, Relationship, Revision, TenantId,
+    Timestamp, Trust,
 };
 
 use super::compaction::{self, CompactionRange};
 use super::db_snapshot::DbSnapshot;
-use super::historical::HistoricalReader;
-use super::keys::Table;
-use super::reads::{RawRow, Reads, StoreError};
-use super::row;
+use super::historical::{Historical, HistoricalReader};
+use super::reads::{Reads, StoreError, decode};
+use super::source::{Source, TableReader};
 use super::spilled::{Earlier, Spilled, Stored};
-use super::store::{Shared, update};
+use super::store::Shared;
 use super::sum::Sum;
-use crate::codec::DecodeError;
+use super::table::Global;
+use super::tables::cluster::{CHANGE, LEADER_PREFERENCE};
+use super::tables::grants::{END_DUE, START_DUE};
+use super::tables::update;
 use crate::resident::Resident;
 
 /// An immutable published version of the data that checks read.
@@ -34,7 +35,7 @@ pub struct View {
     /// The last entry that it includes.
     pub revision: Revision,
     /// The matching database snapshot. Present only if a tenant is spilled.
-    pub(super) still: Option<Arc<DbSnapshot>>,
+    pub(super) snapshot: Option<Arc<DbSnapshot>>,
     /// The relationships changed since `revision`, if the database snapshot is newer.
     pub(super) earlier: Option<Earlier>,
 }
@@ -43,13 +44,13 @@ impl View {
     /// Creates a view without a database snapshot. It must be entirely in memory, or never be used to read a spilled
     /// tenant.
     pub fn in_memory(resident: Resident, revision: Revision) -> Self {
-        Self { resident, revision, still: None, earlier: None }
+        Self { resident, revision, snapshot: None, earlier: None }
     }
 
     /// Creates the latest view. Must be called right after its rows were written.
     pub(super) fn published(resident: Resident, revision: Revision, reads: &Reads) -> Self {
-        let still = (resident.spilled() > 0).then(|| Arc::new(DbSnapshot::now(Arc::clone(&reads.db), reads.keys)));
-        Self { resident, revision, still, earlier: None }
+        let snapshot = (resident.spilled() > 0).then(|| Arc::new(DbSnapshot::now(Arc::clone(&reads.db), reads.keys)));
+        Self { resident, revision, snapshot, earlier: None }
     }
 
     /// Returns this view with one tenant's effects applied, for queries about that tenant. Returns `None` if the tenant
@@ -74,18 +75,9 @@ impl View {
         if !index.is_spilled() {
             return Some(Stored::Resident(index));
         }
-        let still = self.still.as_ref().expect("INVARIANT: a view with a spilled tenant has a database snapshot");
-        Some(Stored::Spilled(Spilled { tenant, index, still, earlier: self.earlier.as_ref() }))
+        let snapshot = self.snapshot.as_ref().expect("INVARIANT: a view with a spilled tenant has a database snapshot");
+        Some(Stored::Spilled(Spilled { tenant, index, snapshot, earlier: self.earlier.as_ref() }))
     }
-}
-
-/// One page of a list.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Page<T> {
-    /// The items, in order.
-    pub items: Vec<T>,
-    /// The cursor for the next page, if there is one. Opaque to API clients.
-    pub next: Option<Vec<u8>>,
 }
 
 /// The scheduled starts and expirations that are due.
@@ -145,15 +137,13 @@ impl Reader {
             return Ok(Some(kept));
         }
         let mut resident = kept.resident.clone();
-        let records = reads.keys.global(Table::Change);
-        let last = reads.keys.change(revision);
-        for row in reads.rows_after(&records, Some(&kept.revision.0.to_be_bytes())) {
+        let last = CHANGE.key(reads.keys, Global, revision);
+        for row in reads.change_rows(kept.revision) {
             let (key, value) = row?;
             if *key > *last.as_bytes() {
                 break;
             }
-            let change: Option<Change> = decoded(&key, &value)?;
-            change.iter().flat_map(|change| &change.effects).for_each(|effect| update(&mut resident, effect));
+            decode::<Change>(&key, &value)?.effects.iter().for_each(|effect| update(&mut resident, effect));
         }
         Ok(Some(Arc::new(View::in_memory(resident, revision))))
     }
@@ -192,7 +182,7 @@ impl Reader {
 
     /// The regions in which the leader should be, best first.
     pub fn leader_preference(&self) -> Result<Vec<Region>, StoreError> {
-        Ok(self.reads().get(&self.reads().keys.leader_preference())?.unwrap_or_default())
+        Ok(self.reads().get(&LEADER_PREFERENCE, Global, ())?.unwrap_or_default())
     }
 
     /// Returns the certificate authorities and join tokens for nodes.
@@ -212,7 +202,7 @@ impl Reader {
 
     /// Returns a reader for the state at a published revision.
     pub fn past(&self, revision: Revision) -> HistoricalReader {
-        HistoricalReader { reads: self.shared.reads.load_full(), revision }
+        TableReader { rows: Historical { reads: self.shared.reads.load_full(), revision } }
     }
 
     /// Whether a relationship is stored.
@@ -225,33 +215,45 @@ impl Reader {
         self.reads().remembered(key)
     }
 
-    /// Returns the nodes that have been admitted and not retired.
-    pub fn members(&self) -> Read<BTreeSet<NodeId>> {
-        let reads = self.reads();
-        let prefix = reads.keys.global(Table::AdmittedNode);
-        let skip = prefix.as_bytes().len();
-        let mut members = BTreeSet::new();
-        for row in reads.rows(&prefix) {
-            let (key, _) = row?;
-            let damaged = || StoreError::Damaged { key: key.to_vec(), source: DecodeError::Empty };
-            let node = NodeId(u64::from_be_bytes(key[skip..].try_into().map_err(|_| damaged())?));
-            if !reads.is_retired(node)? {
-                members.insert(node);
-            }
-        }
-        Ok(members)
+    /// Returns a subject's current group memberships, or a refusal if there are too many.
+    pub fn memberships(
+        &self,
+        tenant: &TenantId,
+        who: &Object,
+        clock: Clock,
+    ) -> Read<Result<Memberships, portcullis_machine::Refusal>> {
+        elevation::memberships(&**self.reads(), tenant, who, clock)
+    }
+
+    /// Returns the object through which the author of a published change expanded their own access, if any.
+    pub fn expansion(&self, change: &Change) -> Read<Option<Object>> {
+        let before = self.past(Revision(change.revision.0.saturating_sub(1)));
+        // The role's previous version may have been compacted.
+        portcullis_machine::expansion(&**self.reads(), change, |tenant, role| before.role(tenant, role).ok().flatten())
+    }
+
+    /// Previews the current outcome of an access request.
+    pub fn preview(
+        &self,
+        tenant: &TenantId,
+        (actor, reason): (&Actor, Option<&Reason>),
+        clock: Clock,
+        asked: &RequestAccess,
+    ) -> Read<Preview> {
+        elevation::preview(&**self.reads(), tenant, actor, clock, reason, asked)
     }
 
     /// A change record, if there was a command at that revision.
     pub fn change(&self, revision: Revision) -> Result<Option<Change>, StoreError> {
-        self.reads().get(&self.reads().keys.change(revision))
+        self.reads().get(&CHANGE, Global, revision)
     }
 
     /// Returns up to `most` due items of each kind. Grant starts, request expirations, access reviews and lock ends are
     /// due at or before `start_by`; the end of a lock gives access, as a start does. Grant ends and relationship
     /// expirations are due at or before `end_by`.
     pub fn due(&self, start_by: Timestamp, end_by: Timestamp, most: usize) -> Result<Due, StoreError> {
-        let starts = self.due_grants(Table::StartDue, start_by, most)?;
+        let reads = self.reads();
+        let starts = reads.due_grants(&START_DUE, start_by, most)?;
         let starts = starts.into_iter().filter(|(_, grant)| grant.state == GrantState::Scheduled);
         let start = |(tenant, grant): (TenantId, Grant)| DueStart {
             tenant,
@@ -261,66 +263,12 @@ impl Reader {
             role: grant.role,
             scope: grant.scope,
         };
-        let ends = self.due_grants(Table::EndDue, end_by, most)?;
+        let ends = reads.due_grants(&END_DUE, end_by, most)?;
         let end = |(tenant, grant): (TenantId, Grant)| DueEnd { tenant, id: grant.id, version: grant.modified };
-        let (relationships, locks) = (self.due_relationships(end_by, most)?, self.due_locks(start_by, most)?);
-        let requests = self.due_requests(start_by, most)?;
+        let (relationships, locks) = (reads.due_relationships(end_by, most)?, reads.due_locks(start_by, most)?);
+        let requests = reads.due_requests(start_by, most)?;
         let (starts, ends) = (starts.map(start).collect(), ends.into_iter().map(end).collect());
-        let access_reviews = self.due_access_reviews(start_by, most)?;
+        let access_reviews = reads.due_access_reviews(start_by, most)?;
         Ok(Due { starts, ends, relationships, requests, access_reviews, locks })
     }
-
-    fn due_locks(&self, by: Timestamp, most: usize) -> Result<Vec<DueLock>, StoreError> {
-        let reads = self.reads();
-        reads.due(Table::LockDue, by, most, |tenant, id: LockId| {
-            // The ID may have been reused by another lock.
-            let lock: Option<Lock> = reads.get(&reads.keys.lock(&tenant, &id))?;
-            let lock = lock.filter(|lock| lock.end.is_some_and(|end| end <= by));
-            Ok(lock.map(|lock| DueLock { tenant, id, version: lock.created }))
-        })
-    }
-
-    fn due_relationships(&self, by: Timestamp, most: usize) -> Result<Vec<DueRelationship>, StoreError> {
-        let reads = self.reads();
-        reads.due(Table::TupleDue, by, most, |tenant, relationship: Relationship| {
-            let qualifier = reads.qualifier_of(&tenant, &relationship)?;
-            let expires = qualifier.and_then(|qualifier| qualifier.expires).filter(|expires| *expires <= by);
-            Ok(expires.map(|expires| DueRelationship { tenant, relationship, expires }))
-        })
-    }
-
-    fn due_grants(&self, family: Table, by: Timestamp, most: usize) -> Result<Vec<(TenantId, Grant)>, StoreError> {
-        let reads = self.reads();
-        reads.due(family, by, most, |tenant, id: GrantId| {
-            let grant: Option<Grant> = reads.get(&reads.keys.grant(&tenant, &id))?;
-            Ok(grant.filter(|grant| grant.state.is_live()).map(|grant| (tenant, grant)))
-        })
-    }
-}
-
-/// Collects the first page of items from `rows`. The cursor omits the first `skip` bytes of the key, which all rows
-/// share.
-pub(super) fn page<T>(
-    rows: impl Iterator<Item = Result<RawRow, StoreError>>,
-    skip: usize,
-    most: usize,
-    decode: impl Fn(&[u8], &[u8]) -> Result<Option<T>, StoreError>,
-) -> Result<Page<T>, StoreError> {
-    let mut items = Vec::new();
-    let mut last = None;
-    for row in rows {
-        let (key, value) = row?;
-        let Some(item) = decode(&key, &value)? else { continue };
-        if items.len() == most {
-            return Ok(Page { items, next: last });
-        }
-        items.push(item);
-        last = Some(key[skip..].to_vec());
-    }
-    Ok(Page { items, next: None })
-}
-
-fn decoded<T: serde::de::DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<Option<T>, StoreError> {
-    let value = row::decode(value).map_err(|source| StoreError::Damaged { key: key.to_vec(), source })?;
-    Ok(Some(value))
 }

@@ -2,24 +2,28 @@
 //!
 //! The apply path reads pending writes overlaid on RocksDB. Other readers see only RocksDB.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use portcullis_machine::Unreadable;
+use portcullis_model::{TenantId, Timestamp};
+use rocksdb::{Direction, IteratorMode, ReadOptions};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
 use super::folder::Database;
-use super::keys::{Key, Keys, Table, texts};
+use super::keys::{Key, Keys, texts};
 use super::oldest::Oldest;
 use super::pending::{Known, Pending, merged};
 use super::row;
 use super::row_cache::RowCache;
 use super::schemas::Schemas;
+use super::source::{Page, Source, first_page};
+use super::table::{DueIndex, Global, KeyType, Scope, Table};
 use crate::codec::DecodeError;
 use crate::resident::{Resident, UsageDelta};
-use portcullis_machine::{StoredSchema, Unreadable};
-use portcullis_model::{
-    Grant, GrantFilter, GrantId, Lock, Qualifier, Relationship, SubjectFilter, TenantId, Timestamp, Tuple, TupleFilter,
-};
-use rocksdb::{Direction, IteratorMode, ReadOptions};
-use serde::de::DeserializeOwned;
-use std::borrow::Cow;
-use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// An error from reading or writing a row. The node must stop, because its replica cannot be trusted.
 #[derive(Debug, thiserror::Error)]
@@ -52,6 +56,11 @@ impl StoreError {
     pub(super) fn damaged(key: &Key, source: DecodeError) -> Self {
         Self::Damaged { key: key.as_bytes().to_vec(), source }
     }
+
+    /// Reports a key that cannot be parsed, or a row that is missing although another one refers to it.
+    pub(super) fn malformed(key: &[u8]) -> Self {
+        Self::Damaged { key: key.to_vec(), source: DecodeError::Empty }
+    }
 }
 
 impl From<StoreError> for Unreadable {
@@ -79,17 +88,6 @@ pub(super) struct WriterState {
     pub(super) schemas: Schemas,
     /// Each tenant's usage change from the current change.
     pub(super) turnovers: BTreeMap<TenantId, UsageDelta>,
-}
-
-impl WriterState {
-    /// Looks up a relationship's qualifier as it was before the current change.
-    fn qualifier_of(&self, tenant: &TenantId, relationship: &Relationship) -> Known<Qualifier> {
-        let index = self.resident.as_ref().and_then(|resident| resident.tenant(tenant));
-        match index.filter(|index| !index.is_spilled()) {
-            None => Known::Unknown,
-            Some(index) => index.qualifier_of(relationship).map_or(Known::Absent, Known::Row),
-        }
-    }
 }
 
 /// A key and its value, as RocksDB has them.
@@ -126,9 +124,14 @@ impl Reads {
         Ok(value.map(Cow::Owned))
     }
 
-    pub(super) fn get<T: DeserializeOwned>(&self, key: &Key) -> Result<Option<T>, StoreError> {
-        let raw = self.raw(key)?;
-        raw.map(|raw| row::decode(&raw).map_err(|error| StoreError::damaged(key, error))).transpose()
+    /// Whether a row exists. The value is not decoded.
+    pub(super) fn has<S: Scope, K: KeyType, V: Serialize + DeserializeOwned>(
+        &self,
+        table: &Table<S, K, V>,
+        scope: S::Ref<'_>,
+        key: K::Ref<'_>,
+    ) -> Result<bool, StoreError> {
+        Ok(self.raw(&table.key(self.keys, scope, key))?.is_some())
     }
 
     /// The rows whose keys begin with `prefix`, in order.
@@ -142,11 +145,7 @@ impl Reads {
         prefix: &Key,
         after: Option<&[u8]>,
     ) -> impl Iterator<Item = Result<RawRow, StoreError>> + use<'a> {
-        let mut first = prefix.as_bytes().to_vec();
-        if let Some(after) = after {
-            first.extend_from_slice(after);
-            first.push(0);
-        }
+        let first = prefix.first_after(after);
         let end = prefix.end_of_prefix();
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(end.clone());
@@ -156,195 +155,63 @@ impl Reads {
     }
 
     /// Parses the last string of each key with `prefix`.
-    pub(super) fn last_texts<T: std::str::FromStr>(&self, prefix: &Key) -> impl Iterator<Item = Result<T, StoreError>> {
+    pub(super) fn last_texts<T: FromStr>(&self, prefix: &Key) -> impl Iterator<Item = Result<T, StoreError>> {
         let skip = prefix.as_bytes().len();
         self.rows(prefix).map(move |row| {
             let (key, _) = row?;
-            let id = texts(&key, skip).last().and_then(|text| text.parse().ok());
-            id.ok_or_else(|| StoreError::Damaged { key: key.to_vec(), source: DecodeError::Empty })
+            texts(&key, skip).last().and_then(|text| text.parse().ok()).ok_or_else(|| StoreError::malformed(&key))
         })
     }
 
-    /// Returns a tenant's locks, ordered by ID.
-    pub(super) fn locks_of(&self, tenant: &TenantId) -> Result<Vec<Lock>, StoreError> {
-        super::historical::decoded(self.rows(&self.keys.of(tenant, Table::Lock)))
-    }
-
-    /// Returns the start and end times of a tenant's live grants.
-    pub(super) fn dues_of(&self, tenant: &TenantId) -> Result<Vec<(Table, Timestamp, GrantId)>, StoreError> {
-        let mut dues = Vec::new();
-        for id in self.last_texts::<GrantId>(&self.keys.of(tenant, Table::GrantByRole)) {
-            let key = self.keys.grant(tenant, &id?);
-            let grant: Option<Grant> = self.get(&key)?;
-            let grant = grant.ok_or_else(|| StoreError::damaged(&key, DecodeError::Empty))?;
-            dues.extend(dues_of(&grant));
-        }
-        Ok(dues)
-    }
-
-    pub(super) fn grants_where(
+    /// Returns the items due at or before `by` among the first `most` rows of a due index. `find` looks up the current
+    /// state of each item, because another batch may have ended it since the rows were listed.
+    pub(super) fn due<I: KeyType + FromStr, T>(
         &self,
-        tenant: &TenantId,
-        filter: &GrantFilter,
+        index: &DueIndex<I>,
+        by: Timestamp,
         most: usize,
-    ) -> Result<Vec<Grant>, StoreError> {
-        // The narrowest index that the filter allows; the rest of the filter is checked on each grant.
-        let prefix = match filter {
-            GrantFilter { subject: Some(subject), .. } => self.keys.grants_by_subject(tenant, subject),
-            GrantFilter { scope: Some(scope), .. } => self.keys.grants_by_scope(tenant, scope),
-            GrantFilter { role: Some(role), .. } => self.keys.grants_by_role(tenant, role),
-            GrantFilter { subject: None, scope: None, role: None } => self.keys.of(tenant, Table::GrantByRole),
-        };
-        let mut grants = Vec::new();
-        for id in self.last_texts::<GrantId>(&prefix) {
-            let key = self.keys.grant(tenant, &id?);
-            let grant: Option<Grant> = self.get(&key)?;
-            let grant = grant.ok_or_else(|| StoreError::damaged(&key, DecodeError::Empty))?;
-            if filter.matches(&grant) {
-                grants.push(grant);
-            }
-            if grants.len() >= most {
+        find: impl Fn(TenantId, I) -> Result<Option<T>, StoreError>,
+    ) -> Result<Vec<T>, StoreError> {
+        let prefix = index.prefix(self.keys, Global);
+        let last = prefix.clone().time(by);
+        let times_end = last.as_bytes().len();
+        let mut due = Vec::new();
+        for row in self.rows(&prefix).take(most) {
+            let (key, _) = row?;
+            if key[..times_end] > *last.as_bytes() {
                 break;
             }
+            let [tenant, id] = texts(&key, times_end)[..] else { return Err(StoreError::malformed(&key)) };
+            let (Ok(tenant), Ok(id)) = (tenant.parse(), id.parse()) else { return Err(StoreError::malformed(&key)) };
+            due.extend(find(tenant, id)?);
         }
-        grants.sort_by(|a, b| a.id.cmp(&b.id));
-        Ok(grants)
+        Ok(due)
+    }
+}
+
+impl Source for Reads {
+    type Error = StoreError;
+
+    fn keys(&self) -> Keys {
+        self.keys
     }
 
-    pub(super) fn matching(
+    fn read_latest<V: DeserializeOwned>(&self, key: &Key) -> Result<Option<V>, StoreError> {
+        self.raw(key)?.map(|value| decode(key.as_bytes(), &value)).transpose()
+    }
+
+    fn scan<T>(
         &self,
-        tenant: &TenantId,
-        filter: &TupleFilter,
+        prefix: &Key,
+        after: Option<&[u8]>,
         most: usize,
-        is_wanted: &dyn Fn(&Tuple) -> bool,
-    ) -> Result<Vec<Tuple>, StoreError> {
-        let (all, of_subject) = (self.keys.of(tenant, Table::Tuple), self.keys.of(tenant, Table::TupleBySubject));
-        let whole = filter.subject.as_ref().and_then(SubjectFilter::whole);
-        let (prefix, by_subject) = match filter {
-            TupleFilter { resource_type: Some(resource_type), resource_key: Some(key), .. } => {
-                (all.text(resource_type.as_str()).text(key.as_str()), false)
-            }
-            TupleFilter { .. } if let Some(subject) = &whole => (of_subject.text(&subject.to_string()), true),
-            TupleFilter { resource_type: Some(resource_type), resource_prefix: Some(prefix), .. } => {
-                (all.text(resource_type.as_str()).beginning(prefix.as_str()), false)
-            }
-            TupleFilter { resource_type: Some(resource_type), .. } => (all.text(resource_type.as_str()), false),
-            TupleFilter { subject: Some(SubjectFilter { object_type, .. }), .. } => {
-                (of_subject.beginning(&format!("{object_type}:")), true)
-            }
-            TupleFilter { .. } => (all, false),
-        };
-        let skip = self.keys.of(tenant, Table::Tuple).as_bytes().len();
-        let mut tuples = Vec::new();
-        for row in self.rows(&prefix) {
-            let (key, value) = row?;
-            let relationship = relationship(&texts(&key, skip), by_subject);
-            let damaged = || StoreError::Damaged { key: key.to_vec(), source: DecodeError::Empty };
-            let relationship = relationship.ok_or_else(damaged)?;
-            if !filter.matches(&relationship) {
-                continue;
-            }
-            let tuple = if by_subject {
-                let qualifier = self.qualifier_of(tenant, &relationship)?;
-                Tuple { relationship, qualifier: qualifier.ok_or_else(damaged)? }
-            } else {
-                Tuple { relationship, qualifier: qualifier(&key, &value)? }
-            };
-            if is_wanted(&tuple) {
-                tuples.push(tuple);
-            }
-            if tuples.len() >= most {
-                break;
-            }
-        }
-        tuples.sort();
-        Ok(tuples)
-    }
-
-    /// Returns a relationship's qualifier, if the relationship is stored.
-    pub(super) fn qualifier_of(
-        &self,
-        tenant: &TenantId,
-        relationship: &Relationship,
-    ) -> Result<Option<Qualifier>, StoreError> {
-        match self.ahead.as_ref().map(|ahead| ahead.qualifier_of(tenant, relationship)) {
-            Some(Known::Row(qualifier)) => return Ok(Some(qualifier)),
-            Some(Known::Absent) => return Ok(None),
-            Some(Known::Unknown) | None => {}
-        }
-        let key = self.keys.tuple(tenant, relationship);
-        self.raw(&key)?.map(|value| qualifier(key.as_bytes(), &value)).transpose()
-    }
-
-    /// Reads a relationship's row while a change is being written, including that change's earlier writes.
-    pub(super) fn tuple_row(
-        &self,
-        tenant: &TenantId,
-        relationship: &Relationship,
-        key: &Key,
-    ) -> Result<Option<Vec<u8>>, StoreError> {
-        if let Some(ahead) = &self.ahead
-            && ahead.pending.get(key) == Known::Unknown
-            && ahead.qualifier_of(tenant, relationship) == Known::Absent
-        {
-            return Ok(None);
-        }
-        Ok(self.raw(key)?.map(Cow::into_owned))
-    }
-
-    /// Returns the expiry-index keys of a tenant's relationships.
-    pub(super) fn tuple_dues_of(&self, tenant: &TenantId) -> Result<Vec<Key>, StoreError> {
-        if self.raw(&self.keys.schema(tenant))?.is_none() {
-            // Without a schema no relationship can expire, so the scan is unnecessary.
-            return Ok(Vec::new());
-        }
-        let prefix = self.keys.of(tenant, Table::Tuple);
-        let skip = prefix.as_bytes().len();
-        let mut dues = Vec::new();
-        for row in self.rows(&prefix) {
-            let (key, value) = row?;
-            if let Some(expires) = qualifier(&key, &value)?.expires {
-                dues.push(self.keys.tuple_due(expires, tenant, &whole_tuple(&key, skip, &value)?.relationship));
-            }
-        }
-        Ok(dues)
-    }
-
-    /// The schema of a tenant as it is stored.
-    pub(super) fn stored_schema(&self, tenant: &TenantId) -> Result<Option<StoredSchema>, StoreError> {
-        self.get(&self.keys.schema(tenant))
+        item: impl Fn(&[u8], &[u8]) -> Result<Option<T>, StoreError>,
+    ) -> Result<Page<T>, StoreError> {
+        first_page(self.rows_after(prefix, after), prefix, most, item)
     }
 }
 
-/// Returns the start and end times of a grant, whether or not they have passed.
-pub(super) fn dues_of(grant: &Grant) -> impl Iterator<Item = (Table, Timestamp, GrantId)> {
-    let due = |family, at: Option<Timestamp>| at.map(|at| (family, at, grant.id.clone()));
-    due(Table::StartDue, grant.window.start).into_iter().chain(due(Table::EndDue, grant.window.end))
-}
-
-/// Parses a relationship from the strings of its key.
-fn relationship(texts: &[&str], by_subject: bool) -> Option<Relationship> {
-    match (by_subject, texts) {
-        (false, [object_type, key, relation, subject]) => {
-            format!("{object_type}:{key}#{relation}@{subject}").parse().ok()
-        }
-        (true, [subject, relation, resource]) => format!("{resource}#{relation}@{subject}").parse().ok(),
-        _ => None,
-    }
-}
-
-/// Decodes the qualifier from a relationship's row. The row of an unconditional relationship is empty.
-pub(super) fn qualifier(key: &[u8], value: &[u8]) -> Result<Qualifier, StoreError> {
-    let damaged = |source| StoreError::Damaged { key: key.to_vec(), source };
-    if row::is_empty(value).map_err(damaged)? {
-        return Ok(Qualifier::default());
-    }
-    row::decode(value).map_err(damaged)
-}
-
-/// Decodes a tuple from a row of the by-resource table. The key's strings begin after `skip` bytes.
-pub(super) fn whole_tuple(key: &[u8], skip: usize, value: &[u8]) -> Result<Tuple, StoreError> {
-    let relationship = relationship(&texts(key, skip), false);
-    let damaged = || StoreError::Damaged { key: key.to_vec(), source: DecodeError::Empty };
-    Ok(Tuple { relationship: relationship.ok_or_else(damaged)?, qualifier: qualifier(key, value)? })
+/// Decodes the value of a row. The key is used only to report damage.
+pub(super) fn decode<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<T, StoreError> {
+    row::decode(value).map_err(|source| StoreError::Damaged { key: key.to_vec(), source })
 }

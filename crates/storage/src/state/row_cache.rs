@@ -13,8 +13,9 @@ use std::sync::Mutex;
 
 use foldhash::fast::FixedState;
 
-use super::keys::{Key, Table};
+use super::keys::Key;
 use super::pending::{Known, Pending};
+use super::tables;
 
 /// The size limit of each cache, in bytes. When it is exceeded, that cache is cleared and refilled by later reads.
 const BYTES_MAX: usize = 4 * 1_024 * 1_024;
@@ -93,10 +94,7 @@ impl Kept {
 
 /// Whether a row belongs to one of the few tables that all kinds of commands read.
 fn is_read_by_all(key: &Key) -> bool {
-    matches!(
-        Table::of(key.as_bytes()),
-        Some(Table::Cluster | Table::Tenant | Table::Role | Table::Schema | Table::Totals)
-    )
+    tables::of(key.as_bytes()).is_some_and(|table| table.is_cached)
 }
 
 #[cfg(test)]
@@ -104,9 +102,12 @@ mod tests {
     use portcullis_model::GroupId;
 
     use super::*;
+    use crate::state::table::TableInfo;
+    use crate::state::tables::grants::GRANT;
+    use crate::state::tables::roles::ROLE;
 
-    fn key(family: Table, name: &str) -> Key {
-        Key::new(GroupId::FIRST, Some(&"t".parse().unwrap()), family).text(name)
+    fn key(table: &TableInfo, name: &str) -> Key {
+        Key::new(GroupId::FIRST, Some(&"t".parse().unwrap()), table.tag).text(name)
     }
 
     fn row(value: &[u8]) -> Known<Vec<u8>> {
@@ -116,7 +117,7 @@ mod tests {
     #[test]
     fn written_batch_updates_common_rows_and_evicts_the_rest() {
         let (hot, mut pending) = (RowCache::default(), Pending::default());
-        let (role, absent, grant) = (key(Table::Role, "r"), key(Table::Role, "s"), key(Table::Grant, "g"));
+        let (role, absent, grant) = (key(&ROLE.info, "r"), key(&ROLE.info, "s"), key(&GRANT.info, "g"));
         for (key, value) in [(&role, Some(b"1".as_slice())), (&absent, None), (&grant, Some(b"2"))] {
             assert_eq!(hot.get(key), Known::Unknown);
             hot.put(key, value);
@@ -138,12 +139,12 @@ mod tests {
         let hot = RowCache::default();
         let large = vec![0; BYTES_MAX / 3];
         for name in ["a", "b", "c"] {
-            hot.put(&key(Table::Role, name), Some(&large));
+            hot.put(&key(&ROLE.info, name), Some(&large));
         }
         assert!(hot.lock().lasting.bytes <= BYTES_MAX);
-        let known = |name| hot.get(&key(Table::Role, name)) != Known::Unknown;
+        let known = |name| hot.get(&key(&ROLE.info, name)) != Known::Unknown;
         assert_eq!(["a", "b", "c"].map(known), [false, false, true]);
-        hot.put(&key(Table::Role, "c"), None);
-        assert_eq!(hot.lock().lasting.bytes, key(Table::Role, "c").as_bytes().len());
+        hot.put(&key(&ROLE.info, "c"), None);
+        assert_eq!(hot.lock().lasting.bytes, key(&ROLE.info, "c").as_bytes().len());
     }
 }

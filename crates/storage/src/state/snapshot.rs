@@ -5,7 +5,7 @@
 //! interrupted transfer resumes where the receiver stopped. The receiver writes the rows to a separate database, and
 //! accepts it only if all rows together have the announced state hash.
 //!
-//! Replica-local rows ([`Table::Meta`]) are not sent. The [`Header`] carries their information.
+//! Replica-local rows ([`META`]) are not sent. The [`Header`] carries their information.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,10 +15,13 @@ use rocksdb::{DB, Direction, IteratorMode, Options as RocksOptions, ReadOptions}
 use serde::{Deserialize, Serialize};
 
 use super::folder::Removal;
-use super::keys::{Key, Keys, Table};
+use super::keys::{Key, Keys};
 use super::open::Options;
 use super::reads::StoreError;
 use super::sum::Sum;
+use super::table::{Global, TableInfo};
+use super::tables;
+use super::tables::cluster::META;
 use crate::codec;
 use crate::log::LogId;
 
@@ -106,7 +109,7 @@ impl Snapshot {
         let mut options = ReadOptions::default();
         options.set_verify_checksums(true);
         options.set_iterate_upper_bound(group.end_of_prefix());
-        let meta = keys.global(Table::Meta);
+        let meta = META.prefix(*keys, Global);
         let (mut rows, mut bytes): (Vec<Row>, usize) = (Vec::new(), 0);
         for row in db.iterator_opt(IteratorMode::From(&first, Direction::Forward), options) {
             let (key, value) = row?;
@@ -131,7 +134,7 @@ pub(super) fn sum_of(db: &DB, keys: Keys) -> Result<Sum, StoreError> {
     let from = Key::group(keys.group);
     for row in db.iterator_opt(IteratorMode::From(from.as_bytes(), Direction::Forward), options) {
         let (key, value) = row?;
-        if Table::of(&key).is_some_and(Table::is_hashed) {
+        if tables::of(&key).is_some_and(TableInfo::is_hashed) {
             sum = sum.plus(Sum::of_row(&key, &value));
         }
     }

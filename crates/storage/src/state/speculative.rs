@@ -12,11 +12,13 @@ use portcullis_machine::{Applied, Envelope};
 use portcullis_model::Revision;
 
 use super::batch::Batch;
-use super::keys::Table;
 use super::reader::Reader;
 use super::reads::{Reads, StoreError};
+use super::source::Source;
 use super::store::ApplyError;
 use super::sum::Sum;
+use super::table::Global;
+use super::tables::cluster::APPLIED;
 
 /// The speculative state after some entries.
 pub struct SpeculativeState {
@@ -30,9 +32,9 @@ impl SpeculativeState {
     /// Starts from the replica's current state.
     pub fn begin(reader: &Reader) -> Result<Self, StoreError> {
         let stored = reader.reads();
-        let mut foresight = Self { reader: reader.clone(), reads: stored.owned(None), at: 0 };
-        foresight.at = foresight.stored_at()?;
-        Ok(foresight)
+        let mut state = Self { reader: reader.clone(), reads: stored.owned(None), at: 0 };
+        state.at = state.stored_at()?;
+        Ok(state)
     }
 
     /// The last entry that is included.
@@ -71,8 +73,7 @@ impl SpeculativeState {
 
     /// Returns the last entry that the replica has applied or is about to publish.
     fn stored_at(&self) -> Result<u64, StoreError> {
-        let key = self.reads.keys.global(Table::Meta).text("applied");
-        let stored: Option<(u64, u64)> = Reads::stored(Arc::clone(&self.reads.db), self.reads.keys).get(&key)?;
+        let stored = Reads::stored(Arc::clone(&self.reads.db), self.reads.keys).get(&APPLIED, Global, ())?;
         Ok(stored.map_or(0, |(_, index)| index))
     }
 }

@@ -34,7 +34,7 @@ pub enum Stored<'a> {
 pub struct Spilled<'a> {
     pub(super) tenant: &'a TenantId,
     pub(super) index: &'a TenantIndex,
-    pub(super) still: &'a DbSnapshot,
+    pub(super) snapshot: &'a DbSnapshot,
     /// The relationships changed since the version, if the database snapshot is newer.
     pub(super) earlier: Option<&'a Earlier>,
 }

@@ -8,9 +8,8 @@ use std::{fs, io};
 
 use arc_swap::ArcSwap;
 use portcullis_fault::{Fault as Broken, Point};
-use portcullis_machine::{Applied, Change, Effect, Envelope, Fault, StoredSchema, WebhookEffect, since};
+use portcullis_machine::{Applied, Change, Effect, Envelope, Fault, since};
 use portcullis_model::Revision;
-use portcullis_schema::Schema;
 use rocksdb::checkpoint::Checkpoint;
 
 use super::batch::Batch;
@@ -20,9 +19,10 @@ use super::load;
 use super::open::{Loaded, OpenError, Options};
 use super::reader::{Reader, View};
 use super::reads::{Reads, StoreError};
-use super::requests;
 use super::snapshot::{Header, Snapshot};
 use super::sum::Sum;
+use super::tables::cluster::{APPLIED, MEMBERSHIP};
+use super::tables::{requests, update};
 use crate::log::LogId;
 use crate::resident::{Resident, TenantIndex};
 
@@ -313,10 +313,10 @@ impl Store {
                 batch.evidence(change, version)?;
             }
         }
-        batch.meta("applied", &(id.term, id.index));
-        batch.meta(requests::MARK, &requests::mark(id.index));
+        batch.meta(&APPLIED, &(id.term, id.index));
+        batch.meta(&requests::MARK, &requests::mark(id.index));
         if let Some(membership) = membership {
-            batch.meta("membership", &membership);
+            batch.meta(&MEMBERSHIP, &membership);
             self.membership = Some(membership);
         }
         self.sum = batch.finish();
@@ -346,53 +346,4 @@ fn free_in_background(spilled: Vec<Arc<TenantIndex>>, versions: VecDeque<Arc<Vie
     };
     // If the thread cannot be spawned, the last reference frees the memory.
     let _ = std::thread::Builder::new().name("spilled".to_owned()).spawn(free);
-}
-
-/// Applies an effect to the in-memory index.
-pub(super) fn update(resident: &mut Resident, effect: &Effect) {
-    match effect {
-        Effect::PutTenant(tenant) => resident.put_tenant(&tenant.id),
-        Effect::DropTenant(tenant) => resident.drop_tenant(tenant),
-        Effect::PutRole { tenant, role } => resident.put_role(tenant, role),
-        Effect::DeleteRole { tenant, role } => resident.delete_role(tenant, role),
-        Effect::PutGrant { tenant, grant } => resident.put_grant(tenant, grant),
-        Effect::PutRelationship { tenant, relationship } => resident.put_tuple(tenant, &relationship.clone().into()),
-        Effect::PutTuple { tenant, tuple } => resident.put_tuple(tenant, tuple),
-        Effect::PutSchema { tenant, schema } => resident.put_schema(tenant, &compiled(schema)),
-        Effect::DeleteRelationship { tenant, relationship } => resident.delete_relationship(tenant, relationship),
-        Effect::PutLock { tenant, lock } => resident.put_lock(tenant, lock),
-        Effect::DeleteLock { tenant, id, .. } => resident.delete_lock(tenant, id),
-        Effect::PutRisk { tenant, risk } => resident.put_risk(tenant, risk),
-        Effect::DeleteRisk { tenant, subject } => resident.delete_risk(tenant, subject),
-        Effect::PutQuotas { tenant, quotas } => resident.put_quotas(tenant, quotas),
-        Effect::PutNotBefore { subject, time } => resident.put_not_before(subject, *time),
-        Effect::EraseSubject { subject, last: true, .. } => resident.remove_not_before(subject),
-        Effect::Webhook { tenant, id, effect } => match effect {
-            WebhookEffect::Put(webhook) => resident.put_webhook(tenant, webhook),
-            WebhookEffect::Delete => resident.delete_webhook(tenant, id),
-            WebhookEffect::Told(_) | WebhookEffect::PutLetter(_) | WebhookEffect::DeleteLetter(_) => {}
-        },
-        Effect::Cluster(_)
-        | Effect::ActiveVersion(_)
-        | Effect::AdmitNode(_)
-        | Effect::RetireNode(_)
-        | Effect::Leases(_)
-        | Effect::HistoryFloor(_)
-        | Effect::EraseSubject { last: false, .. }
-        | Effect::Trust(_)
-        | Effect::SigningKeys(_)
-        | Effect::LeaderPreference(_)
-        | Effect::WitnessHead(_)
-        | Effect::RightsReduced(_)
-        | Effect::HoldingsReduced(..)
-        | Effect::Remember { .. }
-        | Effect::Forget { .. }
-        | Effect::Elevation { .. }
-        | Effect::Alert { .. } => {}
-    }
-}
-
-/// Compiles a stored schema.
-pub(super) fn compiled(schema: &StoredSchema) -> Schema {
-    portcullis_schema::compile(&schema.text).expect("INVARIANT: only valid schemas are stored")
 }

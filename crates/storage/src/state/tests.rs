@@ -29,8 +29,11 @@ use portcullis_model::{
 };
 use tempfile::TempDir;
 
-use super::keys::{Keys, Table};
+use super::keys::{Keys, tag};
 use super::snapshot::sum_of;
+use super::table::Global;
+use super::tables::cluster::META;
+use super::tables::tenants::TENANT;
 use super::{Key, Options, Store, Stored, Sum, View};
 use crate::log::LogId;
 use crate::resident::{IndexedSnapshot, TenantOverlay};
@@ -168,7 +171,7 @@ fn replace(store: &mut Store, make: impl FnOnce() -> Store) {
 
 /// Returns all rows of a store except the replica-local ones, in order.
 fn rows(store: &Store) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let meta = KEYS.global(Table::Meta);
+    let meta = META.prefix(KEYS, Global);
     let group = Key::group(GroupId::FIRST);
     let all = store.reads.rows(&group).map(|row| row.unwrap());
     all.filter(|(key, _)| !key.starts_with(meta.as_bytes())).map(|(key, value)| (key.into(), value.into())).collect()
@@ -237,7 +240,7 @@ fn judge(
 #[test]
 fn newer_row_format_is_distinguished_from_corruption() {
     let mut bench = Bench::new();
-    let (row, path) = (KEYS.tenant(&TenantId::default_tenant()), bench.folder.path().to_owned());
+    let (row, path) = (TENANT.key(KEYS, Global, &TenantId::default_tenant()), bench.folder.path().to_owned());
     let whole = bench.store.reads.raw(&row).unwrap().unwrap().into_owned();
     for (byte, says) in [
         (2, "was written by a newer version: upgrade this node's binary"),

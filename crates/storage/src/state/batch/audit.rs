@@ -8,9 +8,11 @@ use sha2::{Digest, Sha256};
 
 use super::Batch;
 use super::pseudonyms::{self, Names};
-use crate::codec::DecodeError;
-use crate::state::keys::Table;
 use crate::state::reads::StoreError;
+use crate::state::source::Source;
+use crate::state::table::Global;
+use crate::state::tables::audit::{LEAF, LEAF_REASON, TREE_HASH, TREE_SIZE};
+use crate::state::tables::cluster::CHANGE;
 
 /// The maximum number of effects that a leaf lists. The change record holds all of them.
 const NAMED_MAX: usize = 8;
@@ -18,21 +20,17 @@ const NAMED_MAX: usize = 8;
 impl Batch<'_> {
     /// Appends the leaf for a change after its record has been written.
     pub(in crate::state) fn evidence(&mut self, change: &Change, version: u32) -> Result<(), StoreError> {
-        let keys = self.keys;
-        let index = self.reads.get::<u64>(&keys.tree_size())?.unwrap_or_default();
-        let record = keys.change(change.revision);
-        let record = self.reads.raw(&record)?.ok_or_else(|| StoreError::damaged(&record, DecodeError::Empty))?;
+        let index = self.reads.get(&TREE_SIZE, Global, ())?.unwrap_or_default();
+        let record = CHANGE.key(self.keys, Global, change.revision);
+        let record = self.reads.raw(&record)?.ok_or_else(|| StoreError::malformed(record.as_bytes()))?;
         let record = Sha256::digest(&*record);
         let leaf = self.leaf(index, change, &record, version < since::PSEUDONYMS)?.to_bytes();
-        let kept = |place| {
-            let key = keys.tree_hash(place);
-            self.reads.get(&key)?.ok_or_else(|| StoreError::damaged(&key, DecodeError::Empty))
-        };
+        let kept = |place| self.reads.require(&TREE_HASH, Global, place);
         for (place, hash) in tree::append(index, tree::leaf_hash(&leaf), kept)? {
-            self.put(None, Table::TreeHash, keys.tree_hash(place), &hash)?;
+            self.put(&TREE_HASH, Global, place, &hash)?;
         }
-        self.put(None, Table::Leaf, keys.leaf(index), &leaf)?;
-        self.put(None, Table::Cluster, keys.tree_size(), &(index + 1))
+        self.put(&LEAF, Global, index, &leaf)?;
+        self.set(&TREE_SIZE, &(index + 1))
     }
 
     fn leaf(&mut self, index: u64, change: &Change, record: &[u8], tells: bool) -> Result<Leaf, StoreError> {
@@ -69,7 +67,7 @@ impl Batch<'_> {
     fn commit_to_reason(&mut self, index: u64, change: &Change, reason: String) -> Result<String, StoreError> {
         let salt = pseudonyms::salt(change.salt, &format!("{index} {reason}"));
         let opening = Opening::new(&salt, reason, 0);
-        self.put(None, Table::LeafReason, self.keys.leaf_reason(index), &(salt, &opening.value))?;
+        self.put(&LEAF_REASON, Global, index, &(salt, opening.value.into_owned()))?;
         Ok(opening.stands.into_owned())
     }
 }

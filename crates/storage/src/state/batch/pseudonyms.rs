@@ -9,8 +9,10 @@ use portcullis_model::{Actor, Context, Object, ObjectKey, Relationship, Subject,
 use sha2::{Digest, Sha256};
 
 use super::Batch;
-use crate::state::keys::Table;
 use crate::state::reads::StoreError;
+use crate::state::source::Source;
+use crate::state::table::Global;
+use crate::state::tables::audit::{NAMED, SALT};
 
 /// The object type that is always treated as a person, regardless of the caller's type.
 const PERSON: &str = "user";
@@ -93,14 +95,13 @@ impl Batch<'_> {
         if let Some(erasure) = self.erasure.as_ref().filter(|erasure| erasure.subject() == object) {
             return Ok(erasure.stand_in().clone());
         }
-        let (keys, key) = (self.keys, self.keys.salt_of(object));
-        if let Some(salt) = self.reads.get::<Salt>(&key)? {
+        if let Some(salt) = self.reads.get(&SALT, Global, object)? {
             return Ok(standing(object, &salt));
         }
         let salt = salt(drawn, &object.to_string());
         let stand_in = standing(object, &salt);
-        self.put(None, Table::Salt, key, &salt)?;
-        self.put(None, Table::Named, keys.named(&stand_in.to_string()), &object.to_string())?;
+        self.put(&SALT, Global, object, &salt)?;
+        self.put(&NAMED, Global, &stand_in.to_string(), &object.to_string())?;
         Ok(stand_in)
     }
 }

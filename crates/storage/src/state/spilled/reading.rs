@@ -20,9 +20,10 @@ use super::kinds;
 use super::rows::{Iterators, Range};
 use crate::codec::DecodeError;
 use crate::resident::{IndexedSnapshot, TenantIndex, TenantOverlay};
-use crate::state::keys::{Key, Table};
-use crate::state::reads::{StoreError, qualifier};
+use crate::state::keys::Key;
+use crate::state::reads::StoreError;
 use crate::state::row;
+use crate::state::tables::relationships::{TUPLE, TUPLE_BY_SUBJECT, qualifier};
 
 /// A relation of a type.
 type Relation = (TypeKey, RelationKey);
@@ -47,13 +48,13 @@ pub struct Reading<'a> {
 
 impl<'a> Reading<'a> {
     pub(super) fn new(of: Spilled<'a>, doubts: Option<&'a TenantOverlay>) -> Self {
-        let keys = of.still.keys;
+        let keys = of.snapshot.keys;
         Self {
-            by_resource: keys.of(of.tenant, Table::Tuple),
-            by_subject: keys.of(of.tenant, Table::TupleBySubject),
+            by_resource: TUPLE.prefix(keys, of.tenant),
+            by_subject: TUPLE_BY_SUBJECT.prefix(keys, of.tenant),
             met: Interner::new(of.index, doubts),
             qualifiers: FrozenVec::new(),
-            iterators: Iterators::new(of.still),
+            iterators: Iterators::new(of.snapshot),
             allowed: RefCell::default(),
             failure: OnceCell::new(),
             of,
@@ -152,7 +153,7 @@ impl<'a> Reading<'a> {
             // Only the by-resource row holds the qualifier and the revision.
             Row::Now(_) => {
                 let key = self.place_of(node).text(&self.met.name(subject));
-                let now = self.of.still.get(&key)?;
+                let now = self.of.snapshot.get(&key)?;
                 let value = now.as_deref().ok_or_else(|| damaged(key.as_bytes()))?;
                 let standing = self.standing(key.as_bytes(), Row::Now(value))?;
                 standing.map(|value| Ok(edge(self.qualifier_in(key.as_bytes(), value)?))).transpose()
@@ -163,7 +164,7 @@ impl<'a> Reading<'a> {
     /// The edge from a userset to a subject.
     fn joining(&self, userset: NodeKey, subject: NodeKey) -> Result<Option<Edge>, StoreError> {
         let key = self.place_of(userset).text(&self.met.name(subject));
-        let now = self.of.still.get(&key)?;
+        let now = self.of.snapshot.get(&key)?;
         let mut found = None;
         if let Some(value) = &now {
             found = self.standing(key.as_bytes(), Row::Now(value))?;

@@ -12,13 +12,13 @@ type Iterator<'a> = DBRawIteratorWithThreadMode<'a, DB>;
 
 /// A database snapshot and a pool of idle iterators. Creating an iterator costs as much as a typical scan.
 pub(super) struct Iterators<'a> {
-    still: &'a DbSnapshot,
+    snapshot: &'a DbSnapshot,
     idle: RefCell<Vec<Iterator<'a>>>,
 }
 
 impl<'a> Iterators<'a> {
-    pub(super) fn new(still: &'a DbSnapshot) -> Self {
-        Self { still, idle: RefCell::default() }
+    pub(super) fn new(snapshot: &'a DbSnapshot) -> Self {
+        Self { snapshot, idle: RefCell::default() }
     }
 
     /// The rows of a range.
@@ -74,7 +74,7 @@ impl Cursor<'_, '_> {
         } else {
             self.begun = true;
             let idle = self.iterators.idle.borrow_mut().pop();
-            let rows = self.rows.insert(idle.unwrap_or_else(|| self.iterators.still.rows()));
+            let rows = self.rows.insert(idle.unwrap_or_else(|| self.iterators.snapshot.rows()));
             rows.seek(self.range.prefix.as_bytes());
         }
         let is_in = |rows: &Iterator<'_>| rows.key().is_some_and(|key| key.starts_with(self.range.prefix.as_bytes()));

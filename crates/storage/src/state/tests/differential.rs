@@ -12,6 +12,10 @@ use super::*;
 use crate::resident::Usage;
 use crate::rng::{self, TestRng};
 use crate::state::Due;
+use crate::state::tables::grants::GRANT;
+use crate::state::tables::relationships::{SCHEMA, TUPLE};
+use crate::state::tables::risk::RISK;
+use crate::state::tables::roles::ROLE;
 
 /// The number of command sequences, each with its own seed.
 const SEEDS: u64 = 4;
@@ -181,10 +185,11 @@ fn counted(store: &Store, tenant: &TenantId) -> Usage {
     let grants = store.reads.live_grants(tenant, &GrantFilter::default(), ALL).unwrap();
     let tuples = store.reads.tuples_where(tenant, &TupleFilter::default(), ALL, &|_| true).unwrap();
     let keys = store.reads.keys;
-    let weighed = grants.iter().map(|grant| keys.grant(tenant, &grant.id));
-    let weighed = weighed.chain(tuples.iter().map(|tuple| keys.tuple(tenant, &tuple.relationship)));
-    let weighed = weighed.chain(SCORED.map(|subject| keys.risk(tenant, &subject.parse().unwrap())));
-    let weighed = weighed.chain([keys.schema(tenant)]).chain(ROLES.map(|name| keys.role(tenant, &role(name))));
+    let weighed = grants.iter().map(|grant| GRANT.key(keys, tenant, &grant.id));
+    let weighed = weighed.chain(tuples.iter().map(|tuple| TUPLE.key(keys, tenant, &tuple.relationship)));
+    let weighed = weighed.chain(SCORED.map(|subject| RISK.key(keys, tenant, &subject.parse().unwrap())));
+    let weighed =
+        weighed.chain([SCHEMA.key(keys, tenant, ())]).chain(ROLES.map(|name| ROLE.key(keys, tenant, &role(name))));
     let bytes = weighed.filter_map(|key| Some(key.as_bytes().len() + store.reads.raw(&key).unwrap()?.len()));
     Usage { grants: grants.len() as u64, relationships: tuples.len() as u64, bytes: bytes.sum::<usize>() as u64 }
 }

@@ -6,6 +6,7 @@ use sha2::{Digest, Sha256};
 
 use super::commands::Commands;
 use super::*;
+use crate::state::tables::cluster::CHANGE;
 
 #[test]
 fn every_change_has_a_matching_leaf_in_the_merkle_tree() {
@@ -32,7 +33,7 @@ fn every_change_has_a_matching_leaf_in_the_merkle_tree() {
             let opening = present.opening(leaf.index, &leaf.caller).unwrap();
             let caller = opening.map_or(leaf.caller, |opening| opening.value.into_owned());
             assert_eq!((leaf.refused, caller), (change.result.is_err(), change.actor.caller.to_string()));
-            let record = bench.store.reads.raw(&KEYS.change(change.revision)).unwrap().unwrap();
+            let record = bench.store.reads.raw(&CHANGE.key(KEYS, Global, change.revision)).unwrap().unwrap();
             assert_eq!(leaf.record, tree::hex(&Sha256::digest(&*record)));
             span.push(tree::leaf_hash(bytes));
             let root = tree::root(span.size(), |place| present.tree_hash(place)).unwrap();

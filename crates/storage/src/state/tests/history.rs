@@ -7,6 +7,9 @@ use portcullis_model::{Grant, GrantFilter, Lock, Role, Tuple, TupleFilter};
 
 use super::commands::{Commands, GRANTS, LOCKS, ROLES, TENANTS};
 use super::*;
+use crate::state::keys::HISTORY_TAG;
+use crate::state::table::TableInfo;
+use crate::state::tables;
 use crate::state::{CompactionRange, Due, HistoricalReader, HistoryError, Page, Reader, row};
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -14,13 +17,13 @@ type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 /// Returns the current rows of the tables that keep history.
 fn kept(store: &Store) -> Rows {
     let all = rows(store).into_iter();
-    all.filter(|(key, _)| Table::of(key).is_some_and(Table::keeps_history)).collect()
+    all.filter(|(key, _)| tables::of(key).is_some_and(TableInfo::keeps_history)).collect()
 }
 
 /// Parses a history key into the original key and the revisions that created and replaced the version.
 fn parse(key: &[u8]) -> (Vec<u8>, u64, u64) {
     let family = key[4..].iter().position(|byte| *byte == 0).unwrap() + 5;
-    assert_eq!(key[family], Table::History as u8);
+    assert_eq!(key[family], HISTORY_TAG);
     let (rest, deleted) = key.split_last_chunk::<8>().unwrap();
     let (rest, created) = rest.split_last_chunk::<8>().unwrap();
     let of = [&rest[..family], &rest[family + 1..]].concat();
@@ -28,7 +31,7 @@ fn parse(key: &[u8]) -> (Vec<u8>, u64, u64) {
 }
 
 fn history(store: &Store) -> Vec<(Vec<u8>, u64, u64, Vec<u8>)> {
-    let of_history = rows(store).into_iter().filter(|(key, _)| Table::of(key) == Some(Table::History));
+    let of_history = rows(store).into_iter().filter(|(key, _)| tag(key) == Some(HISTORY_TAG));
     let parsed = of_history.map(|(key, value)| {
         let (of, created, deleted) = parse(&key);
         (of, created, deleted, value)
@@ -151,7 +154,7 @@ fn past_states_can_be_read_from_the_history() {
 
 fn compare_past(past: &HistoricalReader, then: &Then) {
     for (name, lists) in TENANTS.iter().zip(&then.lists) {
-        assert_eq!(past_lists(past, name), *lists, "{name} at {}", past.revision);
+        assert_eq!(past_lists(past, name), *lists, "{name} at {}", past.rows.revision);
         let tenant = tenant(name);
         let Some(stamp) = past.stamp(&tenant).unwrap() else {
             assert!(!then.answers.iter().any(|(question, _)| question.starts_with(&format!("{name}: "))), "{name}");
@@ -161,7 +164,7 @@ fn compare_past(past: &HistoricalReader, then: &Then) {
         for is_spilled in [false, true] {
             let ours = answers(&past.view(&tenant, is_spilled, &|| false).unwrap());
             let theirs = then.answers.iter().filter(|(question, _)| question.starts_with(&format!("{name}: ")));
-            assert!(ours.iter().eq(theirs), "{name} at {}, spilled: {is_spilled}", past.revision);
+            assert!(ours.iter().eq(theirs), "{name} at {}, spilled: {is_spilled}", past.rows.revision);
         }
     }
 }

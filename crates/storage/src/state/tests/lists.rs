@@ -4,6 +4,7 @@ use portcullis_machine::command::{CreateGrant, CreateRole, End, RevokeGrants};
 use portcullis_model::{GrantFilter, Tuple, TupleFilter};
 
 use super::*;
+use crate::state::tables::grants::{END_DUE, GRANT_BY_ROLE, START_DUE};
 use crate::state::{Page, StoreError};
 
 /// Reads all pages of size `most`, asserting that every page but the last is full and that no cursor leads to an empty
@@ -160,8 +161,8 @@ fn ended_grants_are_no_longer_due() {
     bench.done(envelope(&here, Command::RevokeGrants(RevokeGrants { ids: [grant_id("g")].into() })));
     let due = bench.store.reader().due(far, far, 10).unwrap();
     assert!(due.starts.is_empty() && due.ends.is_empty());
-    let index = |family| rows(&bench.store).iter().filter(|(key, _)| Table::of(key) == Some(family)).count();
-    assert_eq!((index(Table::StartDue), index(Table::EndDue), index(Table::GrantByRole)), (0, 0, 0));
+    let index = |table| rows(&bench.store).iter().filter(|(key, _)| tag(key) == Some(table)).count();
+    assert_eq!((index(START_DUE.info.tag), index(END_DUE.info.tag), index(GRANT_BY_ROLE.info.tag)), (0, 0, 0));
 }
 
 fn member(n: u64) -> Update {

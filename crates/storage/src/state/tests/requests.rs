@@ -10,25 +10,22 @@ use super::lists::all_pages;
 use super::scripts::apply_change;
 use super::*;
 use crate::golden_tests::elevation as samples;
-use crate::state::historical::decode;
 use crate::state::reads::Reads;
-use crate::state::requests::{List, MARK, mark};
 use crate::state::row;
+use crate::state::source::Source;
+use crate::state::tables::entitlements::ENTITLEMENT;
+use crate::state::tables::requests::{ACCESS_REQUEST, List, MARK, REQUEST_LIST, lists_of, mark};
 
 /// Asserts that every request has exactly the expected index rows.
 pub(super) fn assert_listed(reads: &Reads) {
     let keys = reads.keys;
-    for row in reads.rows(&keys.global(Table::Tenant)) {
-        let (key, row) = row.unwrap();
-        let tenant = decode::<Tenant>(&key, &row).unwrap().id;
-        let listed = reads.rows(&keys.of(&tenant, Table::AccessRequest)).flat_map(|row| {
-            let (key, row) = row.unwrap();
-            let request: AccessRequest = decode(&key, &row).unwrap();
-            let entitlement = reads.get(&keys.entitlement(&tenant, &request.entitlement)).unwrap();
-            keys.lists_of(&tenant, &request, entitlement.as_ref())
+    for Tenant { id: tenant, .. } in reads.all(&TENANT, Global).unwrap() {
+        let listed = reads.all(&ACCESS_REQUEST, &tenant).unwrap().into_iter().flat_map(|request| {
+            let entitlement = reads.get(&ENTITLEMENT, &tenant, &request.entitlement).unwrap();
+            lists_of(keys, &tenant, &request, entitlement.as_ref())
         });
         let expected: BTreeSet<Key> = listed.collect();
-        let found = reads.rows(&keys.of(&tenant, Table::RequestList));
+        let found = reads.rows(&REQUEST_LIST.prefix(keys, &tenant));
         let found: BTreeSet<Key> = found.map(|row| Key::read(&row.unwrap().0)).collect();
         assert_eq!(found, expected);
     }
@@ -116,7 +113,7 @@ fn compare(store: &Store) {
 fn request_indexes_follow_the_current_reviewers() {
     let mut bench = filled();
     let waiting = |bench: &Bench, reviewer: &str| {
-        let list = KEYS.requests(&TenantId::default_tenant(), List::WaitingFor(&reviewer.parse().unwrap()));
+        let list = REQUEST_LIST.under(KEYS, &TenantId::default_tenant(), List::WaitingFor(&reviewer.parse().unwrap()));
         bench.store.reads.rows(&list).count()
     };
     assert_eq!(["user:b", "group:g#member", "user:u7"].map(|who| waiting(&bench, who)), [2, 3, 0]);
@@ -176,15 +173,16 @@ fn entitlements_are_found_through_all_memberships() {
 fn stale_request_indexes_are_rebuilt() {
     let mut bench = filled();
     let expected = rows(&bench.store);
-    let key = KEYS.global(Table::Meta).text(MARK);
+    let key = MARK.key(KEYS, Global, ());
     for left in [None, Some(mark(1))] {
         let db = &bench.store.reads.db;
         for (nth, (row, _)) in expected.iter().enumerate() {
-            if nth % 2 == 0 && Table::of(row) == Some(Table::RequestList) {
+            if nth % 2 == 0 && tag(row) == Some(REQUEST_LIST.info.tag) {
                 db.delete(row).unwrap();
             }
         }
-        let gone = KEYS.requests(&TenantId::default_tenant(), List::Of(&"user:x".parse().unwrap())).text("gone");
+        let gone =
+            REQUEST_LIST.under(KEYS, &TenantId::default_tenant(), List::Of(&"user:x".parse().unwrap())).text("gone");
         db.put(gone.as_bytes(), b"").unwrap();
         match left {
             None => db.delete(key.as_bytes()).unwrap(),

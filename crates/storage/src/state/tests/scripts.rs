@@ -11,7 +11,8 @@ use portcullis_model::Tenant;
 
 use super::*;
 use crate::state::reads::Reads;
-use crate::state::store::{ApplyError, update};
+use crate::state::store::ApplyError;
+use crate::state::tables::update;
 
 /// A store that script facts are written to. Scripts contain grants that no command could create, such as of a
 /// nonexistent role, so facts are written directly as effects.

@@ -11,6 +11,9 @@ use portcullis_model::{Fate, GrantFilter, Role, Tenant, TupleFilter};
 use super::*;
 use crate::state::Due;
 use crate::state::batch::Batch;
+use crate::state::tables::grants::{GRANT, GRANT_BY_ROLE, GRANT_BY_SCOPE, GRANT_BY_SUBJECT};
+use crate::state::tables::roles::ROLE;
+use crate::state::tables::tenants::TOTALS;
 
 /// Gives a tenant rows in every table.
 fn furnish(bench: &mut Bench, name: &str) {
@@ -80,11 +83,11 @@ fn a_deleted_tenant_leaves_its_change_records_only() {
         bench.done(create_tenant(name));
         furnish(&mut bench, name);
     }
-    let families = |name: &str, bench: &Bench| {
+    let tags = |name: &str, bench: &Bench| {
         let rows = rows_of(&bench.store, name);
-        rows.iter().map(|(key, _)| Table::of(key).unwrap()).collect::<std::collections::BTreeSet<_>>().len()
+        rows.iter().map(|(key, _)| tag(key).unwrap()).collect::<std::collections::BTreeSet<_>>().len()
     };
-    assert!(families("t1", &bench) >= 12, "the tenant lacks rows of some families");
+    assert!(tags("t1", &bench) >= 12, "the tenant lacks rows of some tags");
     let before = (rows_of(&bench.store, "t"), rows_of(&bench.store, "t10"));
     let made = bench.next - 1;
     bench.done(delete_tenant("t1"));
@@ -166,10 +169,10 @@ fn tenant_can_be_deleted_and_recreated_in_one_change() {
     assert_eq!(dues(&bench.store, "t1"), 5);
     bench.store.publish().unwrap();
     assert_eq!(sum_of_all(&bench.store), sum);
-    let families: Vec<Table> = rows_of(&bench.store, "t1").iter().map(|(key, _)| Table::of(key).unwrap()).collect();
-    let expected =
-        [Table::Role, Table::Grant, Table::GrantBySubject, Table::GrantByScope, Table::GrantByRole, Table::Totals];
-    assert_eq!(families, expected);
+    let tags: Vec<u8> = rows_of(&bench.store, "t1").iter().map(|(key, _)| tag(key).unwrap()).collect();
+    let expected = [ROLE.info, GRANT.info, GRANT_BY_SUBJECT.info, GRANT_BY_SCOPE.info, GRANT_BY_ROLE.info, TOTALS.info]
+        .map(|table| table.tag);
+    assert_eq!(tags, expected);
     assert_eq!(dues(&bench.store, "t1"), 1);
     let reads = &bench.store.reads;
     assert_eq!(reads.remembered_count(&id).unwrap(), 0);

@@ -16,9 +16,9 @@ pub(crate) fn rewrite(db: &DB) -> Result<(), rocksdb::Error> {
 
 /// A weak handle to the SST files of a database that is owned elsewhere.
 #[derive(Clone)]
-pub struct Tables(pub(crate) Weak<DB>);
+pub struct SstFiles(pub(crate) Weak<DB>);
 
-impl Tables {
+impl SstFiles {
     /// Compacts the files to drop deleted data. Blocks until done.
     pub fn rewrite(&self) -> std::io::Result<()> {
         self.0.upgrade().map_or(Ok(()), |db| rewrite(&db).map_err(std::io::Error::other))

@@ -1,0 +1,90 @@
+//! Access reviews and the grants that they cover.
+
+use portcullis_machine::elevation::access_review::CompleteReview;
+use portcullis_model::{AccessReview, AccessReviewId, GrantId, ReviewedGrant, TenantId, Timestamp};
+
+use super::InUse;
+use crate::state::batch::Batch;
+use crate::state::erasure::{ErasureAction, Row, rename_value};
+use crate::state::keys::Key;
+use crate::state::reads::{Reads, StoreError};
+use crate::state::source::{Page, Source, TableReader};
+use crate::state::table::{DueIndex, Erase, Global, Index, Kind, Table, tables};
+
+tables! {
+    /// Access reviews by ID.
+    ACCESS_REVIEW: Table<TenantId, AccessReviewId, AccessReview> =
+        Table::new(0x6c, Kind::Versioned, Erase::With(erase));
+    /// Open access reviews.
+    OPEN_ACCESS_REVIEW: Index<AccessReviewId> = Table::index(0x6d);
+    /// Open access reviews, by due time.
+    ACCESS_REVIEW_DUE: DueIndex<AccessReviewId> = Table::index(0x0e);
+    /// The grants that access reviews cover, by review.
+    REVIEWED_GRANT: Table<TenantId, (AccessReviewId, GrantId), ReviewedGrant> =
+        Table::new(0x6e, Kind::Versioned, Erase::With(rename_value::<ReviewedGrant>));
+}
+
+impl<R: Source> TableReader<R> {
+    /// Returns an access review.
+    pub fn access_review(&self, tenant: &TenantId, id: &AccessReviewId) -> Result<Option<AccessReview>, R::Error> {
+        self.rows.get(&ACCESS_REVIEW, tenant, id)
+    }
+
+    /// Lists a tenant's access reviews that satisfy `is_wanted`, ordered by ID.
+    pub fn access_reviews(
+        &self,
+        tenant: &TenantId,
+        is_wanted: &dyn Fn(&AccessReview) -> bool,
+        after: Option<&[u8]>,
+        most: usize,
+    ) -> Result<Page<AccessReview>, R::Error> {
+        self.rows.page_where(&ACCESS_REVIEW, tenant, after, most, is_wanted)
+    }
+
+    /// Lists the grants that an access review covers, ordered by ID.
+    pub fn reviewed_grants(
+        &self,
+        tenant: &TenantId,
+        review: &AccessReviewId,
+        after: Option<&[u8]>,
+        most: usize,
+    ) -> Result<Page<ReviewedGrant>, R::Error> {
+        self.rows.page_under(&REVIEWED_GRANT, tenant, review, after, most)
+    }
+}
+
+impl Reads {
+    /// Returns up to `most` access reviews that were due at or before `by`.
+    pub(crate) fn due_access_reviews(&self, by: Timestamp, most: usize) -> Result<Vec<CompleteReview>, StoreError> {
+        self.due(&ACCESS_REVIEW_DUE, by, most, |tenant, id| {
+            let review = self.get(&ACCESS_REVIEW, &tenant, &id)?.filter(AccessReview::is_open);
+            Ok(review.map(|review| CompleteReview { tenant, id, version: review.modified, filter: review.filter }))
+        })
+    }
+
+    /// Returns the due-index keys of a tenant's open access reviews.
+    pub(super) fn access_review_dues(&self, tenant: &TenantId) -> Result<Vec<Key>, StoreError> {
+        let mut dues = Vec::new();
+        for id in self.last_texts(&OPEN_ACCESS_REVIEW.prefix(self.keys, tenant)) {
+            let review = self.get(&ACCESS_REVIEW, tenant, &id?)?;
+            dues.extend(review.map(|open| ACCESS_REVIEW_DUE.key(self.keys, Global, (open.due, tenant, &open.id))));
+        }
+        Ok(dues)
+    }
+}
+
+impl Batch<'_> {
+    pub(super) fn put_access_review(&mut self, tenant: &TenantId, review: &AccessReview) -> Result<(), StoreError> {
+        let is_new = review.created == review.modified;
+        // A review is created open and ends exactly once.
+        if is_new || !review.is_open() {
+            self.index(OPEN_ACCESS_REVIEW.key(self.keys, tenant, &review.id), is_new);
+            self.index(ACCESS_REVIEW_DUE.key(self.keys, Global, (review.due, tenant, &review.id)), is_new);
+        }
+        self.put(&ACCESS_REVIEW, tenant, &review.id, review)
+    }
+}
+
+fn erase(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
+    row.renamed(|review: &AccessReview| review.is_open().then(|| InUse::AccessReview(row.tenant(), review.id.clone())))
+}

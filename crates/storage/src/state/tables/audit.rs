@@ -1,0 +1,86 @@
+//! The audit log. `batch/audit.rs` builds its leaves.
+
+use memchr::memmem;
+use portcullis_audit::{Hash, Opening, Salt};
+use portcullis_model::{Object, SigningKeys, WitnessedHead, limit};
+
+use super::cluster::CLUSTER;
+use crate::state::erasure::{ErasureAction, Row};
+use crate::state::keys::suffix;
+use crate::state::latest::LatestReader;
+use crate::state::reads::{StoreError, decode};
+use crate::state::source::Source;
+use crate::state::table::{Erase, Global, Kind, Single, Table, tables};
+
+tables! {
+    /// Leaves by index, as the exact bytes that were hashed.
+    LEAF: Table<Global, u64, Vec<u8>> = Table::new(0x0c, Kind::Hashed, Erase::Skip).written_once();
+    /// Hashes of complete subtrees, by position.
+    TREE_HASH: Table<Global, u64, Hash> = Table::new(0x0d, Kind::Unhashed, Erase::Skip).written_once();
+    /// The salts of name commitments, by name.
+    SALT: Table<Global, Object, Salt> = Table::new(0x80, Kind::Hashed, Erase::Skip).written_once();
+    /// Real names by pseudonym.
+    NAMED: Table<Global, String, String> = Table::new(0x81, Kind::Unhashed, Erase::Skip).written_once();
+    /// The reasons that leaves commit to, by leaf.
+    LEAF_REASON: Table<Global, u64, (Salt, String)> =
+        Table::new(0x82, Kind::Hashed, Erase::With(erase_reason)).written_once();
+    /// The last witnessed head of each external audit log, by log name.
+    WITNESSED_HEAD: Table<Global, String, WitnessedHead> = Table::new(0x7a, Kind::Hashed, Erase::Skip);
+}
+
+/// The number of leaves.
+pub(crate) static TREE_SIZE: Single<u64> = CLUSTER.single("tree");
+pub(crate) static SIGNING_KEYS: Single<SigningKeys> = CLUSTER.single("signing-keys");
+
+impl LatestReader {
+    /// Returns the number of leaves in the audit log.
+    pub fn tree_size(&self) -> Result<u64, StoreError> {
+        Ok(self.rows.get(&TREE_SIZE, Global, ())?.unwrap_or_default())
+    }
+
+    /// Returns the keys that sign audit log heads.
+    pub fn signing_keys(&self) -> Result<SigningKeys, StoreError> {
+        Ok(self.rows.get(&SIGNING_KEYS, Global, ())?.unwrap_or_default())
+    }
+
+    /// Returns the last witnessed head of each external audit log, ordered by log name.
+    pub fn witnessed_heads(&self) -> Result<Vec<WitnessedHead>, StoreError> {
+        Ok(self.rows.page(&WITNESSED_HEAD, Global, None, limit::WITNESSED_LOGS_MAX)?.items)
+    }
+
+    /// Returns the hash stored at a position of the audit log's Merkle tree.
+    pub fn tree_hash(&self, place: u64) -> Result<Hash, StoreError> {
+        self.rows.require(&TREE_HASH, Global, place)
+    }
+
+    /// Returns up to `most` audit log leaves starting at `from`, as the exact bytes that were hashed.
+    pub fn leaves(&self, from: u64, most: usize) -> Result<Vec<Vec<u8>>, StoreError> {
+        let before = from.checked_sub(1).map(u64::to_be_bytes);
+        Ok(self.rows.page(&LEAF, Global, before.as_ref().map(<[u8; 8]>::as_slice), most)?.items)
+    }
+
+    /// Returns the opening of a commitment in a leaf, unless it was erased.
+    pub fn opening(&self, leaf: u64, commitment: &str) -> Result<Option<Opening<'static>>, StoreError> {
+        if commitment.starts_with('~') {
+            let reason = self.rows.get(&LEAF_REASON, Global, leaf)?;
+            return Ok(reason.map(|(salt, reason)| Opening::new(&salt, reason, 0)));
+        }
+        let Some(name) = self.rows.get(&NAMED, Global, commitment)? else { return Ok(None) };
+        let malformed = |_| StoreError::malformed(NAMED.key(self.rows.keys(), Global, commitment).as_bytes());
+        let subject: Object = name.parse().map_err(malformed)?;
+        let public_bytes = subject.object_type.as_str().len() + 1;
+        Ok(self.rows.get(&SALT, Global, &subject)?.map(|salt| Opening::new(&salt, name, public_bytes)))
+    }
+}
+
+/// Deletes a reason if it contains the name or belongs to a leaf that mentions the subject.
+fn erase_reason(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
+    let (_, reason): (Salt, String) = decode(row.key, row.value)?;
+    if row.erasure.of(&reason).is_some() {
+        return Ok(ErasureAction::Goes);
+    }
+    let leaf = LEAF.prefix(row.reads.keys, Global).bytes(suffix(row.key));
+    let pseudonym = row.erasure.stand_in().to_string();
+    let is_named = row.reads.raw(&leaf)?.is_some_and(|leaf| memmem::find(&leaf, pseudonym.as_bytes()).is_some());
+    Ok(if is_named { ErasureAction::Goes } else { ErasureAction::Stays })
+}

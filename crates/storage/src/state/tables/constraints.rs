@@ -1,0 +1,134 @@
+//! Grant constraints, separations of duty and elevated-only roles.
+
+use portcullis_machine::elevation::Group;
+use portcullis_model::{
+    EntitlementId, Grant, GrantFilter, GrantId, Object, RoleId, Separation, SeparationId, Subject, TenantId, Terms,
+    Timestamp, limit,
+};
+
+use super::grants::GRANT;
+use crate::state::batch::Batch;
+use crate::state::erasure::{ErasureAction, Row};
+use crate::state::keys::suffix;
+use crate::state::reads::{Reads, StoreError, decode};
+use crate::state::source::{Page, Source, TableReader};
+use crate::state::table::{Erase, Index, Kind, Table, key_type, tables};
+
+tables! {
+    /// Grant constraints other than the time window, by grant.
+    TERMS: Table<TenantId, GrantId, Terms> = Table::new(0x65, Kind::Versioned, Erase::Skip);
+    /// Live grants by entitlement, session and tag.
+    GRANT_BY_GROUP: Index<(Group, GrantId)> = Table::index(0x66);
+    /// End times of grants from an entitlement, by holder, latest first.
+    LAST_HELD: Index<((EntitlementId, Object), (LatestFirst, GrantId))> =
+        Table::new(0x67, Kind::Unhashed, Erase::With(erase_last_held));
+    /// Separations of duty by ID.
+    SEPARATION: Table<TenantId, SeparationId, Separation> = Table::new(0x68, Kind::Versioned, Erase::Skip);
+    /// Roles that apply only when granted through an access request.
+    ELEVATED_ONLY: Table<TenantId, RoleId, ()> = Table::new(0x69, Kind::Versioned, Erase::Skip);
+}
+
+/// A timestamp as a key that sorts in descending order.
+pub(crate) enum LatestFirst {}
+
+key_type!(LatestFirst, Timestamp, |key, time| key.number(!(time.0.cast_unsigned() ^ (1 << 63))));
+key_type!(Group, &'a Group, |key, group| match group {
+    Group::Entitlement(id) => key.text("entitlement").text(id.as_str()),
+    Group::Session(label) => key.text("session").text(label.as_str()),
+    Group::Tag(label) => key.text("tag").text(label.as_str()),
+});
+
+impl<R: Source> TableReader<R> {
+    /// Returns a grant's constraints other than its time window, if it has any.
+    pub fn terms(&self, tenant: &TenantId, grant: &GrantId) -> Result<Option<Terms>, R::Error> {
+        self.rows.get(&TERMS, tenant, grant)
+    }
+
+    /// Lists a tenant's matching live grants that did not come from an access request, ordered by ID.
+    pub fn standing_grants(
+        &self,
+        tenant: &TenantId,
+        filter: &GrantFilter,
+        after: Option<&[u8]>,
+        most: usize,
+    ) -> Result<Page<Grant>, R::Error> {
+        let keys = self.rows.keys();
+        self.rows.scan(&GRANT.prefix(keys, tenant), after, most, |key, value| {
+            let grant: Grant = decode(key, value)?;
+            if !filter.matches(&grant) || !grant.state.is_live() {
+                return Ok(None);
+            }
+            // A grant's origin never changes, so a historical read can use its current constraints.
+            let terms: Option<Terms> = self.rows.read_latest(&TERMS.key(keys, tenant, &grant.id))?;
+            Ok(terms.is_none_or(|terms| terms.entitlement.is_none()).then_some(grant))
+        })
+    }
+
+    /// Returns a tenant's separations of duty, ordered by ID.
+    pub fn separations(&self, tenant: &TenantId) -> Result<Vec<Separation>, R::Error> {
+        Ok(self.rows.page(&SEPARATION, tenant, None, limit::SEPARATIONS_MAX)?.items)
+    }
+
+    /// Whether a role applies only when it was granted through an access request.
+    pub fn is_elevated_only(&self, tenant: &TenantId, role: &RoleId) -> Result<bool, R::Error> {
+        Ok(self.rows.get(&ELEVATED_ONLY, tenant, role)?.is_some())
+    }
+}
+
+impl Reads {
+    /// Returns when `who` last stopped holding a grant from the entitlement.
+    pub(crate) fn held_until(
+        &self,
+        tenant: &TenantId,
+        entitlement: &EntitlementId,
+        who: &Object,
+    ) -> Result<Option<Timestamp>, StoreError> {
+        let prefix = LAST_HELD.under(self.keys, tenant, (entitlement, who));
+        let Some((key, _)) = self.rows(&prefix).next().transpose()? else { return Ok(None) };
+        let at = key.get(prefix.as_bytes().len()..).and_then(<[u8]>::first_chunk);
+        let at = at.ok_or_else(|| StoreError::malformed(&key))?;
+        Ok(Some(Timestamp((!u64::from_be_bytes(*at) ^ (1 << 63)).cast_signed())))
+    }
+}
+
+impl Batch<'_> {
+    pub(super) fn put_terms(&mut self, tenant: &TenantId, terms: &Terms) -> Result<(), StoreError> {
+        if self.reads.get(&GRANT, tenant, &terms.grant)?.is_some_and(|grant| grant.state.is_live()) {
+            self.index_groups(tenant, terms, true);
+        }
+        self.put(&TERMS, tenant, &terms.grant, terms)
+    }
+
+    /// Removes an ended grant from its group indexes, and records when its holder last held the entitlement that it was
+    /// requested under.
+    pub(super) fn leave_groups(&mut self, tenant: &TenantId, grant: &Grant) -> Result<(), StoreError> {
+        let Some(terms) = self.reads.get(&TERMS, tenant, &grant.id)? else { return Ok(()) };
+        self.index_groups(tenant, &terms, false);
+        if let (Some(entitlement), Subject::Object(holder), Some(at)) =
+            (&terms.entitlement, &grant.subject, grant.state.ended_at())
+        {
+            self.index(LAST_HELD.key(self.keys, tenant, ((entitlement, holder), (at, &grant.id))), true);
+        }
+        Ok(())
+    }
+
+    fn index_groups(&mut self, tenant: &TenantId, terms: &Terms, present: bool) {
+        for group in Group::of(terms) {
+            self.index(GRANT_BY_GROUP.key(self.keys, tenant, (&group, &terms.grant)), present);
+        }
+    }
+}
+
+fn erase_last_held(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
+    let malformed = || StoreError::malformed(row.key);
+    let mut parts = suffix(row.key).splitn(3, |byte| *byte == 0);
+    let (Some(entitlement), Some(who), Some(when)) = (parts.next(), parts.next(), parts.next()) else {
+        return Err(malformed());
+    };
+    let parsed = |part| std::str::from_utf8(part).map_err(|_| malformed());
+    let entitlement: EntitlementId = parsed(entitlement)?.parse().map_err(|_| malformed())?;
+    let who: Object = parsed(who)?.parse().map_err(|_| malformed())?;
+    let Some(who) = row.erasure.of(&who) else { return Ok(ErasureAction::Stays) };
+    let key = LAST_HELD.under(row.reads.keys, &row.tenant(), (&entitlement, &who)).bytes(when);
+    Ok(ErasureAction::Becomes(key, row.value.to_vec()))
+}

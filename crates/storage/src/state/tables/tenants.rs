@@ -1,0 +1,66 @@
+//! Tenants, their quotas and their running totals.
+
+use portcullis_model::{Quotas, Tenant, TenantId};
+
+use crate::resident::Resident;
+use crate::state::batch::{Batch, Totals};
+use crate::state::keys::Key;
+use crate::state::latest::LatestReader;
+use crate::state::reads::{StoreError, decode};
+use crate::state::source::{Page, Source};
+use crate::state::sum::Sum;
+use crate::state::table::{Erase, Global, Kind, Table, tables};
+
+tables! {
+    /// Tenants by ID.
+    TENANT: Table<Global, TenantId, Tenant> = Table::new(0x02, Kind::Hashed, Erase::Skip).cached();
+    /// A tenant's running totals.
+    TOTALS: Table<TenantId, (), Totals> = Table::new(0x42, Kind::Unhashed, Erase::Skip).cached();
+    /// A tenant's quotas.
+    QUOTAS: Table<TenantId, (), Quotas> = Table::new(0x43, Kind::Hashed, Erase::Skip).loaded_by(load_quotas);
+}
+
+impl LatestReader {
+    /// Returns a tenant.
+    pub fn tenant(&self, tenant: &TenantId) -> Result<Option<Tenant>, StoreError> {
+        self.rows.get(&TENANT, Global, tenant)
+    }
+
+    /// Lists tenants, ordered by ID.
+    pub fn tenants(&self, after: Option<&[u8]>, most: usize) -> Result<Page<Tenant>, StoreError> {
+        self.rows.page(&TENANT, Global, after, most)
+    }
+}
+
+impl Batch<'_> {
+    pub(super) fn put_tenant(&mut self, tenant: &Tenant) -> Result<(), StoreError> {
+        // An existing tenant keeps its totals, as it keeps its rows.
+        self.totals(&tenant.id)?;
+        self.put(&TENANT, Global, &tenant.id, tenant)
+    }
+
+    pub(super) fn drop_tenant(&mut self, tenant: &TenantId) -> Result<(), StoreError> {
+        let dropped = *self.totals(tenant)?;
+        self.totals.remove(tenant);
+        self.sum = self.sum.minus(Sum::from_bytes(dropped.sum));
+        self.ahead().oldest.drop_tenant(tenant);
+        // The tenant's entries in the due indexes are outside its key range.
+        let dues = [
+            self.reads.grant_dues(tenant)?,
+            self.reads.lock_dues(tenant)?,
+            self.reads.tuple_dues(tenant)?,
+            self.reads.request_dues(tenant)?,
+            self.reads.access_review_dues(tenant)?,
+        ];
+        for key in dues.into_iter().flatten() {
+            self.index(key, false);
+        }
+        let range = Key::tenant(self.keys.group, tenant);
+        self.ahead().pending.drop_all(range);
+        self.delete(&TENANT, Global, tenant)
+    }
+}
+
+fn load_quotas(resident: &mut Resident, tenant: &TenantId, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+    decode(key, value).map(|quotas| resident.put_quotas(tenant, &quotas))
+}

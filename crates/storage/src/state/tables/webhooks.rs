@@ -1,0 +1,72 @@
+//! Webhooks, their delivery progress and their dead letters.
+
+use portcullis_machine::WebhookEffect;
+use portcullis_model::{DeadLetter, EventPlace, TenantId, Webhook, WebhookId, WebhookProgress};
+
+use crate::resident::Resident;
+use crate::state::batch::Batch;
+use crate::state::latest::LatestReader;
+use crate::state::reads::{StoreError, decode};
+use crate::state::source::{Page, Source};
+use crate::state::table::{Erase, Kind, Table, key_type, tables};
+
+tables! {
+    /// Webhooks by ID.
+    WEBHOOK: Table<TenantId, WebhookId, Webhook> = Table::new(0x70, Kind::Hashed, Erase::Skip).loaded_by(load);
+    /// Delivery progress, by webhook.
+    WEBHOOK_PROGRESS: Table<TenantId, WebhookId, WebhookProgress> = Table::new(0x71, Kind::Hashed, Erase::Skip);
+    /// Dead-lettered events, by webhook and event position.
+    DEAD_LETTER: Table<TenantId, (WebhookId, EventPlace), DeadLetter> = Table::new(0x72, Kind::Hashed, Erase::Skip);
+}
+
+key_type!(EventPlace, EventPlace, |key, place| key.number(place.revision.0).number(place.effect.into()));
+
+impl LatestReader {
+    /// Returns a webhook and its delivery progress.
+    pub fn webhook(&self, tenant: &TenantId, id: &WebhookId) -> Result<Option<(Webhook, WebhookProgress)>, StoreError> {
+        Ok(self.rows.get(&WEBHOOK, tenant, id)?.zip(self.rows.get(&WEBHOOK_PROGRESS, tenant, id)?))
+    }
+
+    /// Returns a tenant's webhooks, ordered by ID.
+    pub fn webhooks(&self, tenant: &TenantId) -> Result<Vec<Webhook>, StoreError> {
+        self.rows.all(&WEBHOOK, tenant)
+    }
+
+    /// Lists a webhook's dead-lettered events, in log order.
+    pub fn dead_letters(
+        &self,
+        tenant: &TenantId,
+        webhook: &WebhookId,
+        after: Option<&[u8]>,
+        most: usize,
+    ) -> Result<Page<DeadLetter>, StoreError> {
+        self.rows.page_under(&DEAD_LETTER, tenant, webhook, after, most)
+    }
+}
+
+impl Batch<'_> {
+    pub(super) fn write_webhook(
+        &mut self,
+        tenant: &TenantId,
+        id: &WebhookId,
+        effect: &WebhookEffect,
+    ) -> Result<(), StoreError> {
+        match effect {
+            WebhookEffect::Put(webhook) => self.put(&WEBHOOK, tenant, id, webhook),
+            WebhookEffect::Told(progress) => self.put(&WEBHOOK_PROGRESS, tenant, id, progress),
+            WebhookEffect::PutLetter(letter) => self.put(&DEAD_LETTER, tenant, (id, letter.place), letter),
+            WebhookEffect::DeleteLetter(place) => self.delete(&DEAD_LETTER, tenant, (id, *place)),
+            WebhookEffect::Delete => {
+                for letter in self.reads.page_under(&DEAD_LETTER, tenant, id, None, usize::MAX)?.items {
+                    self.delete(&DEAD_LETTER, tenant, (id, letter.place))?;
+                }
+                self.delete(&WEBHOOK_PROGRESS, tenant, id)?;
+                self.delete(&WEBHOOK, tenant, id)
+            }
+        }
+    }
+}
+
+fn load(resident: &mut Resident, tenant: &TenantId, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+    decode(key, value).map(|webhook| resident.put_webhook(tenant, &webhook))
+}
