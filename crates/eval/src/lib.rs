@@ -33,6 +33,7 @@ pub mod memory;
 mod permissions;
 mod program;
 mod reasons;
+#[cfg(any(test, feature = "test-support"))]
 pub mod script;
 mod snapshot;
 mod trace;

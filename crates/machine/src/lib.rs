@@ -24,6 +24,7 @@ pub mod erasure;
 mod expansion;
 mod locked;
 mod locks;
+#[cfg(any(test, feature = "test-support"))]
 pub mod memory;
 mod outcome;
 mod precondition;
@@ -32,6 +33,7 @@ mod refusal;
 mod relationships;
 mod restriction;
 mod rights;
+#[cfg(any(test, feature = "test-support"))]
 pub mod script;
 mod state;
 mod tenants;

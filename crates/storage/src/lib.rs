@@ -8,6 +8,7 @@
 //! This crate is internal: its API may change in any release.
 
 pub mod codec;
+#[cfg(any(test, feature = "test-support"))]
 pub mod golden;
 pub mod log;
 pub mod resident;
