@@ -2,35 +2,27 @@
 
 use core::net::IpAddr;
 
+use ipnet::IpNet;
+
 /// A CIDR range: the addresses that share a prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Range {
-    address: IpAddr,
-    bits: u32,
-}
+pub(crate) struct Range(IpNet);
 
 impl Range {
     /// Parses `ADDRESS/BITS`. Address bits beyond the prefix length are ignored.
+    ///
+    /// The parser of `ipnet` is not used, because it accepts leading zeros.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (address, bits) = text.split_once('/')?;
         let address: IpAddr = address.parse().ok()?;
         let plain = bits.bytes().all(|digit| digit.is_ascii_digit()) && (bits == "0" || !bits.starts_with('0'));
-        let bits: u32 = bits.parse().ok().filter(|_| plain)?;
-        (bits <= if address.is_ipv4() { 32 } else { 128 }).then_some(Self { address, bits })
+        IpNet::new(address, bits.parse().ok().filter(|_| plain)?).ok().map(Self)
     }
 
     /// Returns whether the range contains `address`. An address never matches a range of the other IP version, even if
     /// it is an IPv4-mapped IPv6 address.
     pub(crate) fn contains(self, address: IpAddr) -> bool {
-        match (self.address, address) {
-            (IpAddr::V4(start), IpAddr::V4(address)) => {
-                (start.to_bits() ^ address.to_bits()).leading_zeros() >= self.bits
-            }
-            (IpAddr::V6(start), IpAddr::V6(address)) => {
-                (start.to_bits() ^ address.to_bits()).leading_zeros() >= self.bits
-            }
-            (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => false,
-        }
+        self.0.contains(&address)
     }
 }
 
@@ -56,7 +48,18 @@ mod tests {
         ] {
             assert_eq!(Range::parse(range).unwrap().contains(address.parse().unwrap()), held, "{address} in {range}");
         }
-        for bad in ["", "10.0.0.0", "10.0.0.0/33", "10.0.0.0/08", "10.0.0.0/+8", "10.0.0/8", "::/129", "::/", "a/1"] {
+        for bad in [
+            "",
+            "10.0.0.0",
+            "10.0.0.0/33",
+            "10.0.0.0/08",
+            "10.0.0.0/+8",
+            "10.0.0/8",
+            "::/129",
+            "::/",
+            "a/1",
+            "010.0.0.0/8",
+        ] {
             assert_eq!(Range::parse(bad), None, "{bad}");
         }
     }

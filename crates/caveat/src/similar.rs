@@ -9,20 +9,10 @@ pub(crate) fn similar<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> O
     counted.filter(|(count, _)| *count <= most && *count < name.len()).min().map(|(_, other)| other)
 }
 
-/// Returns the case-insensitive edit distance.
+/// Returns the case-insensitive edit distance in bytes. Old cluster versions replicate suggestions, so the measure must
+/// not change.
 fn edit_distance(one: &str, two: &str) -> usize {
-    let two: Vec<u8> = two.bytes().map(|letter| letter.to_ascii_lowercase()).collect();
-    let mut row: Vec<usize> = (0..=two.len()).collect();
-    for (number, letter) in one.bytes().map(|letter| letter.to_ascii_lowercase()).enumerate() {
-        let mut diagonal = row[0];
-        row[0] = number + 1;
-        for (column, other) in two.iter().enumerate() {
-            let replaced = diagonal + usize::from(letter != *other);
-            diagonal = row[column + 1];
-            row[column + 1] = replaced.min(diagonal + 1).min(row[column] + 1);
-        }
-    }
-    row[two.len()]
+    strsim::generic_levenshtein(&one.as_bytes().to_ascii_lowercase(), &two.as_bytes().to_ascii_lowercase())
 }
 
 #[cfg(test)]

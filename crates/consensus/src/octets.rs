@@ -1,34 +1,15 @@
-//! Serde helpers that encode a byte string in one call instead of byte by byte. The encoding is the same.
+//! Encodes [`Bytes`], which `serde_bytes` does not support, in one call instead of byte by byte. The encoding is the
+//! same.
 
-use std::fmt;
-
-use serde::de::{Error, Visitor};
+use bytes::Bytes;
 use serde::{Deserializer, Serializer};
 
-pub(crate) fn serialize<S: Serializer>(bytes: impl AsRef<[u8]>, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_bytes(bytes.as_ref())
+pub(crate) fn serialize<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
 }
 
-pub(crate) fn deserialize<'de, D: Deserializer<'de>, B: From<Vec<u8>>>(deserializer: D) -> Result<B, D::Error> {
-    deserializer.deserialize_byte_buf(Octets).map(B::from)
-}
-
-struct Octets;
-
-impl Visitor<'_> for Octets {
-    type Value = Vec<u8>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("bytes")
-    }
-
-    fn visit_bytes<E: Error>(self, bytes: &[u8]) -> Result<Vec<u8>, E> {
-        Ok(bytes.to_vec())
-    }
-
-    fn visit_byte_buf<E: Error>(self, bytes: Vec<u8>) -> Result<Vec<u8>, E> {
-        Ok(bytes)
-    }
+pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
+    serde_bytes::deserialize::<Vec<u8>, D>(deserializer).map(Bytes::from)
 }
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ pub(crate) enum Request {
     /// The leader sends a part of a snapshot.
     Snapshot(Box<SnapshotPart>),
     /// An application-layer message.
-    Application(#[serde(with = "octets")] Vec<u8>),
+    Application(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
 /// The reply to a [`Request`] of the same kind.
@@ -42,7 +42,7 @@ pub(crate) enum Response {
     Confirm(ConfirmAnswer),
     ReadIndex(ReadIndexAnswer),
     Snapshot(SnapshotAnswer),
-    Application(#[serde(with = "octets")] Vec<u8>),
+    Application(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
 /// The position of an entry.
@@ -72,7 +72,7 @@ pub(crate) struct Append {
 pub(crate) struct WireEntry {
     pub(crate) position: Position,
     /// An encoded [`Payload`], the same bytes that the log holds.
-    #[serde(with = "octets")]
+    #[serde(with = "serde_bytes")]
     pub(crate) payload: Vec<u8>,
 }
 

@@ -8,12 +8,11 @@ use core::fmt;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use core::str::FromStr;
 
+use ipnet::IpNet;
+
 /// An address range in CIDR notation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Range {
-    address: IpAddr,
-    bits: u32,
-}
+pub struct Range(IpNet);
 
 /// The text is not a valid address range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -24,10 +23,10 @@ impl FromStr for Range {
     type Err = RangeError;
 
     fn from_str(text: &str) -> Result<Self, RangeError> {
+        // The parser of `ipnet` is not used, because it accepts addresses with leading zeros, which are ambiguous.
         let parse = || {
             let (address, bits) = text.split_once('/')?;
-            let (address, bits) = (address.parse::<IpAddr>().ok()?, bits.parse::<u32>().ok()?);
-            (bits <= if address.is_ipv4() { 32 } else { 128 }).then_some(Self { address, bits })
+            IpNet::new(address.parse().ok()?, bits.parse().ok()?).ok().map(Self)
         };
         parse().ok_or_else(|| RangeError(text.to_owned()))
     }
@@ -35,21 +34,7 @@ impl FromStr for Range {
 
 impl fmt::Display for Range {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, self.bits)
-    }
-}
-
-impl Range {
-    fn contains(self, address: IpAddr) -> bool {
-        match (self.address, address) {
-            (IpAddr::V4(start), IpAddr::V4(address)) => {
-                (start.to_bits() ^ address.to_bits()).leading_zeros() >= self.bits
-            }
-            (IpAddr::V6(start), IpAddr::V6(address)) => {
-                (start.to_bits() ^ address.to_bits()).leading_zeros() >= self.bits
-            }
-            (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => false,
-        }
+        self.0.fmt(f)
     }
 }
 
@@ -100,7 +85,7 @@ impl Allowed {
     /// Checks that events may be sent to the address being connected to. `is_plain` is true without TLS.
     pub fn judge(&self, address: IpAddr, is_plain: bool) -> Result<(), Forbidden> {
         let within = within(address);
-        if self.0.iter().any(|range| range.contains(address) || range.contains(within)) {
+        if self.0.iter().any(|Range(range)| range.contains(&address) || range.contains(&within)) {
             return Ok(());
         }
         match what(within) {
@@ -213,7 +198,7 @@ mod tests {
         for good in ["10.0.0.0/8", "::/0", "127.0.0.1/32"] {
             assert_eq!(good.parse::<Range>().unwrap().to_string(), good);
         }
-        for bad in ["", "10.0.0.0", "10.0.0.0/33", "::/129", "localhost/8", "10.0.0.0/-1"] {
+        for bad in ["", "10.0.0.0", "10.0.0.0/33", "::/129", "localhost/8", "10.0.0.0/-1", "010.0.0.0/8"] {
             assert!(bad.parse::<Range>().is_err(), "{bad}");
         }
         let says = Forbidden::Inside { address: "::1".parse().unwrap(), what: "of the node's own machine" }.to_string();

@@ -12,19 +12,9 @@ pub(super) fn to<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> O
     (changes <= most).then(|| best.to_owned())
 }
 
-/// Returns the edit distance.
+/// Returns the edit distance in bytes. Old cluster versions replicate suggestions, so the measure must not change.
 fn changes(from: &str, to: &str) -> usize {
-    let mut row: Vec<usize> = (0..=to.len()).collect();
-    for (line, left) in from.bytes().enumerate() {
-        let mut diagonal = line;
-        row[0] = line + 1;
-        for (column, right) in to.bytes().enumerate() {
-            let exchanged = diagonal + usize::from(left != right);
-            diagonal = row[column + 1];
-            row[column + 1] = exchanged.min(diagonal + 1).min(row[column] + 1);
-        }
-    }
-    row[to.len()]
+    strsim::generic_levenshtein(&from.as_bytes().to_vec(), &to.as_bytes().to_vec())
 }
 
 #[cfg(test)]
