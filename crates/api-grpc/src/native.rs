@@ -150,6 +150,16 @@ services! {
         fn delete_relationships(v1::DeleteRelationshipsRequest) -> v1::DeleteRelationshipsResponse;
         fn read_relationships(v1::ReadRelationshipsRequest) -> v1::ReadRelationshipsResponse;
     }
+    reports_server::{Reports, ReportsServer} {
+        type ReportGrantsStream = ReportGrantsResponse;
+        type ReportUnusedStream = ReportFindingsResponse;
+        type ReportOrphansStream = ReportFindingsResponse;
+        type ReportAccessStream = ReportAccessResponse;
+        fn report_grants(v1::ReportGrantsRequest) -> Self::ReportGrantsStream;
+        fn report_unused(v1::ReportUnusedRequest) -> Self::ReportUnusedStream;
+        fn report_orphans(v1::ReportOrphansRequest) -> Self::ReportOrphansStream;
+        fn report_access(v1::ReportAccessRequest) -> Self::ReportAccessStream;
+    }
     risk_scores_server::{RiskScores, RiskScoresServer} {
         fn set_risk_score(v1::SetRiskScoreRequest) -> v1::SetRiskScoreResponse;
         fn get_risk_score(v1::GetRiskScoreRequest) -> v1::GetRiskScoreResponse;

@@ -21,6 +21,7 @@ use portcullis_wire::v1::external_subjects_client::ExternalSubjectsClient;
 use portcullis_wire::v1::grants_client::GrantsClient;
 use portcullis_wire::v1::locks_client::LocksClient;
 use portcullis_wire::v1::relationships_client::RelationshipsClient;
+use portcullis_wire::v1::reports_client::ReportsClient;
 use portcullis_wire::v1::risk_scores_client::RiskScoresClient;
 use portcullis_wire::v1::roles_client::RolesClient;
 use portcullis_wire::v1::schemas_client::SchemasClient;
@@ -603,5 +604,24 @@ impl Client {
     method!(
         /// Lists the latest witnessed heads of other audit logs.
         list_witnessed_heads: AuditClient, ListWitnessedHeadsRequest => ListWitnessedHeadsResponse, call
+    );
+}
+
+impl Client {
+    method!(
+        /// Lists standing grants, or those that came from access requests.
+        report_grants: ReportsClient, ReportGrantsRequest => stream ReportGrantsResponse, tenant
+    );
+    method!(
+        /// Lists unused roles, entitlements or API keys.
+        report_unused: ReportsClient, ReportUnusedRequest => stream ReportFindingsResponse, tenant
+    );
+    method!(
+        /// Lists records that refer to something missing.
+        report_orphans: ReportsClient, ReportOrphansRequest => stream ReportFindingsResponse, tenant
+    );
+    method!(
+        /// Lists all permissions of a subject, or all subjects with access to a resource.
+        report_access: ReportsClient, ReportAccessRequest => stream ReportAccessResponse, tenant
     );
 }

@@ -674,9 +674,9 @@ impl std::fmt::Display for Expected {
             Self::Exists => f.write_str("does not exist"),
             Self::Missing => f.write_str("exists"),
             Self::At { expected, actual: Some(actual) } => {
-                write!(f, "was last changed at revision {actual}, not {expected}: read it again and decide anew")
+                write!(f, "was last changed at revision {actual}, not {expected}: read it again and retry")
             }
-            Self::At { expected, actual: None } => write!(f, "does not exist, let alone at revision {expected}"),
+            Self::At { expected, actual: None } => write!(f, "does not exist, but was expected at revision {expected}"),
             Self::Unversioned => f.write_str("has no revision: require that it exists, or that none does"),
         }
     }

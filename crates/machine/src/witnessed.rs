@@ -8,9 +8,7 @@ use crate::RefusalKind;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// The log conflicts with the witnessed head.
-    #[error(
-        "`{log}` shows another head of {size} leaves than the one that was witnessed: it was written anew, or forked"
-    )]
+    #[error("`{log}` shows a different head of {size} leaves than the witnessed one: the log was rewritten or forked")]
     Forked {
         /// The log.
         log: String,
@@ -27,13 +25,11 @@ pub enum Refusal {
     },
     /// The key that signed the stored head was not provided.
     #[error(
-        "the last head of `{0}` that was witnessed is signed by a key that is not given: if the key was rotated, give those before, too"
+        "the last head of `{0}` that was witnessed is signed by a key that is not given: if the key was rotated, also give the earlier keys"
     )]
     KeyMissing(String),
     /// Too many logs are witnessed.
-    #[error(
-        "heads of {most} other logs are witnessed here, the most that there may be: have another cluster witness this one"
-    )]
+    #[error("heads of {most} other logs are witnessed here, which is the maximum: use another cluster as the witness")]
     Full {
         /// The limit.
         most: u64,

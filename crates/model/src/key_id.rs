@@ -15,7 +15,7 @@ pub struct KeyId([u8; Self::BYTES]);
 
 /// An error from parsing an API key ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this is no id of an API key: give the 16 characters of `a-z` and `2-7` that follow on `pcl_`")]
+#[error("this is not an API key id: give the 16 characters (`a-z` and `2-7`) that follow `pcl_`")]
 pub struct KeyIdError;
 
 impl KeyId {

@@ -98,7 +98,7 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         Command::Check(check) => return check::run(&client, output, check).await,
         Command::Lookup(lookup) => lookup::run(&client, output, lookup).await?,
         Command::Who(who) => who::run(&client, output, who).await?,
-        Command::Report(command) => report::run(&client, output, (&global.tenant, command)).await?,
+        Command::Report(command) => report::run(&client, output, command).await?,
         Command::Watch(watch) => watch::run(&client, output, watch).await?,
         Command::Webhook(command) => webhook::run(&client, output, command).await?,
         Command::Audit(command) => audit::run(&client, output, command).await?,

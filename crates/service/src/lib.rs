@@ -29,6 +29,7 @@ mod grants;
 mod locks;
 mod lookup;
 mod relationships;
+mod reports;
 mod risk_scores;
 mod roles;
 mod schemas;

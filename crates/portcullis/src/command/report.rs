@@ -1,23 +1,18 @@
-//! `portcullis report`: reports for access governance.
-//!
-//! Reports are assembled on the client from ordinary API calls. All calls read the same revision, so each report is
-//! consistent.
-
-mod access;
-mod orphans;
-mod snapshot;
-mod unused;
+//! `portcullis report`: prints the governance reports that the server computes.
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use portcullis_client::{Client, v1};
+use futures::TryStreamExt;
+use portcullis_client::{Client, Error, Messages, v1};
 use portcullis_model::{Object, Subject};
+use v1::report_access_request::About;
 
 use super::grants::{self, state, time};
+use super::lookup::with_missing;
+use super::who::{name, path};
 use crate::args::{AsOf, Output, duration};
 use crate::output;
-use snapshot::TenantSnapshot;
 
 /// `portcullis report`.
 #[derive(Debug, Subcommand)]
@@ -61,30 +56,56 @@ pub(crate) struct Access {
     as_of: AsOf,
 }
 
-/// Builds and prints a report for a tenant.
-pub(crate) async fn run(client: &Client, output: Output, (tenant, command): (&str, Command)) -> anyhow::Result<()> {
+/// Requests and prints a report.
+pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
+    let tenant = String::new();
     match command {
-        Command::Standing { as_of } => {
-            let mut grants = TenantSnapshot::at(client, &as_of).await?.grants().await?;
-            grants.retain(|grant| grant.entitlement.is_empty() && grant.end.is_none());
-            grants::report(output, &grants);
+        Command::Standing { as_of } => grants::report(output, &live_grants(client, &as_of, false).await?),
+        Command::Elevated { as_of } => elevated(output, &live_grants(client, &as_of, true).await?),
+        Command::Unused { period } => {
+            let parts =
+                client.report_unused(v1::ReportUnusedRequest { tenant, period: Some(period.try_into()?) }).await?;
+            let row = |one: v1::ReportFinding| {
+                vec![one.kind, one.id, one.last_used_at.as_ref().map_or_else(|| "-".to_owned(), time), one.problem]
+            };
+            output::rows(output, &["kind", "id", "last", "unused"], &findings(parts, row).await?);
         }
-        Command::Elevated { as_of } => {
-            let mut grants = TenantSnapshot::at(client, &as_of).await?.grants().await?;
-            grants.retain(|grant| !grant.entitlement.is_empty());
-            elevated(output, &grants);
+        Command::Orphans { as_of } => {
+            let parts =
+                client.report_orphans(v1::ReportOrphansRequest { tenant, consistency: super::as_of(&as_of)? }).await?;
+            let rows = findings(parts, |one| vec![one.kind, one.id, one.problem]).await?;
+            output::rows(output, &["kind", "id", "problem"], &rows);
         }
-        Command::Unused { period } => unused::run(client, output, (tenant, period)).await?,
-        Command::Orphans { as_of } => orphans::run(&TenantSnapshot::at(client, &as_of).await?, output).await?,
-        Command::Access(Access { subject, resource, as_of }) => {
-            let then = TenantSnapshot::at(client, &as_of).await?;
-            match (subject, resource) {
-                (Some(subject), _) => access::of_subject(&then, output, &subject).await?,
-                (None, Some(resource)) => access::to_resource(&then, output, &resource).await?,
-                (None, None) => unreachable!("INVARIANT: clap requires one of the two"),
-            }
-        }
+        Command::Access(flags) => access(client, output, flags).await?,
     }
+    Ok(())
+}
+
+async fn live_grants(client: &Client, as_of: &AsOf, elevated: bool) -> anyhow::Result<Vec<v1::Grant>> {
+    let request = v1::ReportGrantsRequest { tenant: String::new(), consistency: super::as_of(as_of)?, elevated };
+    Ok(client.report_grants(request).await?.map_ok(|part| part.grants).try_concat().await?)
+}
+
+async fn findings(
+    parts: Messages<v1::ReportFindingsResponse>,
+    row: impl Fn(v1::ReportFinding) -> Vec<String>,
+) -> Result<Vec<Vec<String>>, Error> {
+    Ok(parts.map_ok(|part| part.findings).try_concat().await?.into_iter().map(row).collect())
+}
+
+async fn access(client: &Client, output: Output, Access { subject, resource, as_of }: Access) -> anyhow::Result<()> {
+    let columns: &[&str] =
+        if subject.is_some() { &["resource", "permission"] } else { &["subject", "permission", "by"] };
+    let about = subject.map(|subject| About::Subject(subject.to_string()));
+    let about = about.or(resource.map(|resource| About::Resource(resource.to_string())));
+    let request = v1::ReportAccessRequest { tenant: String::new(), consistency: super::as_of(&as_of)?, about };
+    let (mut parts, mut rows) = (client.report_access(request).await?, Vec::new());
+    while let Some(v1::ReportAccessResponse { permission, resources, subjects }) = parts.try_next().await? {
+        rows.extend(resources.iter().map(|one| vec![with_missing(&one.resource, &one.missing), permission.clone()]));
+        rows.extend(subjects.iter().map(|one| vec![name(one), permission.clone(), path(one)]));
+    }
+    rows.sort();
+    output::rows(output, columns, &rows);
     Ok(())
 }
 

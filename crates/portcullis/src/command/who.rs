@@ -67,10 +67,7 @@ fn moment(given: &str) -> anyhow::Result<Option<v1::Consistency>> {
 }
 
 /// Returns all results, sorted by subject and then by time.
-pub(super) async fn subjects(
-    client: &Client,
-    request: v1::LookupPastSubjectsRequest,
-) -> anyhow::Result<Vec<v1::PastSubject>> {
+async fn subjects(client: &Client, request: v1::LookupPastSubjectsRequest) -> anyhow::Result<Vec<v1::PastSubject>> {
     let mut messages = client.lookup_past_subjects(request).await?;
     let mut found = Vec::new();
     while let Some(message) = messages.try_next().await? {

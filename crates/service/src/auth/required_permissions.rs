@@ -92,6 +92,11 @@ needs! { |message, _| Cow::Borrowed(&message.tenant) =>
 
     v1::WatchRequest: [Read];
 
+    v1::ReportGrantsRequest: [Read];
+    v1::ReportUnusedRequest: [Read];
+    v1::ReportOrphansRequest: [Read];
+    v1::ReportAccessRequest: [Check, Read];
+
     v1::CreateEntitlementRequest: [Define, Escalate];
     v1::UpdateEntitlementRequest: [Define, Escalate];
     v1::DeleteEntitlementRequest: [Define];

@@ -1,18 +1,14 @@
-//! `portcullis report orphans`: records that grant nothing or are unusable because they refer to something missing.
+//! Records that grant nothing or are unusable because they refer to something missing.
 
 use std::collections::BTreeSet;
 
-use futures::{StreamExt, TryStreamExt, stream};
-use portcullis_client::{Error, v1};
 use portcullis_model::{Object, Subject};
 use portcullis_schema::Schema;
+use portcullis_wire::v1;
 
+use super::finding;
 use super::snapshot::TenantSnapshot;
-use crate::args::Output;
-use crate::output;
-
-/// Maximum concurrent reads.
-const AT_ONCE: usize = 16;
+use crate::Error;
 
 /// The records of a tenant that can become orphaned.
 #[derive(Default)]
@@ -22,13 +18,13 @@ struct Holdings {
     entitlements: Vec<v1::Entitlement>,
     external: Vec<v1::ExternalSubject>,
     /// Groups without members.
-    deserted: BTreeSet<String>,
+    empty_groups: BTreeSet<String>,
     /// Objects that appear in no relationship.
     unnamed: BTreeSet<String>,
 }
 
-/// Prints the orphaned records.
-pub(super) async fn run(then: &TenantSnapshot<'_>, output: Output) -> anyhow::Result<()> {
+/// Returns the orphaned records.
+pub(super) async fn find(then: &TenantSnapshot) -> Result<Vec<v1::ReportFinding>, Error> {
     let schema = then.schema().await?;
     let mut holdings = Holdings {
         roles: then.roles().await?.into_iter().map(|role| role.id).collect(),
@@ -37,25 +33,23 @@ pub(super) async fn run(then: &TenantSnapshot<'_>, output: Output) -> anyhow::Re
         external: then.external_subjects().await?,
         ..Holdings::default()
     };
-    let groups = holdings.groups(schema.as_ref());
-    holdings.deserted = those(groups, async |group| is_empty_group(then, schema.as_ref(), group).await).await?;
-    let objects = holdings.objects(schema.is_some());
-    holdings.unnamed = those(objects, async |object| is_unnamed(then, object).await).await?;
-    output::rows(output, &["kind", "id", "problem"], &holdings.orphans());
-    Ok(())
-}
-
-/// Returns the items that satisfy an async predicate.
-async fn those<T: ToString>(
-    all: BTreeSet<T>,
-    is_so: impl AsyncFn(&T) -> Result<bool, Error>,
-) -> Result<BTreeSet<String>, Error> {
-    let asked = stream::iter(&all).map(|one| async { Ok::<_, Error>(is_so(one).await?.then(|| one.to_string())) });
-    asked.buffer_unordered(AT_ONCE).try_filter_map(async |found| Ok(found)).try_collect().await
+    for group in holdings.groups(schema.as_ref()) {
+        if is_empty_group(then, schema.as_ref(), &group).await? {
+            holdings.empty_groups.insert(group.to_string());
+        }
+    }
+    for object in holdings.objects(schema.is_some()) {
+        if is_unnamed(then, &object).await? {
+            holdings.unnamed.insert(object.to_string());
+        }
+        // These reads never wait, and there may be one per grant.
+        tokio::task::yield_now().await;
+    }
+    Ok(holdings.orphans())
 }
 
 /// Returns whether a group and all its nested groups have no members.
-async fn is_empty_group(then: &TenantSnapshot<'_>, schema: Option<&Schema>, group: &Subject) -> Result<bool, Error> {
+async fn is_empty_group(then: &TenantSnapshot, schema: Option<&Schema>, group: &Subject) -> Result<bool, Error> {
     let (mut seen, mut waiting) = (BTreeSet::from([group.clone()]), vec![group.clone()]);
     while let Some(group) = waiting.pop() {
         let Subject::Userset { object, relation } = &group else { return Ok(false) };
@@ -81,7 +75,7 @@ async fn is_empty_group(then: &TenantSnapshot<'_>, schema: Option<&Schema>, grou
     Ok(true)
 }
 
-async fn is_unnamed(then: &TenantSnapshot<'_>, object: &Object) -> Result<bool, Error> {
+async fn is_unnamed(then: &TenantSnapshot, object: &Object) -> Result<bool, Error> {
     let (object_type, id) = (object.object_type.to_string(), object.key.to_string());
     let as_subject = v1::SubjectFilter { subject_type: object_type.clone(), subject_id: id.clone(), relation: None };
     let as_subject = v1::RelationshipFilter { subject_filter: Some(as_subject), ..v1::RelationshipFilter::default() };
@@ -115,30 +109,30 @@ impl Holdings {
         scopes.chain(sponsors).filter_map(|object| object.parse().ok()).collect()
     }
 
-    fn orphans(&self) -> Vec<Vec<String>> {
+    fn orphans(&self) -> Vec<v1::ReportFinding> {
         let mut orphans = Vec::new();
-        let mut tell = |kind: &str, id: &str, problem: String| {
-            orphans.push(vec![kind.to_owned(), id.to_owned(), problem]);
+        let mut report = |kind: &str, id: &str, problem: String| {
+            orphans.push(finding(kind, id, problem));
         };
         for grant in &self.grants {
-            if self.deserted.contains(&grant.subject) {
-                tell("grant", &grant.id, format!("nobody is in {}", grant.subject));
+            if self.empty_groups.contains(&grant.subject) {
+                report("grant", &grant.id, format!("nobody is in {}", grant.subject));
             }
             if self.unnamed.contains(&grant.scope) {
-                tell("grant", &grant.id, format!("no relationship names {}", grant.scope));
+                report("grant", &grant.id, format!("no relationship names {}", grant.scope));
             }
         }
         for entitlement in &self.entitlements {
             let id = &entitlement.id;
             if !self.roles.contains(&entitlement.role) {
-                tell("entitlement", id, format!("there is no role {}", entitlement.role));
+                report("entitlement", id, format!("there is no role {}", entitlement.role));
             }
-            if entitlement.who.iter().all(|who| self.deserted.contains(who)) {
-                tell("entitlement", id, format!("nobody is in {}, so nobody may ask", entitlement.who.join(", ")));
+            if entitlement.who.iter().all(|who| self.empty_groups.contains(who)) {
+                report("entitlement", id, format!("nobody is in {}, so nobody may ask", entitlement.who.join(", ")));
             }
             for (nth, step) in (1..).zip(&entitlement.steps) {
                 if !step.alternatives.iter().any(|alternative| self.can_agree(alternative)) {
-                    tell("entitlement", id, format!("too few can agree at step {nth}"));
+                    report("entitlement", id, format!("too few can agree at step {nth}"));
                 }
             }
         }
@@ -147,7 +141,7 @@ impl Holdings {
             let sponsor = external.sponsor.as_str();
             if self.unnamed.contains(sponsor) && !granted.contains(sponsor) {
                 let problem = format!("its sponsor {sponsor} has no grant and is in no relationship");
-                tell("external", &external.subject, problem);
+                report("external", &external.subject, problem);
             }
         }
         orphans
@@ -155,7 +149,7 @@ impl Holdings {
 
     /// Returns whether an approval rule has enough reviewers. A non-empty group is assumed to be large enough.
     fn can_agree(&self, alternative: &v1::ReviewAlternative) -> bool {
-        let there = alternative.reviewers.iter().filter(|reviewer| !self.deserted.contains(*reviewer));
+        let there = alternative.reviewers.iter().filter(|reviewer| !self.empty_groups.contains(*reviewer));
         let there: BTreeSet<&String> = there.collect();
         let is_many = |reviewer: &&String| reviewer.contains('#') || reviewer.ends_with(":*");
         there.iter().any(is_many) || there.len() >= alternative.approvals.max(1) as usize
@@ -215,10 +209,11 @@ mod tests {
                 entitlement("stuck", "viewer", new, &[(1, &["user:lea"]), (2, &["user:lea", old])]),
             ],
             external: vec![external("user:max", "user:lea"), external("user:eve", "user:left")],
-            deserted: texts(&[old]).into_iter().collect(),
+            empty_groups: texts(&[old]).into_iter().collect(),
             unnamed: texts(&["folder:gone", "user:lea", "user:left"]).into_iter().collect(),
         };
-        let told: Vec<String> = holdings.orphans().into_iter().map(|row| row.join(" ")).collect();
+        let described: Vec<String> =
+            holdings.orphans().into_iter().map(|row| [row.kind, row.id, row.problem].join(" ")).collect();
         let expected = [
             "grant g1 nobody is in group:old#member",
             "grant g2 no relationship names folder:gone",
@@ -227,6 +222,6 @@ mod tests {
             "entitlement stuck too few can agree at step 2",
             "external user:eve its sponsor user:left has no grant and is in no relationship",
         ];
-        assert_eq!(told, expected);
+        assert_eq!(described, expected);
     }
 }

@@ -1,47 +1,35 @@
-//! `portcullis report unused`: roles, entitlements and API keys with no known use.
+//! Roles, entitlements and API keys with no known use.
 //!
 //! Grants are not reported. Checks leave no replicated record, so whether a grant was used would be a guess.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use portcullis_client::{Client, v1};
-use portcullis_model::{TenantId, Timestamp};
-use portcullis_wire::timestamp;
+use portcullis_model::Timestamp;
+use portcullis_wire::v1::{self, ReportFinding};
+use portcullis_wire::{timestamp, wire_timestamp};
 
-use super::snapshot::{TenantSnapshot, all};
-use crate::args::{AsOf, Output};
-use crate::output;
+use super::finding;
+use super::snapshot::TenantSnapshot;
+use crate::Error;
 
-const COLUMNS: [&str; 4] = ["kind", "id", "last", "unused"];
-
-/// Prints the records that were not used within the period.
-pub(super) async fn run(client: &Client, output: Output, (tenant, period): (&str, Duration)) -> anyhow::Result<()> {
-    let since = super::super::now().minus_ms(u64::try_from(period.as_millis())?);
-    let rows = if tenant == TenantId::system().as_str() {
-        let keys = all(async |page_token| {
-            let page = client.list_api_keys(v1::ListApiKeysRequest { page_token, ..Default::default() }).await?;
-            Ok((page.api_keys, page.next_page_token))
-        });
-        keys_unused(&keys.await?, since)
-    } else {
-        let then = TenantSnapshot::at(client, &AsOf::default()).await?;
-        let (roles, grants) = (then.roles().await?, then.grants().await?);
-        let (entitlements, requests) = (then.entitlements().await?, then.requests().await?);
-        let mut rows = roles_unused(&roles, &grants, &entitlements);
-        rows.extend(entitlements_unused(&entitlements, &requests, since));
-        rows
-    };
-    output::rows(output, &COLUMNS, &rows);
-    Ok(())
+/// Returns the API keys that were not used since the given time.
+pub(super) async fn keys(then: &TenantSnapshot, since: Timestamp) -> Result<Vec<ReportFinding>, Error> {
+    Ok(keys_unused(&then.api_keys().await?, since))
 }
 
-fn row(kind: &str, id: &str, last: Option<Timestamp>, why: &str) -> Vec<String> {
-    vec![kind.to_owned(), id.to_owned(), last.map_or_else(|| "-".to_owned(), |last| last.to_string()), why.to_owned()]
+/// Returns the unused roles, and the entitlements that were not used since the given time.
+pub(super) async fn records(then: &TenantSnapshot, since: Timestamp) -> Result<Vec<ReportFinding>, Error> {
+    let (roles, grants) = (then.roles().await?, then.grants().await?);
+    let (entitlements, requests) = (then.entitlements().await?, then.requests().await?);
+    Ok([roles_unused(&roles, &grants, &entitlements), entitlements_unused(&entitlements, &requests, since)].concat())
+}
+
+fn row(kind: &str, id: &str, last: Option<Timestamp>, why: &str) -> ReportFinding {
+    ReportFinding { last_used_at: last.map(wire_timestamp), ..finding(kind, id, why) }
 }
 
 /// Returns the keys that no node has seen used since the given time. A key has up to two secrets but one row.
-fn keys_unused(secrets: &[v1::ApiKey], since: Timestamp) -> Vec<Vec<String>> {
+fn keys_unused(secrets: &[v1::ApiKey], since: Timestamp) -> Vec<ReportFinding> {
     let mut keys: BTreeMap<&str, Option<Timestamp>> = BTreeMap::new();
     for secret in secrets {
         let last = secret.last_used_at.as_ref().and_then(|last| timestamp("last_used_at", last).ok());
@@ -53,7 +41,7 @@ fn keys_unused(secrets: &[v1::ApiKey], since: Timestamp) -> Vec<Vec<String>> {
 }
 
 /// Returns the roles that are not granted, inherited or offered by an entitlement.
-fn roles_unused(roles: &[v1::Role], grants: &[v1::Grant], entitlements: &[v1::Entitlement]) -> Vec<Vec<String>> {
+fn roles_unused(roles: &[v1::Role], grants: &[v1::Grant], entitlements: &[v1::Entitlement]) -> Vec<ReportFinding> {
     let granted = grants.iter().map(|grant| &grant.role);
     let offered = entitlements.iter().map(|entitlement| &entitlement.role);
     let inherited = roles.iter().flat_map(|role| &role.inherits);
@@ -67,7 +55,7 @@ fn entitlements_unused(
     entitlements: &[v1::Entitlement],
     requests: &[v1::AccessRequest],
     since: Timestamp,
-) -> Vec<Vec<String>> {
+) -> Vec<ReportFinding> {
     let mut asked: BTreeMap<&str, Timestamp> = BTreeMap::new();
     for request in requests {
         let at = request.requested_at.as_ref().and_then(|at| timestamp("requested_at", at).ok()).unwrap_or_default();
@@ -81,12 +69,11 @@ fn entitlements_unused(
 
 #[cfg(test)]
 mod tests {
-    use portcullis_wire::wire_timestamp;
-
     use super::*;
 
-    fn told(rows: Vec<Vec<String>>) -> Vec<String> {
-        rows.into_iter().map(|row| row[..3].join(" ")).collect()
+    fn described(rows: Vec<ReportFinding>) -> Vec<String> {
+        let last = |row: &ReportFinding| row.last_used_at.map_or_else(|| "-".to_owned(), |last| last.to_string());
+        rows.into_iter().map(|row| format!("{} {} {}", row.kind, row.id, last(&row))).collect()
     }
 
     #[test]
@@ -99,7 +86,7 @@ mod tests {
         let roles = [role("granted", &[]), role("offered", &[]), role("below", &[]), role("above", &["below"])];
         let grants = [v1::Grant { role: "granted".to_owned(), ..v1::Grant::default() }];
         let entitlements = [v1::Entitlement { role: "offered".to_owned(), ..v1::Entitlement::default() }];
-        assert_eq!(told(roles_unused(&roles, &grants, &entitlements)), ["role above -"]);
+        assert_eq!(described(roles_unused(&roles, &grants, &entitlements)), ["role above -"]);
     }
 
     #[test]
@@ -110,7 +97,7 @@ mod tests {
             ..v1::ApiKey::default()
         };
         let secrets = [secret("a", Some(1_000)), secret("a", Some(3_000)), secret("b", Some(1_000)), secret("c", None)];
-        assert_eq!(told(keys_unused(&secrets, Timestamp(2_000))), ["key b 1970-01-01T00:00:01Z", "key c -"]);
+        assert_eq!(described(keys_unused(&secrets, Timestamp(2_000))), ["key b 1970-01-01T00:00:01Z", "key c -"]);
 
         let asked = |entitlement: &str, at| v1::AccessRequest {
             entitlement: entitlement.to_owned(),
@@ -121,6 +108,6 @@ mod tests {
         let entitlements = ["new", "old", "never"].map(entitlement);
         let requests = [asked("new", 3_000), asked("new", 1_000), asked("old", 1_000)];
         let unused = entitlements_unused(&entitlements, &requests, Timestamp(2_000));
-        assert_eq!(told(unused), ["entitlement old 1970-01-01T00:00:01Z", "entitlement never -"]);
+        assert_eq!(described(unused), ["entitlement old 1970-01-01T00:00:01Z", "entitlement never -"]);
     }
 }

@@ -1,0 +1,100 @@
+//! `portcullis.v1.Reports`.
+//!
+//! A report is assembled from ordinary reads of one revision, each authorized as the caller. It is computed once its stream is
+//! polled, so that a long report does not look like a node that fails to respond.
+
+mod access;
+mod orphans;
+mod snapshot;
+mod unused;
+
+use futures::stream::{self, StreamExt, TryStreamExt};
+use portcullis_model::TenantId;
+use portcullis_wire::v1::report_access_request::About;
+use portcullis_wire::{self as wire, v1};
+
+use crate::{Error, Guarded, Request, Service, Stream, error};
+use snapshot::TenantSnapshot;
+
+/// The number of items in one response.
+const RESPONSE_ITEMS_MAX: usize = 100;
+
+#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
+impl Service {
+    pub async fn report_grants(
+        &self,
+        request: Request<v1::ReportGrantsRequest>,
+    ) -> Result<Stream<v1::ReportGrantsResponse>, Error> {
+        let v1::ReportGrantsRequest { tenant, consistency, elevated } = request.message.clone();
+        let then = TenantSnapshot::pin(self, request, &tenant, consistency).await?;
+        let grants = async move {
+            let mut grants = then.grants().await?;
+            grants.retain(|grant| {
+                if elevated {
+                    !grant.entitlement.is_empty()
+                } else {
+                    grant.entitlement.is_empty() && grant.end.is_none()
+                }
+            });
+            Ok(grants)
+        };
+        Ok(in_parts(grants, |grants| v1::ReportGrantsResponse { grants }))
+    }
+
+    pub async fn report_unused(
+        &self,
+        request: Request<v1::ReportUnusedRequest>,
+    ) -> Result<Stream<v1::ReportFindingsResponse>, Error> {
+        let v1::ReportUnusedRequest { tenant, period } = request.message.clone();
+        let then = TenantSnapshot::pin(self, request, &tenant, None).await?;
+        let period = period.ok_or_else(|| error::invalid("period", "a value is required"))?;
+        let since =
+            self.node.wall().reading.minus_ms(wire::duration_ms("period", &period).map_err(error::field)?.get());
+        let findings = async move {
+            if then.tenant == TenantId::system() {
+                unused::keys(&then, since).await
+            } else {
+                unused::records(&then, since).await
+            }
+        };
+        Ok(in_parts(findings, |findings| v1::ReportFindingsResponse { findings }))
+    }
+
+    pub async fn report_orphans(
+        &self,
+        request: Request<v1::ReportOrphansRequest>,
+    ) -> Result<Stream<v1::ReportFindingsResponse>, Error> {
+        let v1::ReportOrphansRequest { tenant, consistency } = request.message.clone();
+        let then = TenantSnapshot::pin(self, request, &tenant, consistency).await?;
+        Ok(in_parts(async move { orphans::find(&then).await }, |findings| v1::ReportFindingsResponse { findings }))
+    }
+
+    pub async fn report_access(
+        &self,
+        request: Request<v1::ReportAccessRequest>,
+    ) -> Result<Stream<Guarded<v1::ReportAccessResponse>>, Error> {
+        let v1::ReportAccessRequest { tenant, consistency, about } = request.message.clone();
+        let then = TenantSnapshot::pin(self, request, &tenant, consistency).await?;
+        match about {
+            Some(About::Subject(subject)) => {
+                access::of_subject(then, wire::field("subject", &subject).map_err(error::field)?).await
+            }
+            Some(About::Resource(resource)) => {
+                access::to_resource(then, wire::field("resource", &resource).map_err(error::field)?).await
+            }
+            None => Err(error::invalid("about", "a value is required: specify a subject or a resource")),
+        }
+    }
+}
+
+fn in_parts<T: Send + 'static, R: Send + 'static>(
+    items: impl Future<Output = Result<Vec<T>, Error>> + Send + 'static,
+    response: fn(Vec<T>) -> R,
+) -> Stream<R> {
+    let parts = move |items: Vec<T>| stream::iter(items).chunks(RESPONSE_ITEMS_MAX).map(move |part| Ok(response(part)));
+    stream::once(items).map_ok(parts).try_flatten().boxed()
+}
+
+fn finding(kind: &str, id: &str, problem: impl Into<String>) -> v1::ReportFinding {
+    v1::ReportFinding { kind: kind.to_owned(), id: id.to_owned(), last_used_at: None, problem: problem.into() }
+}

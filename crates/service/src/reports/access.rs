@@ -1,0 +1,113 @@
+//! All permissions of a subject, or all subjects with access to a resource.
+//!
+//! Results come from lookups, so they agree with checks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures::stream::{self, StreamExt, TryStreamExt};
+use portcullis_model::{Object, PermissionPattern, Subject};
+use portcullis_schema::Schema;
+use portcullis_wire::v1;
+
+use super::snapshot::TenantSnapshot;
+use crate::{Error, Guarded, Stream};
+
+type Responses = Stream<Guarded<v1::ReportAccessResponse>>;
+
+/// A permission that no schema or role names, so that only holders of `type#*` have it.
+const UNNAMED: &str = "anything_else";
+/// How [`UNNAMED`] is displayed.
+const EVERYTHING: &str = "*";
+
+/// Lists a subject's permissions on each object.
+pub(super) async fn of_subject(then: TenantSnapshot, subject: Subject) -> Result<Responses, Error> {
+    let mut lookups = Vec::new();
+    for (resource_type, permissions) in permissions(then.schema().await?.as_ref(), &then.roles().await?) {
+        for permission in permissions {
+            let (tenant, consistency) = then.scope();
+            let (subject, resource_type) = (subject.to_string(), resource_type.clone());
+            lookups.push(v1::LookupResourcesRequest {
+                tenant,
+                consistency,
+                subject,
+                permission,
+                resource_type,
+                ..Default::default()
+            });
+        }
+    }
+    let then = Arc::new(then);
+    Ok(stream::iter(lookups).then(move |lookup| resources(Arc::clone(&then), lookup)).try_flatten().boxed())
+}
+
+async fn resources(then: Arc<TenantSnapshot>, lookup: v1::LookupResourcesRequest) -> Result<Responses, Error> {
+    let permission = shown(&lookup.permission);
+    let found = then.service.lookup_resources(then.request(lookup)).await?;
+    let responses = found.map_ok(move |found| {
+        let permission = permission.clone();
+        found.map(|found| v1::ReportAccessResponse { permission, resources: found.resources, subjects: Vec::new() })
+    });
+    Ok(responses.boxed())
+}
+
+/// Lists each subject's permissions on an object, with the path that grants them.
+pub(super) async fn to_resource(then: TenantSnapshot, resource: Object) -> Result<Responses, Error> {
+    let mut of_types = permissions(then.schema().await?.as_ref(), &then.roles().await?);
+    let permissions = of_types.remove(resource.object_type.as_str()).unwrap_or_default();
+    let then = Arc::new(then);
+    let lookup = move |permission| subjects(Arc::clone(&then), resource.to_string(), permission);
+    Ok(stream::iter(permissions).then(lookup).try_flatten().boxed())
+}
+
+async fn subjects(then: Arc<TenantSnapshot>, resource: String, permission: String) -> Result<Responses, Error> {
+    let ((tenant, last), name) = (then.scope(), shown(&permission));
+    let lookup = v1::LookupPastSubjectsRequest { tenant, permission, resource, last, ..Default::default() };
+    let found = then.service.lookup_past_subjects(then.request(lookup)).await?;
+    // History is immutable, so there is nothing to revalidate.
+    let responses = found.map_ok(move |found| {
+        let response =
+            v1::ReportAccessResponse { permission: name.clone(), resources: Vec::new(), subjects: found.subjects };
+        Guarded::new(response, || true)
+    });
+    Ok(responses.boxed())
+}
+
+fn shown(permission: &str) -> String {
+    if permission == UNNAMED { EVERYTHING } else { permission }.to_owned()
+}
+
+/// Returns the permissions of each type, from the schema and from roles.
+fn permissions(schema: Option<&Schema>, roles: &[v1::Role]) -> BTreeMap<String, BTreeSet<String>> {
+    let mut of_types: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for definition in schema.iter().flat_map(|schema| schema.definitions()) {
+        let names = definition.permissions().iter().map(|permission| permission.name.to_string());
+        of_types.entry(definition.name().to_string()).or_default().extend(names);
+    }
+    let patterns = roles.iter().flat_map(|role| &role.permissions);
+    for pattern in patterns.filter_map(|pattern| pattern.parse::<PermissionPattern>().ok()) {
+        let (object_type, name) = match pattern {
+            PermissionPattern::One(one) => (one.object_type, one.name.to_string()),
+            PermissionPattern::All(object_type) => (object_type, UNNAMED.to_owned()),
+        };
+        of_types.entry(object_type.to_string()).or_default().insert(name);
+    }
+    of_types
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn permissions_are_those_of_the_schema_and_of_roles() {
+        let schema = "definition user {} definition doc { relation viewer: user permission view = viewer }";
+        let schema = portcullis_schema::compile(schema).unwrap();
+        let names = ["doc#edit", "doc#view", "folder#*"].map(str::to_owned).to_vec();
+        let roles = [v1::Role { permissions: names, ..v1::Role::default() }];
+        let found = permissions(Some(&schema), &roles);
+        let found = found.iter().map(|(name, of)| (name.as_str(), of.iter().map(|one| shown(one)).collect::<Vec<_>>()));
+        let expected = [("doc", vec!["edit", "view"]), ("folder", vec!["*"]), ("user", vec![])];
+        assert!(found.eq(expected.map(|(name, of)| (name, of.into_iter().map(str::to_owned).collect()))));
+    }
+}

@@ -1,0 +1,133 @@
+//! Reads the parts of a tenant that a report needs, at a single revision and as the report's caller.
+
+use portcullis_model::{Subject, TenantId, Tuple};
+use portcullis_schema::Schema;
+use portcullis_wire::v1::consistency::Mode;
+use portcullis_wire::{self as wire, v1};
+
+use crate::call::{Call, freshness};
+use crate::{Error, Freshness, Request, RequiresPermissions, Service, error};
+
+/// A tenant at one point in history.
+pub(super) struct TenantSnapshot {
+    pub(super) service: Service,
+    pub(super) tenant: TenantId,
+    pub(super) when: v1::Consistency,
+    caller: Request<()>,
+}
+
+/// Collects a list field from all pages of a method.
+macro_rules! all {
+    ($then:ident.$method:ident($request:expr).$items:ident) => {{
+        let (mut request, mut items) = ($request, Vec::new());
+        loop {
+            let page = $then.service.$method($then.request(request.clone())).await?;
+            items.extend(page.$items);
+            if page.next_page_token.is_empty() {
+                break Ok::<_, Error>(items);
+            }
+            request.page_token = page.next_page_token;
+        }
+    }};
+}
+
+impl TenantSnapshot {
+    /// Authorizes a report, and uses the requested point in history or pins a revision that is fresh enough.
+    pub(super) async fn pin<T: RequiresPermissions>(
+        service: &Service,
+        request: Request<T>,
+        tenant: &str,
+        consistency: Option<v1::Consistency>,
+    ) -> Result<Self, Error> {
+        let caller = Request { headers: request.headers.clone(), connection: request.connection.clone(), message: () };
+        let (call, _) = Call::streamed(service, request).await?.split();
+        let tenant = wire::tenant(tenant).map_err(error::field)?;
+        let when = match (freshness(consistency.as_ref())?, consistency) {
+            (Freshness::Exactly(_) | Freshness::ExactlyAt(_), Some(when)) => when,
+            (freshness, _) => {
+                v1::Consistency { mode: Some(Mode::AtExact(call.standing(freshness).await?.to_string())) }
+            }
+        };
+        call.require_tenant(&call.source(Some(&when)).await?, &tenant).await?;
+        Ok(Self { service: service.clone(), tenant, when, caller })
+    }
+
+    /// Returns a request by the report's caller.
+    pub(super) fn request<M>(&self, message: M) -> Request<M> {
+        Request { headers: self.caller.headers.clone(), connection: self.caller.connection.clone(), message }
+    }
+
+    /// Returns the fields `tenant` and `consistency` of a read.
+    pub(super) fn scope(&self) -> (String, Option<v1::Consistency>) {
+        (self.tenant.to_string(), Some(self.when.clone()))
+    }
+
+    /// Returns the grants that had not ended.
+    pub(super) async fn grants(&self) -> Result<Vec<v1::Grant>, Error> {
+        let (tenant, consistency) = self.scope();
+        all!(
+            self.list_grants(v1::ListGrantsRequest { tenant, consistency, active_only: true, ..Default::default() })
+                .grants
+        )
+    }
+
+    pub(super) async fn roles(&self) -> Result<Vec<v1::Role>, Error> {
+        let (tenant, consistency) = self.scope();
+        all!(self.list_roles(v1::ListRolesRequest { tenant, consistency, ..Default::default() }).roles)
+    }
+
+    pub(super) async fn entitlements(&self) -> Result<Vec<v1::Entitlement>, Error> {
+        let (tenant, consistency) = self.scope();
+        all!(
+            self.list_entitlements(v1::ListEntitlementsRequest { tenant, consistency, ..Default::default() })
+                .entitlements
+        )
+    }
+
+    pub(super) async fn requests(&self) -> Result<Vec<v1::AccessRequest>, Error> {
+        let (tenant, consistency) = self.scope();
+        all!(
+            self.list_access_requests(v1::ListAccessRequestsRequest { tenant, consistency, ..Default::default() })
+                .requests
+        )
+    }
+
+    pub(super) async fn external_subjects(&self) -> Result<Vec<v1::ExternalSubject>, Error> {
+        let (tenant, consistency) = self.scope();
+        let request = v1::ListExternalSubjectsRequest { tenant, consistency, ..Default::default() };
+        all!(self.list_external_subjects(request).external_subjects)
+    }
+
+    /// Returns the API keys as they are now, because their use is not replicated.
+    pub(super) async fn api_keys(&self) -> Result<Vec<v1::ApiKey>, Error> {
+        all!(self.list_api_keys(v1::ListApiKeysRequest::default()).api_keys)
+    }
+
+    /// Returns the subjects of the matching relationships.
+    pub(super) async fn subjects(&self, filter: v1::RelationshipFilter) -> Result<Vec<Subject>, Error> {
+        let relationships = all!(self.read_relationships(self.read(filter, 0)).relationships)?;
+        let tuples = relationships.into_iter().filter_map(|text| text.parse::<Tuple>().ok());
+        Ok(tuples.map(|tuple| tuple.relationship.subject).collect())
+    }
+
+    /// Returns whether any relationship matches.
+    pub(super) async fn has_relationship(&self, filter: v1::RelationshipFilter) -> Result<bool, Error> {
+        Ok(!self.service.read_relationships(self.request(self.read(filter, 1))).await?.relationships.is_empty())
+    }
+
+    /// Returns the schema, if there was one.
+    pub(super) async fn schema(&self) -> Result<Option<Schema>, Error> {
+        let (tenant, consistency) = self.scope();
+        let call = Call::new(&self.service, self.request(v1::ReadSchemaRequest { tenant, consistency })).await?;
+        let (text, _) = call.read_schema(&self.tenant, freshness(Some(&self.when))?).await?;
+        let compiled = text.map(|text| portcullis_schema::compile(&text)).transpose();
+        compiled.map_err(|problems| {
+            error::invalid("consistency", &format!("the schema of that time is invalid: {problems}"))
+        })
+    }
+
+    fn read(&self, filter: v1::RelationshipFilter, page_size: u32) -> v1::ReadRelationshipsRequest {
+        let (tenant, consistency) = self.scope();
+        v1::ReadRelationshipsRequest { tenant, consistency, filter: Some(filter), page_size, page_token: String::new() }
+    }
+}
