@@ -83,7 +83,7 @@ impl WriteRelationships {
             let touch = Touch::Relationship(tenant.clone(), update.relationship().clone());
             match update {
                 Update::Create(_) | Update::Touch(_) | Update::CreateQualified(_) | Update::CreateIfAbsent(_) => {
-                    footprint.may_add.push(touch)
+                    footprint.may_add.push(touch);
                 }
                 // A new caveat or expiration can narrow an existing relationship.
                 Update::TouchQualified(_) => {

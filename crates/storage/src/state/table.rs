@@ -220,14 +220,14 @@ pub(crate) struct Global;
 
 impl Scope for Global {
     type Ref<'a> = Self;
-    fn tenant<'a>(_: Self::Ref<'a>) -> Option<&'a TenantId> {
+    fn tenant(_: Self::Ref<'_>) -> Option<&TenantId> {
         None
     }
 }
 
 impl Scope for TenantId {
     type Ref<'a> = &'a Self;
-    fn tenant<'a>(tenant: Self::Ref<'a>) -> Option<&'a TenantId> {
+    fn tenant(tenant: Self::Ref<'_>) -> Option<&TenantId> {
         Some(tenant)
     }
 }
