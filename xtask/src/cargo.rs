@@ -11,9 +11,10 @@ use anyhow::{Context, Result, bail};
 
 use crate::{cache, rocksdb, setup, toolchain, workspace};
 
-/// Every development build selects the whole workspace and these features, which enable fault injection. Cargo unifies the
+/// Every development build selects the whole workspace and these features, which enable fault injection and test support. Cargo unifies the
 /// features of what it builds together, so any other selection would compile the same crates again.
-const FEATURES: &str = "portcullis/planted-faults,portcullis-lease/planted-faults,portcullis-sim/mutants";
+const FEATURES: &str = "portcullis/planted-faults,portcullis-lease/planted-faults,portcullis-sim/mutants,\
+    portcullis-machine/test-support,portcullis-eval/test-support,portcullis-storage/test-support";
 
 /// Variables of the caller that would change what is built: they override `.cargo/config.toml`, move the results, or
 /// describe xtask's own package to build scripts that watch them.

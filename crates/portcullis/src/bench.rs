@@ -121,15 +121,7 @@ struct Report {
 
 /// Runs a benchmark and prints its results.
 pub(crate) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCode> {
-    if flags.beside_import && flags.what != Benchmark::Revoke {
-        bail!("--beside-import applies to `bench revoke` only: leave it out");
-    }
-    if flags.concurrency == 0 || flags.concurrency > CONCURRENCY_MAX {
-        bail!("--concurrency: `{}` is out of range: use 1 to {CONCURRENCY_MAX}", flags.concurrency);
-    }
-    if flags.size == 0 || flags.size > world::SIZE_MAX {
-        bail!("--size: `{}` is out of range: use 1 to {}", flags.size, world::SIZE_MAX);
-    }
+    check_flags(&flags)?;
     if flags.what == Benchmark::Revoke {
         revoke::run(global, &flags).await?;
         return Ok(ExitCode::SUCCESS);
@@ -190,6 +182,19 @@ pub(crate) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCod
     let report = Report { measured, world: world.parts(), per_call, reference, ratio_to_reference };
     print::report(global.output, &report)?;
     Ok(ExitCode::SUCCESS)
+}
+
+fn check_flags(flags: &Flags) -> anyhow::Result<()> {
+    if flags.beside_import && flags.what != Benchmark::Revoke {
+        bail!("--beside-import applies to `bench revoke` only: leave it out");
+    }
+    if flags.concurrency == 0 || flags.concurrency > CONCURRENCY_MAX {
+        bail!("--concurrency: `{}` is out of range: use 1 to {CONCURRENCY_MAX}", flags.concurrency);
+    }
+    if flags.size == 0 || flags.size > world::SIZE_MAX {
+        bail!("--size: `{}` is out of range: use 1 to {}", flags.size, world::SIZE_MAX);
+    }
+    Ok(())
 }
 
 /// Runs the same load against the reference cluster, or checks against the no-op service if there is none.

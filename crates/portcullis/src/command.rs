@@ -67,14 +67,21 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
     };
     let client = client(&global.endpoint, global)?;
     verify_endpoints(&client).await?;
-    match command {
+    let client = match command {
         // An uninitialised node would answer these itself, and `init` would create a second cluster there.
-        Command::Cluster(command @ (cluster::Command::Init { .. } | cluster::Command::Status))
+        Command::Cluster(cluster::Command::Init { .. } | cluster::Command::Status)
             if !client.unverified_endpoints().is_empty() =>
         {
-            let members: Vec<String> = client.verified_endpoints().into_iter().map(str::to_owned).collect();
-            cluster::run(&self::client(&members, global)?, output, command).await?;
+            self::client(&client.verified_endpoints().into_iter().map(str::to_owned).collect::<Vec<_>>(), global)?
         }
+        _ => client,
+    };
+    run_with(client, global, command).await
+}
+
+async fn run_with(client: Client, global: &Global, command: Command) -> anyhow::Result<ExitCode> {
+    let output = global.output;
+    match command {
         Command::Cluster(command) => cluster::run(&client, output, command).await?,
         Command::Tenant(command) => tenant::run(&client, output, command).await?,
         Command::Role(command) => role::run(&client, output, command).await?,

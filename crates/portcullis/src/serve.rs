@@ -66,19 +66,12 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
         None => GrpcTransport::new(config.id),
     };
     transport.set_muted(true);
-    let faults = mutants::faults()?;
-    let points = failpoints::points()?;
-    let seams = Dependencies {
-        faults,
-        points,
-        long: Some(long.clone()),
-        ..Dependencies::system(Arc::clone(&transport) as Arc<_>)
-    };
+    let dependencies = dependencies(&transport, long)?;
     // From here on the node may hold a lease, and writes would have to wait for its expiry if a signal killed the
     // process.
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let node = Node::start(config.clone(), seams).await.context("cannot start the node")?;
+    let node = Node::start(config.clone(), dependencies).await.context("cannot start the node")?;
     let folder_lost = folder::watch(&config.data_dir)?;
     transport.identify(&node);
     let unverified = address::compare(&node, &config, &transport).await;
@@ -127,6 +120,15 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
     node.stop().await;
     decisions.stop();
     Ok(code)
+}
+
+fn dependencies(transport: &Arc<GrpcTransport>, long: &Handle) -> anyhow::Result<Dependencies> {
+    Ok(Dependencies {
+        faults: mutants::faults()?,
+        points: failpoints::points()?,
+        long: Some(long.clone()),
+        ..Dependencies::system(Arc::clone(transport) as Arc<_>)
+    })
 }
 
 /// Protects the node's files and memory from other users of the machine.

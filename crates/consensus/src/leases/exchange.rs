@@ -106,7 +106,7 @@ impl Leases {
                 }
             }
             LeaseMessage::Granted(_) | LeaseMessage::Refused { .. } | LeaseMessage::Visible { .. } => {
-                self.take(&mut core, from, &note)
+                self.take(&mut core, from, &note);
             }
             LeaseMessage::Watch { node } => self.watch(&mut core, node),
             LeaseMessage::Direct(direct) => {
