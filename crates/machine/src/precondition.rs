@@ -4,7 +4,6 @@ use portcullis_model::{GrantId, RelationshipFilter, Revision, RoleId, TenantId, 
 use serde::{Deserialize, Serialize};
 
 use crate::command::Stop;
-use crate::refusal::Expected;
 use crate::{Command, Refusal, State};
 
 /// A condition on the state. A command whose conditions do not all hold is refused.
@@ -35,6 +34,38 @@ pub enum Target {
     Relationship(RelationshipFilter),
     /// Like `Relationship`, with a richer filter.
     Tuples(TupleFilter),
+}
+
+/// What a precondition expected.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Expected {
+    /// That it exists.
+    Exists,
+    /// That it does not.
+    Missing,
+    /// That it was last changed at a revision.
+    At {
+        /// The revision that was expected.
+        expected: Revision,
+        /// The revision at which it was last changed, if it exists.
+        actual: Option<Revision>,
+    },
+    /// That it was last changed at a revision, although the target has no revisions.
+    Unversioned,
+}
+
+impl std::fmt::Display for Expected {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Exists => f.write_str("does not exist"),
+            Self::Missing => f.write_str("exists"),
+            Self::At { expected, actual: Some(actual) } => {
+                write!(f, "was last changed at revision {actual}, not {expected}: read it again and retry")
+            }
+            Self::At { expected, actual: None } => write!(f, "does not exist, but was expected at revision {expected}"),
+            Self::Unversioned => f.write_str("has no revision: require that it exists, or that none does"),
+        }
+    }
 }
 
 impl Precondition {

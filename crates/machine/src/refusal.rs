@@ -7,6 +7,7 @@ use portcullis_model::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::precondition::Expected;
 use crate::{Restriction, elevation, witnessed};
 
 /// Why a command was refused. A refused command changes nothing, and is refused in the same way as long as the state is
@@ -469,24 +470,6 @@ fn listed(tuples: &[Tuple]) -> String {
     tuples.iter().map(|tuple| format!("`{tuple}`")).collect::<Vec<_>>().join(", ")
 }
 
-/// What a precondition expected.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Expected {
-    /// That it exists.
-    Exists,
-    /// That it does not.
-    Missing,
-    /// That it was last changed at a revision.
-    At {
-        /// The revision that was expected.
-        expected: Revision,
-        /// The revision at which it was last changed, if it exists.
-        actual: Option<Revision>,
-    },
-    /// That it was last changed at a revision, although the target has no revisions.
-    Unversioned,
-}
-
 /// The category of a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusalKind {
@@ -665,20 +648,6 @@ impl Refusal {
 
     pub(crate) fn filter(filter: &TupleFilter, expected: Expected) -> Self {
         Self::PreconditionFailed { what: format!("a relationship that matches `{filter}`"), expected }
-    }
-}
-
-impl std::fmt::Display for Expected {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Exists => f.write_str("does not exist"),
-            Self::Missing => f.write_str("exists"),
-            Self::At { expected, actual: Some(actual) } => {
-                write!(f, "was last changed at revision {actual}, not {expected}: read it again and retry")
-            }
-            Self::At { expected, actual: None } => write!(f, "does not exist, but was expected at revision {expected}"),
-            Self::Unversioned => f.write_str("has no revision: require that it exists, or that none does"),
-        }
     }
 }
 

@@ -32,7 +32,7 @@ pub const CLUSTER_HEADER: &str = "portcullis-cluster";
 pub const ANY_CLUSTER: &str = "any";
 
 /// The public API.
-#[expect(missing_docs, clippy::pedantic, reason = "generated; the comments are in the proto files")]
+#[expect(clippy::pedantic, reason = "generated")]
 pub mod v1 {
     tonic::include_proto!("portcullis.v1");
 }
