@@ -13,8 +13,10 @@ pub(crate) fn run(input: &[u8]) {
     }
     let Ok(filter) = text.parse::<TupleFilter>() else { return };
     let printed = filter.to_string();
-    assert_eq!(printed, text, "a filter has one text");
-    assert_eq!(filter.simple(), older, "{text}");
+    // The ASCII spellings are printed in the canonical form.
+    assert!(printed == text || text.contains(['*', '…']), "{text} is printed as {printed}");
+    assert!(older.is_none() || filter.simple() == older, "{text}");
+    sound(&filter);
     if let Ok(relationship) = relationship.parse::<Relationship>() {
         let selected = filter.matches(&relationship);
         assert!(older.is_none_or(|older| older.matches(&relationship) == selected), "{text} of {relationship}");

@@ -135,7 +135,7 @@ mod tests {
         "corrupt: 5322+3693 Spoil(Holder, Flip), 12881+1758 Spoil(Leader, Cut)",
         "election: 10440+6179 Again(CutOff, Frozen), 20618+7456 Again(Frozen, CutOff)",
         "bandwidth: 10383+9273 Narrow(Holder, 781), 23310+7630 Narrow(Holder, 1600)",
-        "slow: 10932+3131 Delay(Of(Holder), Slowness { delay_ms: 192, jitter_ms: 14, overtake_percent: 19, twice_percent: 9 }), 17334+8784 Delay(Of(Leader), Slowness { delay_ms: 96, jitter_ms: 5, overtake_percent: 0, twice_percent: 0 })",
+        "slow: 10932+3131 Delay(Of(Holder), Impairment { delay_ms: 192, jitter_ms: 14, overtake_percent: 19, twice_percent: 9 }), 17334+8784 Delay(Of(Leader), Impairment { delay_ms: 96, jitter_ms: 5, overtake_percent: 0, twice_percent: 0 })",
         "stall: 6837+365 Freeze(Holder), 9979+12486 Freeze(Holder)",
         "aimed: 8008+4911 At(Holder, LeaseRegistrationBeforeSend, Killed), 16726+4722 At(Leader, LeaseGrantBuilt, Frozen)",
         "region: 8885+5013 Lost(Holder, Killed), 15191+5840 Lost(Leader, Killed)",

@@ -367,7 +367,7 @@ mod tests {
     fn equal_answers_are_counted() {
         let script = format!("{START}for 2..4 admit-node {{n}}\nfor 4..5 admit-node {{n}}\n");
         let played = played(&script).unwrap();
-        let refused = "REFUSED NODE_ADMITTED: a node joined under id 4 before";
+        let refused = "REFUSED NODE_ADMITTED: a node already joined with id 4";
         assert!(played.contains("for 2..4 admit-node {n} -> 3 × done\nfor 4..5 admit-node {n}\n  1 × "), "{played}");
         assert!(played.contains(refused) && played.ends_with("\n  1 × done\n"), "{played}");
     }

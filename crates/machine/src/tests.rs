@@ -65,9 +65,9 @@ fn revocation_by_filter_is_limited() {
         Effect::PutGrant { tenant: tenant(), grant: Box::new(grant) }
     }));
     let script = "\
-revoke-by-filter role viewer -> 1: REFUSED FILTER_TOO_WIDE: the filter selects more than 100000: narrow it
+revoke-by-filter role viewer -> 1: REFUSED FILTER_TOO_WIDE: the filter matches more than 100000 items: narrow it
 create-role viewer -> 2: written
-elevated-only yes update-role viewer -> 3: REFUSED TOO_MANY: `viewer` has more than 100000 grants, which is too much to change at once: revoke some of them first
+elevated-only yes update-role viewer -> 3: REFUSED TOO_MANY: `viewer` has more than 100000 grants, too many to change at once: revoke some of them first
 revoke-grants g000000 -> 4: g000000
 revoke-by-filter role viewer -> 5: g000001 … g100000, 100000 in all
 show live -> nothing

@@ -122,6 +122,8 @@ impl Service {
     ) -> Result<v1::WitnessHeadResponse, Error> {
         let call = Call::new(self, request).await?;
         let command = witnessing::verified(&call.message)?;
+        // Invalid options are refused even if there is nothing to write.
+        call.draft(TenantId::system(), call.message.options.as_ref(), Action::WitnessHead(command.clone())).await?;
         call.source_of_now(None).await?;
         let kept = call.node.witnessed_heads().map_err(|problem| refused(&problem))?;
         if !witnessing::is_news(&command, &kept)? {

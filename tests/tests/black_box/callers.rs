@@ -313,3 +313,14 @@ async fn a_revoked_administrator_is_rejected_by_a_node_that_was_cut_off() -> any
     assert!(tenants.iter().all(|tenant| tenant.id != "hers"), "{tenants:?}");
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_expires_at_the_requested_time() -> anyhow::Result<()> {
+    let cluster = Cluster::start_authenticated(1, &[]).await?;
+    let end = portcullis_wire::Timestamp { seconds: 4_000_000_000, nanos: 0 };
+    let until = Some(v1::create_api_key_request::Until::End(end));
+    let request = v1::CreateApiKeyRequest { subject: "user:ann".to_owned(), until, ..Default::default() };
+    let created = cluster.client(1).create_api_key(request).await?;
+    assert_eq!(created.api_key.and_then(|key| key.expires), Some(end));
+    cluster.finish()
+}

@@ -167,7 +167,10 @@ async fn wrong_input_is_refused_by_name_and_changes_nothing() -> anyhow::Result<
         // Objects that already exist or are in use.
         ("role create viewer --permission document#view", &["role `viewer` already exists", "choose another id"]),
         ("grant user:bob viewer folder:q3 --id g1", &["grant `g1` already exists", "choose another id"]),
-        ("relationship create document:plan#parent@folder:q3", &["`document:plan#parent@folder:q3` exists", "touch"]),
+        (
+            "relationship create document:plan#parent@folder:q3",
+            &["`document:plan#parent@folder:q3` already exists", "touch"],
+        ),
         ("role delete viewer", &["role `viewer`", "first"]),
         // Malformed values.
         ("grant bob viewer folder:q3", &["bob", "`type:id`"]),
@@ -198,10 +201,10 @@ async fn wrong_input_is_refused_by_name_and_changes_nothing() -> anyhow::Result<
         ("grant user:bob viewer folder:q3 --for 0s", &["`0s` is too short", "`1ms`"]),
         ("grant user:bob viewer folder:q3 --for soon", &["`soon` is not a duration", "`2h`"]),
         ("grant user:bob viewer folder:q3 --until tomorrow", &["tomorrow", "RFC 3339"]),
-        ("grant user:bob viewer folder:q3 --until 2020-01-01T00:00:00Z", &["2020-01-01T00:00:00Z", "give a later end"]),
+        ("grant user:bob viewer folder:q3 --until 2020-01-01T00:00:00Z", &["2020-01-01T00:00:00Z", "use a later end"]),
         (
             "grant user:bob viewer folder:q3 --from 2100-01-02T00:00:00Z --until 2100-01-01T00:00:00Z",
-            &["2100-01-01T00:00:00Z", "not after its start at 2100-01-02T00:00:00Z", "give a later end"],
+            &["2100-01-01T00:00:00Z", "not after its start at 2100-01-02T00:00:00Z", "use a later end"],
         ),
         // Locks.
         ("lock remove nosuch --reason done", &["lock `nosuch` does not exist", "see `lock list`"]),
@@ -212,12 +215,9 @@ async fn wrong_input_is_refused_by_name_and_changes_nothing() -> anyhow::Result<
         ("lock add user:eve", &["--reason <TEXT>"]),
         ("lock add user:eve --reason=", &["--reason <TEXT>"]),
         ("lock add user:eve --reason theft --for 0s", &["`0s` is too short", "`1ms`"]),
-        (
-            "lock add user:eve --reason theft --until 2020-01-01T00:00:00Z",
-            &["2020-01-01T00:00:00Z", "give a later end"],
-        ),
+        ("lock add user:eve --reason theft --until 2020-01-01T00:00:00Z", &["2020-01-01T00:00:00Z", "use a later end"]),
         ("lock add user:eve --reason theft --tenant nosuch", &["tenant `nosuch` does not exist"]),
-        ("lock add user:eve --reason theft --ack quorum", &["`ack = quorum`", "leave it out"]),
+        ("lock add user:eve --reason theft --ack quorum", &["`ack = quorum`", "omit it"]),
         // Inheritance cycles.
         ("role update viewer --inherits editor", &["`viewer` → `editor` → `viewer`", "remove one"]),
         ("role update viewer --inherits viewer", &["`viewer` → `viewer`", "remove one"]),

@@ -36,9 +36,9 @@ struct Table {
 }
 
 impl Table {
-    fn read() -> anyhow::Result<Self> {
+    fn read(key_id: &str) -> anyhow::Result<Self> {
         let mut table = Self::default();
-        let text = std::fs::read_to_string(tests().join("fields.txt"))?;
+        let text = std::fs::read_to_string(tests().join("fields.txt"))?.replace("KEY_ID", key_id);
         for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
             let [kind, name, value] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else { bail!("malformed: {line}") };
             let (name, value) = (name.to_owned(), serde_json::from_str(value).with_context(|| line.to_owned())?);
@@ -118,12 +118,13 @@ fn stable(value: Value) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_request_field_changes_the_answer() -> anyhow::Result<()> {
     let cluster = Cluster::start_authenticated(1, &["--webhook-allow", "127.0.0.0/8"]).await?;
-    let (client, table) = (cluster.client(1), Table::read()?);
+    let client = cluster.client(1);
     let key = key_of(client, "user:root").await?.key;
     let methods: BTreeMap<String, Method> =
         Method::native().into_iter().map(|method| (method.name().to_owned(), method)).collect();
     let method = |name: &String| methods.get(name).with_context(|| format!("there is no method {name}"));
-    let key_of_ann = key_of(client, "user:ann").await?.key;
+    let of_ann = key_of(client, "user:ann").await?;
+    let (key_of_ann, table) = (of_ann.key, Table::read(&of_ann.api_key.context("there is no key")?.id)?);
     for (name, request, is_by_ann) in &table.setup {
         let answer = answer(client, if *is_by_ann { &key_of_ann } else { &key }, method(name)?, request).await?;
         assert!(answer.get("error").is_none(), "{name} {request}: {answer}");

@@ -25,7 +25,7 @@ async fn a_wiped_node_comes_back_under_a_new_id_only() -> anyhow::Result<()> {
     client.remove_node(v1::RemoveNodeRequest { id: 3 }).await?;
     cluster.restart_unready(3)?;
     assert_eq!(cluster.until_ended(3).await?.code(), Some(FAILED));
-    let said = "node id 3 is retired and cannot be reused: give the node a new id";
+    let said = "node id 3 was used before and is retired: give the node a new id";
     assert!(cluster.node(3).log().contains(said), "{}", cluster.node(3).log());
 
     cluster.add_node(4, 1).await?;

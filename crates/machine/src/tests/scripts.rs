@@ -53,7 +53,7 @@ fn scripts_show_every_command_and_every_refusal() {
     for reason in reasons {
         assert!(all.contains(&format!("REFUSED {reason}: ")), "no script is refused for {reason}");
     }
-    let mut commands = between("command/mod.rs", "Command::", "($command)");
+    let mut commands = between("command.rs", "Command::", "($command)");
     assert!(commands.len() > 10, "{commands:?}");
     // Elevation commands have their own verbs.
     commands.retain(|command| command != "Elevate");
