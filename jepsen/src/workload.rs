@@ -1,6 +1,6 @@
 //! The workloads and their checkers.
 //!
-//! Each workload is a file that defines: its requests and responses, as a [`Deed`](crate::history::Deed); its setup,
+//! Each workload is a file that defines: its requests and responses, as a [`ClientAction`](crate::history::ClientAction); its setup,
 //! client turn and final reads, as a [`Workload`]; its checkers, which are functions of the history; and a [`Kind`]
 //! that ties these together and is listed here. `new_enemy` is the example to start from.
 

@@ -2,9 +2,9 @@
 
 mod deferred;
 mod direct;
-mod foreseen;
 mod golden;
 mod notes;
+mod speculation;
 mod stalled_answers;
 mod suite;
 pub(crate) mod wires;

@@ -4,8 +4,8 @@ use portcullis_model::{Clock, Revision, TenantId, Verified, limit};
 
 use crate::command::{Context, Stop};
 use crate::{
-    Change, Effect, Envelope, Idempotency, IdempotencyRecordKey, Outcome, Read, Refusal, Remembered, State, Unreadable,
-    VERSION_SUPPORTED, administrators, diagnostics, restriction, rights, since,
+    Change, Effect, Envelope, Idempotency, IdempotencyRecord, IdempotencyRecordKey, Outcome, Read, Refusal, State,
+    Unreadable, VERSION_SUPPORTED, administrators, diagnostics, restriction, rights, since,
 };
 
 /// Maximum number of idempotency records that one command evicts, which bounds its latency.
@@ -169,7 +169,7 @@ fn remember(
     clock: Clock,
     result: Result<Outcome, Refusal>,
 ) -> Effect {
-    let remembered = Remembered { digest: idempotency.digest, revision, at: clock.reading, result };
+    let remembered = IdempotencyRecord { digest: idempotency.digest, revision, at: clock.reading, result };
     Effect::Remember {
         tenant: envelope.tenant.clone(),
         caller: envelope.actor.caller.clone(),
@@ -178,7 +178,7 @@ fn remember(
     }
 }
 
-fn is_expired(old: &Remembered, clock: Clock) -> bool {
+fn is_expired(old: &IdempotencyRecord, clock: Clock) -> bool {
     clock.reading.0.saturating_sub(old.at.0) >= limit::IDEMPOTENCY_RETENTION_MS
 }
 
@@ -192,7 +192,7 @@ fn forget<S: State>(state: &S, tenant: &TenantId, clock: Clock) -> Read<Vec<Effe
         .into_iter()
         .enumerate()
         .take_while(|(nth, (_, old))| is_expired(old, clock) || u64::try_from(*nth).is_ok_and(|nth| nth < too_many));
-    let forget = |(_, (key, old)): (usize, (IdempotencyRecordKey, Remembered))| Effect::Forget {
+    let forget = |(_, (key, old)): (usize, (IdempotencyRecordKey, IdempotencyRecord))| Effect::Forget {
         tenant: key.tenant,
         caller: key.caller,
         key: key.key,

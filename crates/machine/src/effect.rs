@@ -70,7 +70,7 @@ pub enum Effect {
         /// The idempotency key.
         key: IdempotencyKey,
         /// The idempotency record.
-        remembered: Box<Remembered>,
+        remembered: Box<IdempotencyRecord>,
     },
     /// Evicts an expired or excess idempotency record.
     Forget {
@@ -234,7 +234,7 @@ pub struct StoredSchema {
 
 /// An idempotency record: the outcome of an earlier call, kept so that a retry is not applied again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Remembered {
+pub struct IdempotencyRecord {
     /// SHA-256 of the request.
     pub digest: [u8; 32],
     /// The revision at which the call was applied or refused.

@@ -44,7 +44,7 @@ mod write_set;
 pub use apply::{Applied, Fault, apply};
 pub use change::Change;
 pub use command::Command;
-pub use effect::{Effect, Remembered, StoredSchema, WebhookEffect};
+pub use effect::{Effect, IdempotencyRecord, StoredSchema, WebhookEffect};
 pub use envelope::{Envelope, Head, Idempotency, Stamp, VERSION_SUPPORTED, since};
 pub use expansion::expansion;
 pub use outcome::Outcome;

@@ -13,7 +13,9 @@ use portcullis_model::{
 use portcullis_schema::{Schema, compile};
 
 use crate::elevation::{Group, Put};
-use crate::{Change, Effect, IdempotencyRecordKey, Read, Remembered, RoleUser, State, StoredSchema, WebhookEffect};
+use crate::{
+    Change, Effect, IdempotencyRecord, IdempotencyRecordKey, Read, RoleUser, State, StoredSchema, WebhookEffect,
+};
 
 /// The state of a machine, in memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,7 +57,7 @@ struct Contents {
     webhooks: BTreeMap<WebhookId, Webhook>,
     progress: BTreeMap<WebhookId, WebhookProgress>,
     dead_letters: BTreeMap<(WebhookId, EventPlace), DeadLetter>,
-    remembered: BTreeMap<IdempotencyRecordKey, Remembered>,
+    remembered: BTreeMap<IdempotencyRecordKey, IdempotencyRecord>,
     remembered_by_age: BTreeSet<(Revision, IdempotencyRecordKey)>,
 }
 
@@ -230,7 +232,7 @@ impl Contents {
         }
     }
 
-    fn remember(&mut self, key: IdempotencyRecordKey, remembered: Remembered) {
+    fn remember(&mut self, key: IdempotencyRecordKey, remembered: IdempotencyRecord) {
         let revision = remembered.revision;
         if let Some(old) = self.remembered.insert(key.clone(), remembered) {
             self.remembered_by_age.remove(&(old.revision, key.clone()));
@@ -470,7 +472,7 @@ impl State for Memory {
         Ok(letters.filter(|((of, _), _)| of == webhook).map(|(_, letter)| letter.clone()).collect())
     }
 
-    fn remembered(&self, key: &IdempotencyRecordKey) -> Read<Option<Remembered>> {
+    fn remembered(&self, key: &IdempotencyRecordKey) -> Read<Option<IdempotencyRecord>> {
         Ok(self.contents(&key.tenant).and_then(|contents| contents.remembered.get(key).cloned()))
     }
 
@@ -478,7 +480,11 @@ impl State for Memory {
         Ok(self.contents(tenant).map_or(0, |contents| contents.remembered.len() as u64))
     }
 
-    fn oldest_remembered(&self, tenant: &TenantId, most: usize) -> Read<Vec<(IdempotencyRecordKey, Remembered)>> {
+    fn oldest_remembered(
+        &self,
+        tenant: &TenantId,
+        most: usize,
+    ) -> Read<Vec<(IdempotencyRecordKey, IdempotencyRecord)>> {
         let Some(contents) = self.contents(tenant) else {
             return Ok(Vec::new());
         };

@@ -9,7 +9,7 @@ use portcullis_model::{
 };
 use portcullis_schema::Schema;
 
-use crate::Remembered;
+use crate::IdempotencyRecord;
 use crate::elevation::Group;
 
 /// The result of reading the state.
@@ -159,9 +159,10 @@ pub trait State {
     /// A webhook's dead letters, in log order.
     fn dead_letters(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<Vec<DeadLetter>>;
     /// The idempotency record for a key.
-    fn remembered(&self, key: &IdempotencyRecordKey) -> Read<Option<Remembered>>;
+    fn remembered(&self, key: &IdempotencyRecordKey) -> Read<Option<IdempotencyRecord>>;
     /// The number of idempotency records in a tenant.
     fn remembered_count(&self, tenant: &TenantId) -> Read<u64>;
     /// Up to `most` idempotency records of a tenant, oldest first.
-    fn oldest_remembered(&self, tenant: &TenantId, most: usize) -> Read<Vec<(IdempotencyRecordKey, Remembered)>>;
+    fn oldest_remembered(&self, tenant: &TenantId, most: usize)
+    -> Read<Vec<(IdempotencyRecordKey, IdempotencyRecord)>>;
 }

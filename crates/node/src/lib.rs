@@ -21,7 +21,7 @@ mod watch;
 mod write;
 
 #[cfg(test)]
-mod frozen;
+mod golden_tests;
 
 pub use admin::address::Occupant;
 pub use admin::administer::{AdministerError, Newcomer};

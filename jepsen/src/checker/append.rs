@@ -15,7 +15,7 @@ mod graph;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::{Event, EventOutcome, History, TypedEvent};
-use crate::workload::append::{Content, Deed, Step, Verb};
+use crate::workload::append::{ClientAction, Content, Step, Verb};
 
 use super::{Checker, Findings, Rule, Violation, about, presence, unreadable};
 use graph::Graph;
@@ -43,7 +43,7 @@ struct Written {
 }
 
 fn judge(history: &History) -> Findings {
-    let told = match history.told::<Deed>() {
+    let told = match history.told::<ClientAction>() {
         Ok(told) => told,
         Err(foreign) => return unreadable(&foreign),
     };
@@ -67,7 +67,7 @@ fn judge(history: &History) -> Findings {
 
 /// Returns the events with each read list sorted in append order, as Elle requires.
 pub fn in_order(history: &History) -> Vec<Event> {
-    let Ok(told) = history.told::<Deed>() else { return history.events.clone() };
+    let Ok(told) = history.told::<ClientAction>() else { return history.events.clone() };
     let txns: Vec<Txn<'_>> = told.iter().map(Txn::of).collect();
     let written = Written::of(&txns);
     let ordered = told.iter().map(|told| {
@@ -86,8 +86,8 @@ pub fn in_order(history: &History) -> Vec<Event> {
 }
 
 impl<'a> Txn<'a> {
-    fn of(told: &TypedEvent<'a, Deed>) -> Self {
-        let Deed::Txn(asked) = &told.deed;
+    fn of(told: &TypedEvent<'a, ClientAction>) -> Self {
+        let ClientAction::Txn(asked) = &told.deed;
         let (mut appends, mut reads) = (Vec::new(), Vec::new());
         for Step(verb, list, content) in told.answer.as_ref().unwrap_or(asked) {
             match (verb, content) {
@@ -200,10 +200,10 @@ fn graph(txns: &[Txn<'_>], written: &Written) -> Graph {
 }
 
 /// Collects the attempted appends and the elements present in the final reads.
-fn presence<'a>(history: &History, told: &[TypedEvent<'a, Deed>]) -> presence::Presence<'a, Place> {
+fn presence<'a>(history: &History, told: &[TypedEvent<'a, ClientAction>]) -> presence::Presence<'a, Place> {
     let mut presence = presence::Presence::of(history);
     for told in told {
-        let Deed::Txn(asked) = &told.deed;
+        let ClientAction::Txn(asked) = &told.deed;
         for Step(verb, list, content) in told.answer.as_ref().unwrap_or(asked) {
             match (verb, content) {
                 (Verb::Append, Content::Element(element)) => presence.add((*list, *element), told.event),

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Checker, Findings, Rule, Violation, unreadable};
 use crate::history::{History, Phase, TypedEvent};
-use crate::workload::audit::{Change, Deed};
+use crate::workload::audit::{Change, ClientAction};
 
 /// The checker.
 pub const JUDGE: Checker = Checker { name: "audit", what: "changes and audit log leaves correspond one to one", judge };
@@ -16,7 +16,7 @@ pub const JUDGE: Checker = Checker { name: "audit", what: "changes and audit log
 type Known = BTreeMap<(u64, Change), u64>;
 
 fn judge(history: &History) -> Findings {
-    let calls = match history.told::<Deed>() {
+    let calls = match history.told::<ClientAction>() {
         Ok(calls) => calls,
         Err(foreign) => return unreadable(&foreign),
     };
@@ -33,7 +33,8 @@ fn judge(history: &History) -> Findings {
     for call in calls.iter().filter(|call| call.event.invoked_us >= finally_us && call.answer.is_none()) {
         findings.doubts.push(format!("a final read got no response: {}", call.event));
     }
-    let reads = calls.iter().filter(|call| matches!(call.deed, Deed::Leaves(_)) && call.answer.is_some()).count();
+    let reads =
+        calls.iter().filter(|call| matches!(call.deed, ClientAction::Leaves(_)) && call.answer.is_some()).count();
     if reads == 0 {
         findings.untried.push("no audit log was read".to_owned());
     }
@@ -42,10 +43,10 @@ fn judge(history: &History) -> Findings {
 }
 
 /// Finds changes that were never requested, were rejected, or have two revisions.
-fn unexplained(calls: &[TypedEvent<'_, Deed>], known: &Known) -> Vec<Violation> {
+fn unexplained(calls: &[TypedEvent<'_, ClientAction>], known: &Known) -> Vec<Violation> {
     let asked = calls.iter().filter_map(|call| match call.deed {
-        Deed::Write(change) => Some((change, call.event.may_have_happened())),
-        Deed::Leaves(_) | Deed::Grants => None,
+        ClientAction::Write(change) => Some((change, call.event.may_have_happened())),
+        ClientAction::Leaves(_) | ClientAction::Grants => None,
     });
     let (asked, mut seen): (BTreeMap<Change, bool>, _) = (asked.collect(), BTreeSet::new());
     let wrong = known.keys().filter_map(|(revision, change)| {
@@ -61,16 +62,16 @@ fn unexplained(calls: &[TypedEvent<'_, Deed>], known: &Known) -> Vec<Violation> 
 }
 
 /// Finds a change that was observed before a read began but is missing from it.
-fn incomplete(call: &TypedEvent<'_, Deed>, known: &Known) -> Option<Violation> {
+fn incomplete(call: &TypedEvent<'_, ClientAction>, known: &Known) -> Option<Violation> {
     let (answer, event) = (call.answer.as_ref()?, call.event);
     let read = || format!("the response of node {} to the read at {} us", event.node, event.invoked_us);
     let (from, rule) = match call.deed {
-        Deed::Write(_) => return None,
-        Deed::Leaves(_) if !answer.is_sorted_by(|one, next| one.0 < next.0) => {
+        ClientAction::Write(_) => return None,
+        ClientAction::Leaves(_) if !answer.is_sorted_by(|one, next| one.0 < next.0) => {
             return Some(violation(Rule::Leaves, format!("{} is out of order", read())));
         }
-        Deed::Leaves(from) => (from, Rule::Leaves),
-        Deed::Grants => (0, Rule::Lost),
+        ClientAction::Leaves(from) => (from, Rule::Leaves),
+        ClientAction::Grants => (0, Rule::Lost),
     };
     let told: BTreeSet<_> = answer.iter().collect();
     let mut behind = known.range((from, Change::Grant(0))..);
@@ -95,11 +96,11 @@ mod tests {
     /// Returns the violated rules, given a grant's outcome and the later contents of the state and the log.
     fn broken(came: EventOutcome, state: &[(u64, Change)], log: &[(u64, Change)]) -> Vec<Rule> {
         let history = of_events([
-            event(&Deed::Write(MADE.1), 0, 10, came),
-            event(&Deed::Leaves(0), 5, 15, ok([MADE; 0], 0)),
-            event(&Deed::Grants, 20, 21, ok(state, 5)),
-            event(&Deed::Leaves(5), 22, 23, ok(log, 5)),
-            event(&Deed::Grants, 24, 25, ok(state, 5)),
+            event(&ClientAction::Write(MADE.1), 0, 10, came),
+            event(&ClientAction::Leaves(0), 5, 15, ok([MADE; 0], 0)),
+            event(&ClientAction::Grants, 20, 21, ok(state, 5)),
+            event(&ClientAction::Leaves(5), 22, 23, ok(log, 5)),
+            event(&ClientAction::Grants, 24, 25, ok(state, 5)),
         ]);
         judge(&history).violations.into_iter().map(|violation| violation.rule).collect()
     }

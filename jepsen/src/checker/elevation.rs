@@ -16,7 +16,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::{Event, History, TypedEvent};
-use crate::workload::elevation::{Answer, Deed, Held, RequestState, id};
+use crate::workload::elevation::{Answer, ClientAction, Held, RequestState, id};
 
 use super::{Checker, Findings, Rule, Violation, about, unreadable};
 
@@ -63,7 +63,7 @@ struct Seen {
 }
 
 fn judge(history: &History) -> Findings {
-    let told = match history.told::<Deed>() {
+    let told = match history.told::<ClientAction>() {
         Ok(told) => told,
         Err(foreign) => return unreadable(&foreign),
     };
@@ -91,7 +91,7 @@ fn judge(history: &History) -> Findings {
     findings
 }
 
-fn requests<'a>(told: &'a [TypedEvent<'a, Deed>]) -> BTreeMap<u64, Request<'a>> {
+fn requests<'a>(told: &'a [TypedEvent<'a, ClientAction>]) -> BTreeMap<u64, Request<'a>> {
     let mut requests: BTreeMap<u64, Request<'a>> = BTreeMap::new();
     for TypedEvent { deed, answer, event } in told {
         let request = requests.entry(deed.key()).or_default();
@@ -102,24 +102,24 @@ fn requests<'a>(told: &'a [TypedEvent<'a, Deed>]) -> BTreeMap<u64, Request<'a>> 
             Some(Answer::Done) | None => {}
         }
         match (deed, answer) {
-            (Deed::Ask { approvals, start_us, .. }, _) if event.may_have_happened() => {
+            (ClientAction::Ask { approvals, start_us, .. }, _) if event.may_have_happened() => {
                 request.asked = Some(Asked { event, approvals: *approvals, start_us: *start_us });
             }
-            (Deed::Review { reviewer, agrees: true, .. }, _) if event.may_have_happened() => {
+            (ClientAction::Review { reviewer, agrees: true, .. }, _) if event.may_have_happened() => {
                 request.agreed.push((event, *reviewer));
             }
-            (Deed::Renew { .. }, None) if event.may_have_happened() => request.open.push(event),
-            (Deed::End { .. }, Some(_)) => request.ended.push(event),
-            (Deed::List { .. }, Some(Answer::Grants(held))) => request.listed.push((event, held)),
+            (ClientAction::Renew { .. }, None) if event.may_have_happened() => request.open.push(event),
+            (ClientAction::End { .. }, Some(_)) => request.ended.push(event),
+            (ClientAction::List { .. }, Some(Answer::Grants(held))) => request.listed.push((event, held)),
             (
-                Deed::Ask { .. }
-                | Deed::Review { .. }
-                | Deed::Withdraw { .. }
-                | Deed::Renew { .. }
-                | Deed::End { .. }
-                | Deed::Stand { .. }
-                | Deed::List { .. }
-                | Deed::Look { .. },
+                ClientAction::Ask { .. }
+                | ClientAction::Review { .. }
+                | ClientAction::Withdraw { .. }
+                | ClientAction::Renew { .. }
+                | ClientAction::End { .. }
+                | ClientAction::Stand { .. }
+                | ClientAction::List { .. }
+                | ClientAction::Look { .. },
                 _,
             ) => {}
         }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::history::{Event, History, TypedEvent};
-use crate::workload::exact::Deed;
+use crate::workload::exact::ClientAction;
 
 use super::{Checker, Findings, Rule, about, unreadable};
 
@@ -15,14 +15,14 @@ use super::{Checker, Findings, Rule, about, unreadable};
 pub const JUDGE: Checker = Checker { name: "exact", what: "reads at an exact revision are repeatable", judge };
 
 fn judge(history: &History) -> Findings {
-    let told = match history.told::<Deed>() {
+    let told = match history.told::<ClientAction>() {
         Ok(told) => told,
         Err(foreign) => return unreadable(&foreign),
     };
     let written = written(&told);
     let mut answers: BTreeMap<(u64, u64), Vec<(&Event, bool)>> = BTreeMap::new();
     for TypedEvent { deed, answer, event } in &told {
-        if let (Deed::Ask { key, revision, .. }, Some(Some(answer))) = (deed, answer) {
+        if let (ClientAction::Ask { key, revision, .. }, Some(Some(answer))) = (deed, answer) {
             answers.entry((*key, *revision)).or_default().push((event, *answer));
         }
     }
@@ -39,7 +39,7 @@ fn judge(history: &History) -> Findings {
             findings.violations.extend(wrong.map(|(wrong, _)| about(Rule::AnswerOfRevision, &[wrong])));
         }
     }
-    let elsewhere = told.iter().filter(|told| matches!(told.deed, Deed::Ask { revision, .. } if told.event.revision().is_some_and(|at| at != revision)));
+    let elsewhere = told.iter().filter(|told| matches!(told.deed, ClientAction::Ask { revision, .. } if told.event.revision().is_some_and(|at| at != revision)));
     findings.violations.extend(elsewhere.map(|told| about(Rule::AnswerOfRevision, &[told.event])));
     if repeated == 0 {
         findings.untried.push("no historical read was answered twice".to_owned());
@@ -51,13 +51,13 @@ fn judge(history: &History) -> Findings {
 
 /// Returns each key's writes in log order, as the revision and whether access is granted. A write with an unknown
 /// outcome is `None`.
-fn written(told: &[TypedEvent<'_, Deed>]) -> BTreeMap<u64, Vec<Option<(u64, bool)>>> {
+fn written(told: &[TypedEvent<'_, ClientAction>]) -> BTreeMap<u64, Vec<Option<(u64, bool)>>> {
     let mut written: BTreeMap<u64, Vec<Option<(u64, bool)>>> = BTreeMap::new();
     for TypedEvent { deed, event, .. } in told.iter().filter(|told| told.event.may_have_happened()) {
         let (key, gives) = match deed {
-            Deed::Give { key } => (key, true),
-            Deed::Take { key } => (key, false),
-            Deed::Ask { .. } => continue,
+            ClientAction::Give { key } => (key, true),
+            ClientAction::Take { key } => (key, false),
+            ClientAction::Ask { .. } => continue,
         };
         written.entry(*key).or_default().push(event.revision().map(|revision| (revision, gives)));
     }
@@ -80,15 +80,15 @@ mod tests {
     use crate::workload::exact::Way;
 
     fn give(revision: u64) -> Event {
-        event(&Deed::Give { key: 1 }, 0, 5, ok(None::<bool>, revision))
+        event(&ClientAction::Give { key: 1 }, 0, 5, ok(None::<bool>, revision))
     }
 
     fn take(revision: u64) -> Event {
-        event(&Deed::Take { key: 1 }, 10, 15, ok(None::<bool>, revision))
+        event(&ClientAction::Take { key: 1 }, 10, 15, ok(None::<bool>, revision))
     }
 
     fn ask(revision: u64, answer: bool) -> Event {
-        event(&Deed::Ask { key: 1, revision, way: Way::Check }, 20, 25, ok(answer, revision))
+        event(&ClientAction::Ask { key: 1, revision, way: Way::Check }, 20, 25, ok(answer, revision))
     }
 
     fn found(events: Vec<Event>) -> Vec<Rule> {
@@ -99,13 +99,13 @@ mod tests {
     fn repeatable_responses_that_match_their_revision_pass() {
         let asked = [ask(2, false), ask(3, true), ask(4, true), ask(4, true), ask(5, false), ask(9, false)];
         assert_eq!(found([vec![give(3), take(5)], asked.to_vec()].concat()), []);
-        let not_kept = event(&Deed::Ask { key: 1, revision: 3, way: Way::Check }, 20, 25, refused());
+        let not_kept = event(&ClientAction::Ask { key: 1, revision: 3, way: Way::Check }, 20, 25, refused());
         assert_eq!(found(vec![give(3), ask(3, true), not_kept]), []);
     }
 
     #[test]
     fn differing_responses_are_detected() {
-        let lost = event(&Deed::Take { key: 1 }, 10, 15, lost());
+        let lost = event(&ClientAction::Take { key: 1 }, 10, 15, lost());
         assert_eq!(found(vec![give(3), lost.clone(), ask(4, true), ask(4, false)]), [Rule::ExactDiffers]);
         assert_eq!(found(vec![give(3), lost, ask(4, false), ask(5, true)]), [], "nobody knows");
     }
@@ -114,7 +114,7 @@ mod tests {
     fn a_response_from_another_revision_is_detected() {
         assert_eq!(found(vec![give(3), take(5), ask(3, false)]), [Rule::AnswerOfRevision]);
         assert_eq!(found(vec![give(3), take(5), ask(5, true)]), [Rule::AnswerOfRevision]);
-        let elsewhere = event(&Deed::Ask { key: 1, revision: 4, way: Way::Check }, 20, 25, ok(true, 3));
+        let elsewhere = event(&ClientAction::Ask { key: 1, revision: 4, way: Way::Check }, 20, 25, ok(true, 3));
         assert_eq!(found(vec![give(3), elsewhere]), [Rule::AnswerOfRevision]);
     }
 

@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use crate::history::{Event, History, TypedEvent};
-use crate::workload::expiry::{Deed, Window};
+use crate::workload::expiry::{ClientAction, Window};
 
 use super::{Checker, Findings, Rule, Violation, about, unreadable};
 
@@ -29,7 +29,7 @@ struct Said<'a> {
 }
 
 fn judge(history: &History) -> Findings {
-    let told = match history.told::<Deed>() {
+    let told = match history.told::<ClientAction>() {
         Ok(told) => told,
         Err(foreign) => return unreadable(&foreign),
     };
@@ -74,20 +74,20 @@ fn known(us: u64) -> String {
     if us == u64::MAX { "unknown".to_owned() } else { us.to_string() }
 }
 
-fn said<'a>(told: &[TypedEvent<'a, Deed>]) -> BTreeMap<u64, Said<'a>> {
+fn said<'a>(told: &[TypedEvent<'a, ClientAction>]) -> BTreeMap<u64, Said<'a>> {
     let mut said: BTreeMap<u64, Said<'a>> = BTreeMap::new();
     for TypedEvent { deed, answer, event } in told {
         match deed {
             // A rejected write grants nothing, so it has no window to check.
-            Deed::Schedule { key, window } if event.may_have_happened() => {
+            ClientAction::Schedule { key, window } if event.may_have_happened() => {
                 said.entry(*key).or_insert(Said { scheduled: event, window: *window, looks: Vec::new() });
             }
-            Deed::Look { key } => {
+            ClientAction::Look { key } => {
                 if let (Some(said), Some(Some(allowed))) = (said.get_mut(key), answer) {
                     said.looks.push((event, *allowed));
                 }
             }
-            Deed::Schedule { .. } => {}
+            ClientAction::Schedule { .. } => {}
         }
     }
     said
@@ -128,7 +128,7 @@ mod tests {
     use crate::history::samples::{event, of_events, ok, refused};
 
     fn schedule(window: Window) -> Event {
-        event(&Deed::Schedule { key: 1, window }, 0, 5, ok(None::<bool>, 3))
+        event(&ClientAction::Schedule { key: 1, window }, 0, 5, ok(None::<bool>, 3))
     }
 
     fn given() -> Event {
@@ -140,7 +140,7 @@ mod tests {
     }
 
     fn look(invoked_us: u64, completed_us: u64, allowed: bool) -> Event {
-        event(&Deed::Look { key: 1 }, invoked_us, completed_us, ok(allowed, 4))
+        event(&ClientAction::Look { key: 1 }, invoked_us, completed_us, ok(allowed, 4))
     }
 
     fn found(events: Vec<Event>) -> Vec<Rule> {
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn a_run_without_an_observed_start_or_end_is_inconclusive() {
-        let refused = event(&Deed::Schedule { key: 1, window: Window::Kept { end_us: 9 } }, 0, 5, refused());
+        let refused = event(&ClientAction::Schedule { key: 1, window: Window::Kept { end_us: 9 } }, 0, 5, refused());
         assert_eq!(judge(&of_events([refused])).untried.len(), 1);
     }
 }

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use crate::history::{Event, EventOutcome, History, TypedEvent};
-use crate::workload::keys::{Answer, CallKind, Deed, KEPT_OUT};
+use crate::workload::keys::{Answer, CallKind, ClientAction, KEPT_OUT};
 
 use super::{Checker, Findings, Rule, Violation, about, unreadable};
 
@@ -55,7 +55,7 @@ struct Seen {
 }
 
 fn judge(history: &History) -> Findings {
-    let told = match history.told::<Deed>() {
+    let told = match history.told::<ClientAction>() {
         Ok(told) => told,
         Err(foreign) => return unreadable(&foreign),
     };
@@ -82,25 +82,27 @@ fn judge(history: &History) -> Findings {
     findings
 }
 
-fn keys<'a>(told: &'a [TypedEvent<'a, Deed>]) -> BTreeMap<u64, Key<'a>> {
+fn keys<'a>(told: &'a [TypedEvent<'a, ClientAction>]) -> BTreeMap<u64, Key<'a>> {
     let mut keys: BTreeMap<u64, Key<'a>> = BTreeMap::new();
     for TypedEvent { deed, answer, event } in told {
         let may_be = event.may_have_happened();
         match *deed {
-            Deed::Create { key } | Deed::Rotate { key } => {
+            ClientAction::Create { key } | ClientAction::Rotate { key } => {
                 if let Some(Answer::Made(secret)) = answer {
                     keys.entry(key).or_default().made.insert(*secret, event);
                 }
             }
-            Deed::Revoke { key, secret } if may_be => keys.entry(key).or_default().revoked.push((event, secret)),
-            Deed::Give { key, round } if may_be => {
+            ClientAction::Revoke { key, secret } if may_be => {
+                keys.entry(key).or_default().revoked.push((event, secret));
+            }
+            ClientAction::Give { key, round } if may_be => {
                 keys.entry(key).or_default().rounds.entry(round).or_default().given.push(event);
             }
-            Deed::Take { key, round } if may_be => {
+            ClientAction::Take { key, round } if may_be => {
                 keys.entry(key).or_default().rounds.entry(round).or_default().taken.push(event);
             }
-            Deed::Revoke { .. } | Deed::Give { .. } | Deed::Take { .. } => {}
-            Deed::Call { key, secret, errand } => {
+            ClientAction::Revoke { .. } | ClientAction::Give { .. } | ClientAction::Take { .. } => {}
+            ClientAction::Call { key, secret, errand } => {
                 let call = is_let_in(event, answer.as_ref());
                 let call = call.map(|is_let_in| Call { event, secret, errand, is_let_in });
                 keys.entry(key).or_default().calls.extend(call);
@@ -220,11 +222,11 @@ mod tests {
     const KEY: u64 = 1;
 
     fn create() -> Event {
-        event(&Deed::Create { key: KEY }, 0, 5, ok(Answer::Made(1), 2))
+        event(&ClientAction::Create { key: KEY }, 0, 5, ok(Answer::Made(1), 2))
     }
 
     fn rotate(invoked_us: u64) -> Event {
-        event(&Deed::Rotate { key: KEY }, invoked_us, invoked_us + 5, ok(Answer::Made(2), 2))
+        event(&ClientAction::Rotate { key: KEY }, invoked_us, invoked_us + 5, ok(Answer::Made(2), 2))
     }
 
     fn done() -> EventOutcome {
@@ -232,15 +234,15 @@ mod tests {
     }
 
     fn revoke(secret: u32, invoked_us: u64, came: EventOutcome) -> Event {
-        event(&Deed::Revoke { key: KEY, secret }, invoked_us, invoked_us + 5, came)
+        event(&ClientAction::Revoke { key: KEY, secret }, invoked_us, invoked_us + 5, came)
     }
 
     fn give(round: u32, invoked_us: u64, came: EventOutcome) -> Event {
-        event(&Deed::Give { key: KEY, round }, invoked_us, invoked_us + 5, came)
+        event(&ClientAction::Give { key: KEY, round }, invoked_us, invoked_us + 5, came)
     }
 
     fn take(round: u32, invoked_us: u64, came: EventOutcome) -> Event {
-        event(&Deed::Take { key: KEY, round }, invoked_us, invoked_us + 5, came)
+        event(&ClientAction::Take { key: KEY, round }, invoked_us, invoked_us + 5, came)
     }
 
     fn call(secret: u32, errand: CallKind, invoked_us: u64, is_let_in: bool) -> Event {
@@ -250,7 +252,7 @@ mod tests {
             (CallKind::Write, false) => EventOutcome::Fail { reason, error: "no".to_owned() },
             (CallKind::Name | CallKind::Check, false) => ok(Answer::KeptOut(reason), 0),
         };
-        event(&Deed::Call { key: KEY, secret, errand }, invoked_us, invoked_us + 5, came)
+        event(&ClientAction::Call { key: KEY, secret, errand }, invoked_us, invoked_us + 5, came)
     }
 
     /// What is found where the key was made by 5 and its service has the right from 15 on.

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use crate::history::{Event, History, TypedEvent};
-use crate::workload::new_enemy::{Deed, Freshness, Who};
+use crate::workload::new_enemy::{ClientAction, Freshness, Who};
 
 use super::{Checker, Findings, Rule, Violation, about, unreadable};
 
@@ -30,7 +30,7 @@ struct Content<'a> {
 }
 
 fn judge(history: &History) -> Findings {
-    let told = match history.told::<Deed>() {
+    let told = match history.told::<ClientAction>() {
         Ok(told) => told,
         Err(foreign) => return unreadable(&foreign),
     };
@@ -38,7 +38,7 @@ fn judge(history: &History) -> Findings {
     let mut findings = Findings::default();
     let (mut refused, mut shown) = (0_u64, 0_u64);
     for (asked, allowed) in told.iter().filter_map(|told| Some((told, told.answer??))) {
-        let Deed::Look { key, who, freshness } = asked.deed else { continue };
+        let ClientAction::Look { key, who, freshness } = asked.deed else { continue };
         let Some(content) = contents.get(&key) else { continue };
         match who {
             Who::Enemy if allowed => findings.violations.extend(content.wrong_about_allow(asked.event)),
@@ -56,7 +56,7 @@ fn judge(history: &History) -> Findings {
     findings
 }
 
-fn contents<'a>(told: &[TypedEvent<'a, Deed>]) -> BTreeMap<u64, Content<'a>> {
+fn contents<'a>(told: &[TypedEvent<'a, ClientAction>]) -> BTreeMap<u64, Content<'a>> {
     let mut contents: BTreeMap<u64, Content<'_>> = BTreeMap::new();
     for TypedEvent { deed, event, .. } in told {
         let first = |known: &mut Option<&'a Event>| {
@@ -65,13 +65,13 @@ fn contents<'a>(told: &[TypedEvent<'a, Deed>]) -> BTreeMap<u64, Content<'a>> {
             }
         };
         match deed {
-            Deed::Remove { key } => first(&mut contents.entry(*key).or_default().removed),
-            Deed::Put { key } if event.may_have_happened() => {
+            ClientAction::Remove { key } => first(&mut contents.entry(*key).or_default().removed),
+            ClientAction::Put { key } if event.may_have_happened() => {
                 let content = contents.entry(*key).or_default();
                 content.put = content.put.or(Some(event));
                 first(&mut content.settled);
             }
-            Deed::Put { .. } | Deed::Look { .. } => {}
+            ClientAction::Put { .. } | ClientAction::Look { .. } => {}
         }
     }
     contents
@@ -110,15 +110,15 @@ mod tests {
     const KEY: u64 = 7;
 
     fn removed() -> Event {
-        event(&Deed::Remove { key: KEY }, 0, 10, ok((), 3))
+        event(&ClientAction::Remove { key: KEY }, 0, 10, ok((), 3))
     }
 
     fn put() -> Event {
-        event(&Deed::Put { key: KEY }, 20, 30, ok((), 4))
+        event(&ClientAction::Put { key: KEY }, 20, 30, ok((), 4))
     }
 
     fn look(who: Who, freshness: Freshness, invoked_us: u64, allowed: bool) -> Event {
-        event(&Deed::Look { key: KEY, who, freshness }, invoked_us, invoked_us + 2, ok(allowed, 4))
+        event(&ClientAction::Look { key: KEY, who, freshness }, invoked_us, invoked_us + 2, ok(allowed, 4))
     }
 
     fn found(events: Vec<Event>) -> Vec<Rule> {
@@ -146,15 +146,17 @@ mod tests {
 
     #[test]
     fn an_allow_is_valid_unless_the_removal_precedes_the_content() {
-        let late = event(&Deed::Remove { key: KEY }, 0, 25, ok((), 4));
+        let late = event(&ClientAction::Remove { key: KEY }, 0, 25, ok((), 4));
         assert_eq!(found(vec![late, put(), look(Who::Enemy, Freshness::Fresh, 31, true)]), []);
         assert_eq!(found(vec![put(), look(Who::Enemy, Freshness::Fresh, 31, true)]), []);
     }
 
     #[test]
     fn content_with_an_unknown_outcome_may_exist() {
-        let (lost, refused) =
-            (event(&Deed::Put { key: KEY }, 20, 30, lost()), event(&Deed::Put { key: KEY }, 20, 30, refused()));
+        let (lost, refused) = (
+            event(&ClientAction::Put { key: KEY }, 20, 30, lost()),
+            event(&ClientAction::Put { key: KEY }, 20, 30, refused()),
+        );
         let seen = look(Who::Enemy, Freshness::Any, 40, true);
         assert_eq!(found(vec![removed(), lost, seen.clone()]), [Rule::NewEnemy]);
         assert_eq!(found(vec![removed(), refused, seen]), [Rule::AllowBeforeGrant]);

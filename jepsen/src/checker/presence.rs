@@ -78,13 +78,14 @@ fn find_disappearance<'a>(seen: &[(&'a Event, bool)]) -> Option<(&'a Event, &'a 
 mod tests {
     use super::*;
     use crate::history::samples::{event, lost, of_events, ok, refused};
-    use crate::workload::new_enemy::Deed;
+    use crate::workload::new_enemy::ClientAction;
 
     /// Returns the violated rules, given a write's outcome and its presence in each final read.
     fn found(came: &EventOutcome, seen: &[bool]) -> Vec<Rule> {
-        let write = event(&Deed::Put { key: 1 }, 0, 5, came.clone());
-        let looks: Vec<Event> = seen.iter().map(|is| event(&Deed::Put { key: 1 }, 20, 21, ok(*is, 9))).collect();
-        let early = event(&Deed::Put { key: 1 }, 2, 3, ok(false, 9));
+        let write = event(&ClientAction::Put { key: 1 }, 0, 5, came.clone());
+        let looks: Vec<Event> =
+            seen.iter().map(|is| event(&ClientAction::Put { key: 1 }, 20, 21, ok(*is, 9))).collect();
+        let early = event(&ClientAction::Put { key: 1 }, 2, 3, ok(false, 9));
         let mut history = of_events([]);
         history.phases.insert(Phase::FinalReads, 10);
         let mut presence = Presence::of(&history);

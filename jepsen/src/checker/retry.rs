@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::history::{Event, EventOutcome, History, Phase, TypedEvent};
-use crate::workload::retry::{Answer, Deed};
+use crate::workload::retry::{Answer, ClientAction};
 
 use super::{Checker, Findings, Rule, Violation, about, unreadable};
 
@@ -41,7 +41,7 @@ enum Said {
 }
 
 fn judge(history: &History) -> Findings {
-    let told = match history.told::<Deed>() {
+    let told = match history.told::<ClientAction>() {
         Ok(told) => told,
         Err(foreign) => return unreadable(&foreign),
     };
@@ -65,20 +65,20 @@ fn judge(history: &History) -> Findings {
     findings
 }
 
-fn requests<'a>(told: &'a [TypedEvent<'a, Deed>], finally_us: u64) -> BTreeMap<u64, Request<'a>> {
+fn requests<'a>(told: &'a [TypedEvent<'a, ClientAction>], finally_us: u64) -> BTreeMap<u64, Request<'a>> {
     let mut requests: BTreeMap<u64, Request<'a>> = BTreeMap::new();
     for TypedEvent { deed, answer, event } in told {
         match (deed, answer) {
-            (Deed::Make { key, .. }, _) => {
+            (ClientAction::Make { key, .. }, _) => {
                 let request = requests.entry(*key).or_default();
                 request.sent.push(event);
                 request.answered.extend(said(event, answer.as_ref()).map(|said| (*event, said)));
             }
-            (Deed::Misuse { key }, _) => requests.entry(*key).or_default().misused.push(event),
-            (Deed::List { key }, Some(Answer::Had(had))) if event.invoked_us >= finally_us => {
+            (ClientAction::Misuse { key }, _) => requests.entry(*key).or_default().misused.push(event),
+            (ClientAction::List { key }, Some(Answer::Had(had))) if event.invoked_us >= finally_us => {
                 requests.entry(*key).or_default().had.push((event, had.clone()));
             }
-            (Deed::List { .. } | Deed::Revoke { .. } | Deed::Provide { .. }, _) => {}
+            (ClientAction::List { .. } | ClientAction::Revoke { .. } | ClientAction::Provide { .. }, _) => {}
         }
     }
     requests
@@ -155,7 +155,7 @@ mod tests {
     use crate::history::samples::{event, lost, of_events, ok};
 
     fn make(invoked_us: u64, came: EventOutcome) -> Event {
-        event(&Deed::Make { key: 1, is_early: false }, invoked_us, invoked_us + 5, came)
+        event(&ClientAction::Make { key: 1, is_early: false }, invoked_us, invoked_us + 5, came)
     }
 
     fn made(invoked_us: u64, id: &str, revision: u64) -> Event {
@@ -168,7 +168,7 @@ mod tests {
 
     fn had(had: &[&str], revision: u64) -> Event {
         let had = had.iter().map(|id| (*id).to_owned()).collect();
-        event(&Deed::List { key: 1 }, 100, 101, ok(Answer::Had(had), revision))
+        event(&ClientAction::List { key: 1 }, 100, 101, ok(Answer::Had(had), revision))
     }
 
     fn found(events: Vec<Event>) -> Vec<Rule> {
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn a_key_has_one_request() {
-        let misuse = |came| event(&Deed::Misuse { key: 1 }, 20, 25, came);
+        let misuse = |came| event(&ClientAction::Misuse { key: 1 }, 20, 25, came);
         assert_eq!(found(vec![made(0, "a", 3), misuse(refused(REUSED)), misuse(lost())]), []);
         assert_eq!(found(vec![made(0, "a", 3), misuse(ok(Answer::Made("b".to_owned()), 4))]), [Rule::KeyReused]);
         assert_eq!(found(vec![make(0, lost()), misuse(ok(Answer::Made("b".to_owned()), 4))]), [], "it was the first");

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::{Event, History, TypedEvent};
-use crate::workload::watch::{Answer, Deed, is_final};
+use crate::workload::watch::{Answer, ClientAction, is_final};
 
 use super::{Checker, Findings, Rule, Violation, about, unreadable};
 
@@ -27,7 +27,7 @@ struct Message<'a> {
 type Commits<'a> = BTreeMap<u64, (&'a Event, &'a [String])>;
 
 fn judge(history: &History) -> Findings {
-    let told = match history.told::<Deed>() {
+    let told = match history.told::<ClientAction>() {
         Ok(told) => told,
         Err(foreign) => return unreadable(&foreign),
     };
@@ -68,10 +68,10 @@ fn judge(history: &History) -> Findings {
     findings
 }
 
-fn watchers<'a>(told: &'a [TypedEvent<'a, Deed>]) -> BTreeMap<u32, Vec<Message<'a>>> {
+fn watchers<'a>(told: &'a [TypedEvent<'a, ClientAction>]) -> BTreeMap<u32, Vec<Message<'a>>> {
     let mut watchers: BTreeMap<u32, Vec<Message<'a>>> = BTreeMap::new();
     for TypedEvent { deed, answer, event } in told {
-        if let (Deed::Watch, Some(answer), Some(revision)) = (deed, answer, event.revision()) {
+        if let (ClientAction::Watch, Some(answer), Some(revision)) = (deed, answer, event.revision()) {
             let changes = match answer {
                 Answer::Changed(changes) => Some(changes.as_slice()),
                 Answer::Checkpoint | Answer::Done => None,
@@ -82,10 +82,10 @@ fn watchers<'a>(told: &'a [TypedEvent<'a, Deed>]) -> BTreeMap<u32, Vec<Message<'
     watchers
 }
 
-fn acknowledged<'a>(told: &'a [TypedEvent<'a, Deed>]) -> Commits<'a> {
+fn acknowledged<'a>(told: &'a [TypedEvent<'a, ClientAction>]) -> Commits<'a> {
     let done = told.iter().filter_map(|told| match &told.deed {
-        Deed::Change(changes) => Some((told.event.revision()?, (told.event, changes.as_slice()))),
-        Deed::Watch => None,
+        ClientAction::Change(changes) => Some((told.event.revision()?, (told.event, changes.as_slice()))),
+        ClientAction::Watch => None,
     });
     done.collect()
 }
@@ -100,10 +100,14 @@ fn out_of_order(messages: &[Message<'_>]) -> Option<Violation> {
 }
 
 /// Reports a message that matches no possible write.
-fn never_written(told: &[TypedEvent<'_, Deed>], message: &Message<'_>, changes: &[String]) -> Option<Violation> {
-    let is_it = |told: &TypedEvent<'_, Deed>| match &told.deed {
-        Deed::Change(done) => done == changes && !told.event.is_ok() && told.event.may_have_happened(),
-        Deed::Watch => false,
+fn never_written(
+    told: &[TypedEvent<'_, ClientAction>],
+    message: &Message<'_>,
+    changes: &[String],
+) -> Option<Violation> {
+    let is_it = |told: &TypedEvent<'_, ClientAction>| match &told.deed {
+        ClientAction::Change(done) => done == changes && !told.event.is_ok() && told.event.may_have_happened(),
+        ClientAction::Watch => false,
     };
     let violation = about(Rule::NeverWritten, &[message.event]);
     (!told.iter().any(is_it)).then_some(violation)
@@ -141,7 +145,7 @@ mod tests {
     }
 
     fn change(names: &[&str], came: EventOutcome) -> Event {
-        event(&Deed::Change(changes(names)), 0, 5, came)
+        event(&ClientAction::Change(changes(names)), 0, 5, came)
     }
 
     fn done(names: &[&str], revision: u64) -> Event {
@@ -151,7 +155,7 @@ mod tests {
     /// Builds a message from a node to a watcher. Empty `names` make a checkpoint.
     fn tell(client: u32, node: u64, at_us: u64, revision: u64, names: &[&str]) -> Event {
         let answer = if names.is_empty() { Answer::Checkpoint } else { Answer::Changed(changes(names)) };
-        Event { client, node, ..event(&Deed::Watch, at_us, at_us, ok(answer, revision)) }
+        Event { client, node, ..event(&ClientAction::Watch, at_us, at_us, ok(answer, revision)) }
     }
 
     fn found(events: Vec<Event>) -> Vec<Rule> {

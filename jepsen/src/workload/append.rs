@@ -34,7 +34,7 @@ pub const KIND: Kind = Kind {
 /// A transaction in Elle's notation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "snake_case")]
-pub enum Deed {
+pub enum ClientAction {
     /// The steps, executed atomically.
     Txn(Vec<Step>),
 }
@@ -65,7 +65,7 @@ pub enum Content {
     List(Vec<u64>),
 }
 
-impl history::Request for Deed {
+impl history::Request for ClientAction {
     /// The transaction with its read results filled in.
     type Answer = Vec<Step>;
 
@@ -146,7 +146,7 @@ impl Append {
             let written = client.write_relationships(request).await;
             outcome::written(written.map(|written| (answer, revision(written.position))))
         };
-        self.desk.ask(worker.id, at.node, &Deed::Txn(steps), call).await;
+        self.desk.ask(worker.id, at.node, &ClientAction::Txn(steps), call).await;
     }
 
     async fn read(&self, client: u32, (node, connection): (u64, &Client), block: u64, way: Way) {
@@ -169,7 +169,7 @@ impl Append {
                 (wanted.iter().map(read).collect::<Vec<_>>(), revision)
             }))
         };
-        self.desk.ask(client, node, &Deed::Txn(steps), call).await;
+        self.desk.ask(client, node, &ClientAction::Txn(steps), call).await;
     }
 }
 

@@ -40,7 +40,7 @@ pub enum Change {
 /// A request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "snake_case")]
-pub enum Deed {
+pub enum ClientAction {
     /// Makes this change.
     Write(Change),
     /// Reads the audit log from this revision on.
@@ -52,7 +52,7 @@ pub enum Deed {
 /// Changes, each with its revision.
 pub type Changes = Vec<(u64, Change)>;
 
-impl history::Request for Deed {
+impl history::Request for ClientAction {
     type Answer = Changes;
 
     fn writes(&self) -> bool {
@@ -73,7 +73,7 @@ struct Audit {
 
 impl Audit {
     async fn read(&self, client: u32, node: u64, connection: &Client, from: u64) {
-        self.desk.ask(client, node, &Deed::Leaves(from), leaves(connection, from).map(answered)).await;
+        self.desk.ask(client, node, &ClientAction::Leaves(from), leaves(connection, from).map(answered)).await;
     }
 
     async fn read_anywhere(&self, worker: &mut Worker, from: u64) {
@@ -97,7 +97,7 @@ impl Workload for Audit {
             // Half of the grants stay active, to verify that no leaf reports them as revoked.
             for change in [Change::Grant(key)].into_iter().chain(key.is_multiple_of(2).then_some(Change::Revoke(key))) {
                 let call = write(&at.write, change).map(outcome::written);
-                let came = self.desk.ask(worker.id, at.node, &Deed::Write(change), call).await;
+                let came = self.desk.ask(worker.id, at.node, &ClientAction::Write(change), call).await;
                 let EventOutcome::Ok { revision, .. } = came else { return worker.pause(PAUSE_MS).await };
                 self.newest.fetch_max(revision, Ordering::SeqCst);
                 self.read_anywhere(worker, revision).await;
@@ -109,7 +109,7 @@ impl Workload for Audit {
     fn last_reads<'a>(&'a self, at: &'a Connections) -> BoxFuture<'a, ()> {
         async move {
             // A write with an unknown outcome may still take effect, so the log is read between two reads of the state.
-            let look = || self.desk.ask(0, at.node, &Deed::Grants, grants(&at.last).map(answered));
+            let look = || self.desk.ask(0, at.node, &ClientAction::Grants, grants(&at.last).map(answered));
             look().await;
             self.read(0, at.node, &at.last, 0).await;
             look().await;

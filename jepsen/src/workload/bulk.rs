@@ -44,14 +44,14 @@ const PAUSE_MS: u64 = 3_000;
 /// A bulk operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "snake_case")]
-pub enum Deed {
+pub enum ClientAction {
     /// One large write.
     LargeWrite,
     /// One import.
     Import,
 }
 
-impl history::Request for Deed {
+impl history::Request for ClientAction {
     type Answer = ();
 
     fn writes(&self) -> bool {
@@ -110,8 +110,8 @@ impl Workload for Bulk {
         async move {
             let (client, at) = (worker.id, worker.any());
             let (deed, call) = match client {
-                LARGE_WRITER => (Deed::LargeWrite, self.write_large(&at.write).boxed()),
-                _ => (Deed::Import, self.import(&at.write).boxed()),
+                LARGE_WRITER => (ClientAction::LargeWrite, self.write_large(&at.write).boxed()),
+                _ => (ClientAction::Import, self.import(&at.write).boxed()),
             };
             // An import has no deadline, and must not outlast the run.
             let call = async {

@@ -38,7 +38,7 @@ pub const KIND: Kind = Kind {
 /// A request to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "snake_case")]
-pub enum Deed {
+pub enum ClientAction {
     /// Requests the role.
     Ask {
         /// The key.
@@ -148,7 +148,7 @@ pub struct Held {
     pub end_us: u64,
 }
 
-impl history::Request for Deed {
+impl history::Request for ClientAction {
     type Answer = Answer;
 
     fn writes(&self) -> bool {
@@ -161,7 +161,7 @@ impl history::Request for Deed {
     }
 }
 
-impl Deed {
+impl ClientAction {
     /// Returns the key of the call.
     pub fn key(self) -> u64 {
         match self {
@@ -224,7 +224,7 @@ impl Elevation {
             .expect("INVARIANT: the number of approvals fits in a u8");
         let start_us = if key.is_multiple_of(2) { self.desk.recorder.now_us() + LATER_US } else { 0 };
         self.note(key);
-        let asked = self.at_once(worker, vec![Deed::Ask { key, approvals, start_us }]).await;
+        let asked = self.at_once(worker, vec![ClientAction::Ask { key, approvals, start_us }]).await;
         if asked.iter().all(|came| matches!(came, EventOutcome::Fail { .. })) {
             return;
         }
@@ -232,7 +232,7 @@ impl Elevation {
             let verdicts = verdicts(&mut worker.dice, key, approvals);
             self.at_once(worker, verdicts).await;
         }
-        self.ask_everywhere(worker.id, &[Deed::Look { key }, Deed::Stand { key }]).await;
+        self.ask_everywhere(worker.id, &[ClientAction::Look { key }, ClientAction::Stand { key }]).await;
         worker.pause(HELD_MS).await;
         self.end(worker, key).await;
     }
@@ -245,14 +245,14 @@ impl Elevation {
             if worker.is_stopped() || !came.iter().any(|came| matches!(came, EventOutcome::Unknown { .. })) {
                 break;
             }
-            deeds = vec![Deed::End { key, how: Ending::Revoke }];
+            deeds = vec![ClientAction::End { key, how: Ending::Revoke }];
         }
-        self.ask_everywhere(worker.id, &[Deed::Look { key }]).await;
+        self.ask_everywhere(worker.id, &[ClientAction::Look { key }]).await;
     }
 
     /// Makes these calls concurrently, each on a random node.
-    async fn at_once(&self, worker: &mut Worker, deeds: Vec<Deed>) -> Vec<EventOutcome> {
-        let deeds: Vec<(Deed, Connections)> = deeds.into_iter().map(|deed| (deed, worker.any())).collect();
+    async fn at_once(&self, worker: &mut Worker, deeds: Vec<ClientAction>) -> Vec<EventOutcome> {
+        let deeds: Vec<(ClientAction, Connections)> = deeds.into_iter().map(|deed| (deed, worker.any())).collect();
         // Half of the writers use a short timeout, so that their next call overlaps an unknown outcome.
         let is_hasty = (worker.id / WRITERS_SHARE).is_multiple_of(2);
         let id = worker.id;
@@ -263,12 +263,12 @@ impl Elevation {
         join_all(calls).await
     }
 
-    async fn ask_everywhere(&self, client: u32, deeds: &[Deed]) {
+    async fn ask_everywhere(&self, client: u32, deeds: &[ClientAction]) {
         let all = self.desk.nodes.iter().flat_map(|at| deeds.iter().map(move |deed| (at, *deed)));
         join_all(all.map(|(at, deed)| self.call(client, at.node, &at.check, deed))).await;
     }
 
-    async fn call(&self, client: u32, node: u64, connection: &Client, deed: Deed) -> EventOutcome {
+    async fn call(&self, client: u32, node: u64, connection: &Client, deed: ClientAction) -> EventOutcome {
         let call = calls::call(&self.desk.recorder, connection, deed);
         self.desk.ask(client, node, &deed, call).await
     }
@@ -282,36 +282,36 @@ impl Elevation {
     }
 
     /// Picks a read of one of the newest requests.
-    fn question(&self, dice: &mut StdRng) -> Option<Deed> {
+    fn question(&self, dice: &mut StdRng) -> Option<ClientAction> {
         let recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         let key = recent.iter().copied().choose(dice)?;
         Some(match dice.random_range(0..10) {
-            0 => Deed::Stand { key },
-            1 => Deed::List { key },
-            _ => Deed::Look { key },
+            0 => ClientAction::Stand { key },
+            1 => ClientAction::List { key },
+            _ => ClientAction::Look { key },
         })
     }
 }
 
 /// Draws the reviews of a request: the required approvals, often with a competing denial or withdrawal.
-fn verdicts(dice: &mut StdRng, key: u64, approvals: u8) -> Vec<Deed> {
-    let agree = (1..=approvals).map(|reviewer| Deed::Review { key, reviewer, agrees: true });
-    let refuse = Deed::Review { key, reviewer: APPROVALS_MAX + 1, agrees: false };
+fn verdicts(dice: &mut StdRng, key: u64, approvals: u8) -> Vec<ClientAction> {
+    let agree = (1..=approvals).map(|reviewer| ClientAction::Review { key, reviewer, agrees: true });
+    let refuse = ClientAction::Review { key, reviewer: APPROVALS_MAX + 1, agrees: false };
     let against = match dice.random_range(0..6) {
         0 => vec![refuse],
-        1 => vec![Deed::Withdraw { key }],
-        2 => vec![refuse, Deed::Withdraw { key }],
+        1 => vec![ClientAction::Withdraw { key }],
+        2 => vec![refuse, ClientAction::Withdraw { key }],
         _ => Vec::new(),
     };
     agree.chain(against).collect()
 }
 
 /// Draws the calls on a grant: up to two ways of ending it, and possibly a renewal.
-fn endings(dice: &mut StdRng, key: u64) -> Vec<Deed> {
+fn endings(dice: &mut StdRng, key: u64) -> Vec<ClientAction> {
     const WAYS: [Ending; 3] = [Ending::Relinquish, Ending::Revoke, Ending::Consume];
     let (first, count) = (dice.random_range(0..WAYS.len()), [0, 1, 1, 1, 2][dice.random_range(0..5)]);
-    let ends = (first..first + count).map(|place| Deed::End { key, how: WAYS[place % WAYS.len()] });
-    let renewal = dice.random_bool(0.4).then_some(Deed::Renew { key });
+    let ends = (first..first + count).map(|place| ClientAction::End { key, how: WAYS[place % WAYS.len()] });
+    let renewal = dice.random_bool(0.4).then_some(ClientAction::Renew { key });
     ends.chain(renewal).collect()
 }
 
@@ -384,7 +384,8 @@ impl Workload for Elevation {
         async move {
             let end = self.next_key.load(Ordering::SeqCst);
             let keys = end.saturating_sub(FINAL_KEYS_MAX).max(1)..end;
-            let questions = keys.flat_map(|key| [Deed::Stand { key }, Deed::List { key }, Deed::Look { key }]);
+            let questions = keys
+                .flat_map(|key| [ClientAction::Stand { key }, ClientAction::List { key }, ClientAction::Look { key }]);
             let reads = stream::iter(questions).map(|deed| self.call(0, at.node, &at.last, deed).map(drop));
             reads.buffer_unordered(FINAL_READS_AT_ONCE).collect::<()>().await;
         }

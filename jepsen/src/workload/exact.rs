@@ -35,7 +35,7 @@ pub const KIND: Kind = Kind {
 /// A request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "snake_case")]
-pub enum Deed {
+pub enum ClientAction {
     /// Grants an access.
     Give {
         /// The key.
@@ -69,7 +69,7 @@ pub enum Way {
     Lookup,
 }
 
-impl history::Request for Deed {
+impl history::Request for ClientAction {
     /// Whether the access was granted; `None` for writes.
     type Answer = Option<bool>;
 
@@ -113,19 +113,19 @@ impl Exact {
         let key = self.next_key.fetch_add(1, Ordering::SeqCst);
         let access = Access { key: Key(key) };
         portcullis::prepare(&worker.any().write, access).await;
-        if matches!(self.change(worker, Deed::Give { key }).await, EventOutcome::Ok { .. }) {
+        if matches!(self.change(worker, ClientAction::Give { key }).await, EventOutcome::Ok { .. }) {
             worker.pause(PAUSE_MS).await;
-            self.change(worker, Deed::Take { key }).await;
+            self.change(worker, ClientAction::Take { key }).await;
         }
     }
 
-    async fn change(&self, worker: &mut Worker, deed: Deed) -> EventOutcome {
+    async fn change(&self, worker: &mut Worker, deed: ClientAction) -> EventOutcome {
         let at = worker.any();
         let call = async {
             let (key, changed) = match deed {
-                Deed::Give { key } => (key, portcullis::give(&at.write, Access { key: Key(key) }).await),
-                Deed::Take { key } => (key, portcullis::take(&at.write, Access { key: Key(key) }).await),
-                Deed::Ask { .. } => unreachable!("INVARIANT: a read is not a change"),
+                ClientAction::Give { key } => (key, portcullis::give(&at.write, Access { key: Key(key) }).await),
+                ClientAction::Take { key } => (key, portcullis::take(&at.write, Access { key: Key(key) }).await),
+                ClientAction::Ask { .. } => unreachable!("INVARIANT: a read is not a change"),
             };
             if let Ok(Some(v1::Position { revision, token, .. })) = &changed {
                 self.note(Moment { revision: *revision, token: token.clone(), key });
@@ -149,7 +149,7 @@ impl Exact {
     }
 
     async fn ask(&self, client: u32, at: (u64, &Client), moment: &Moment, (key, way): (u64, Way)) {
-        let deed = Deed::Ask { key, revision: moment.revision, way };
+        let deed = ClientAction::Ask { key, revision: moment.revision, way };
         let call = async { outcome::read(answer(at.1, moment, Access { key: Key(key) }, way).await) };
         self.desk.ask(client, at.0, &deed, call).await;
     }

@@ -35,7 +35,7 @@ pub const KIND: Kind = Kind {
 /// A request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "snake_case")]
-pub enum Deed {
+pub enum ClientAction {
     /// Creates the grant, relationship or ban with this window.
     Schedule {
         /// The key.
@@ -70,7 +70,7 @@ pub enum Window {
     },
 }
 
-impl history::Request for Deed {
+impl history::Request for ClientAction {
     /// Whether the check was allowed; `None` for writes.
     type Answer = Option<bool>;
 
@@ -148,14 +148,14 @@ impl Expiry {
             outcome::written(schedule(&at.write, &self.desk.recorder, key, window).await.map(|at| (None::<bool>, at)))
         };
         self.note(key, window, now_us);
-        self.desk.ask(worker.id, at.node, &Deed::Schedule { key, window }, call).await;
+        self.desk.ask(worker.id, at.node, &ClientAction::Schedule { key, window }, call).await;
     }
 
     async fn look(&self, client: u32, node: u64, connection: &Client, key: u64) {
         let item = Some(may_view(&user(key), &document(key)));
         let request = v1::CheckRequest { item, ..v1::CheckRequest::default() };
         let call = async { outcome::decided(connection.check(request).await) };
-        self.desk.ask(client, node, &Deed::Look { key }, call).await;
+        self.desk.ask(client, node, &ClientAction::Look { key }, call).await;
     }
 
     fn note(&self, key: u64, window: Window, now_us: u64) {

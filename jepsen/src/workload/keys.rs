@@ -41,7 +41,7 @@ pub const KIND: Kind = Kind {
 /// A request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "snake_case")]
-pub enum Deed {
+pub enum ClientAction {
     /// Creates the key with its first secret.
     Create {
         /// The key.
@@ -110,7 +110,7 @@ pub enum Answer {
     KeptOut(String),
 }
 
-impl history::Request for Deed {
+impl history::Request for ClientAction {
     type Answer = Answer;
 
     fn writes(&self) -> bool {
@@ -196,7 +196,7 @@ impl Keys {
         let Some((id, first)) = self.make(worker, key, None).await else { return };
         let mut held = Held { id, key, passes: vec![first], round: 1 };
         self.call_everywhere(worker, &held.passes).await;
-        self.retry_until_known(worker, &held.id, Deed::Give { key, round: 1 }).await;
+        self.retry_until_known(worker, &held.id, ClientAction::Give { key, round: 1 }).await;
         for _ in 0..worker.dice.random_range(0..=CHANGES_MAX) {
             self.call_everywhere(worker, &held.passes).await;
             worker.pause(WRITER_PAUSE_MS).await;
@@ -207,7 +207,7 @@ impl Keys {
             }
         }
         if !worker.dice.random_ratio(1, KEPT_SHARE) {
-            self.retry_until_known(worker, &held.id, Deed::Revoke { key, secret: 0 }).await;
+            self.retry_until_known(worker, &held.id, ClientAction::Revoke { key, secret: 0 }).await;
         }
         self.call_everywhere(worker, &held.passes).await;
     }
@@ -219,23 +219,23 @@ impl Keys {
         held.passes.push(next);
         self.call_everywhere(worker, &held.passes).await;
         let revoked = held.passes.remove(worker.dice.random_range(0..held.passes.len()));
-        self.retry_until_known(worker, &held.id, Deed::Revoke { key, secret: revoked.secret }).await;
+        self.retry_until_known(worker, &held.id, ClientAction::Revoke { key, secret: revoked.secret }).await;
         self.call_everywhere(worker, &[revoked]).await;
     }
 
     /// Revokes a service account's permission and grants it again, leaving its key valid.
     async fn take_and_give(&self, worker: &mut Worker, held: &mut Held) {
         let key = held.key;
-        self.retry_until_known(worker, &held.id, Deed::Take { key, round: held.round }).await;
+        self.retry_until_known(worker, &held.id, ClientAction::Take { key, round: held.round }).await;
         self.call_everywhere(worker, &held.passes).await;
         held.round += 1;
-        self.retry_until_known(worker, &held.id, Deed::Give { key, round: held.round }).await;
+        self.retry_until_known(worker, &held.id, ClientAction::Give { key, round: held.round }).await;
     }
 
     /// Creates a key or adds a secret, and returns the key's public ID and the credential. Does not retry, which would
     /// create another.
     async fn make(&self, worker: &mut Worker, key: u64, id: Option<&str>) -> Option<(String, Pass)> {
-        let deed = if id.is_none() { Deed::Create { key } } else { Deed::Rotate { key } };
+        let deed = if id.is_none() { ClientAction::Create { key } } else { ClientAction::Rotate { key } };
         let (at, mut told) = (worker.any(), None);
         let call = async {
             let made = calls::make(&at.write, key, id).await;
@@ -253,7 +253,7 @@ impl Keys {
     }
 
     /// Retries a change on random nodes until its outcome is known.
-    async fn retry_until_known(&self, worker: &mut Worker, id: &str, deed: Deed) {
+    async fn retry_until_known(&self, worker: &mut Worker, id: &str, deed: ClientAction) {
         for _ in 0..ATTEMPTS_MAX {
             let at = worker.any();
             // Half of the writers use a short timeout, and retry on another node while the outcome is unknown.
@@ -276,7 +276,7 @@ impl Keys {
     }
 
     async fn call(&self, client: u32, node: u64, connection: &Client, pass: &Pass, errand: CallKind) {
-        let deed = Deed::Call { key: pass.key, secret: pass.secret, errand };
+        let deed = ClientAction::Call { key: pass.key, secret: pass.secret, errand };
         let call = async {
             let own = connection.with_credential(pass.credential.clone());
             let own = own.expect("INVARIANT: nodes use TLS and issued the key themselves");

@@ -34,7 +34,7 @@ pub const KIND: Kind = Kind {
 /// A request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "snake_case")]
-pub enum Deed {
+pub enum ClientAction {
     /// Removes the enemy from this key's policy.
     Remove {
         /// The key.
@@ -56,7 +56,7 @@ pub enum Deed {
     },
 }
 
-impl history::Request for Deed {
+impl history::Request for ClientAction {
     /// Whether the check was allowed; `None` for writes.
     type Answer = Option<bool>;
 
@@ -123,10 +123,10 @@ impl NewEnemy {
             return;
         }
         self.note(Policy { key, token: None });
-        if self.change(worker, Deed::Remove { key }).await.is_none() {
+        if self.change(worker, ClientAction::Remove { key }).await.is_none() {
             return;
         }
-        let Some(token) = self.change(worker, Deed::Put { key }).await else { return };
+        let Some(token) = self.change(worker, ClientAction::Put { key }).await else { return };
         let policy = Policy { key, token: Some(token) };
         self.note(policy.clone());
         let freshness = [Freshness::Fresh, Freshness::AsContent, Freshness::Any][worker.dice.random_range(0..3)];
@@ -136,7 +136,7 @@ impl NewEnemy {
     }
 
     /// Retries a change on random nodes until it is acknowledged, and returns its consistency token.
-    async fn change(&self, worker: &mut Worker, deed: Deed) -> Option<String> {
+    async fn change(&self, worker: &mut Worker, deed: ClientAction) -> Option<String> {
         for _ in 0..ATTEMPTS_MAX {
             let (at, mut position) = (worker.any(), None);
             let call = async {
@@ -182,7 +182,7 @@ impl NewEnemy {
         let item = Some(may_view(&user, &document(key)));
         let request = v1::CheckRequest { item, consistency: consistency(mode), ..v1::CheckRequest::default() };
         let call = async { outcome::decided(at.1.check(request).await) };
-        self.desk.ask(client, at.0, &Deed::Look { key, who, freshness }, call).await;
+        self.desk.ask(client, at.0, &ClientAction::Look { key, who, freshness }, call).await;
     }
 
     fn note(&self, policy: Policy) {
@@ -274,14 +274,14 @@ async fn prepare(client: &Client, key: u64) -> Result<(), Error> {
 }
 
 /// Makes a change and returns its position.
-async fn apply(client: &Client, deed: &Deed) -> Result<Option<v1::Position>, Error> {
+async fn apply(client: &Client, deed: &ClientAction) -> Result<Option<v1::Position>, Error> {
     let key = match deed {
-        Deed::Put { key } => {
+        ClientAction::Put { key } => {
             let put = updates([(Touch, format!("{}#parent@{}", document(*key), folder(*key)))]);
             return Ok(client.write_relationships(put).await?.position);
         }
-        Deed::Remove { key } => *key,
-        Deed::Look { .. } => unreachable!("INVARIANT: a check is not a change"),
+        ClientAction::Remove { key } => *key,
+        ClientAction::Look { .. } => unreachable!("INVARIANT: a check is not a change"),
     };
     Ok(match way(key) {
         Way::Direct => {

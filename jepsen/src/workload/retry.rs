@@ -34,7 +34,7 @@ pub const KIND: Kind = Kind {
 /// A request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "snake_case")]
-pub enum Deed {
+pub enum ClientAction {
     /// Creates this key's grant, using the key as the idempotency key.
     Make {
         /// The key.
@@ -76,7 +76,7 @@ pub enum Answer {
     Done,
 }
 
-impl history::Request for Deed {
+impl history::Request for ClientAction {
     type Answer = Answer;
 
     fn writes(&self) -> bool {
@@ -128,21 +128,21 @@ impl Retry {
         let Some(key) = self.used(worker) else { return };
         let at = worker.any();
         match worker.dice.random_range(0..8) {
-            0 => self.write(worker.id, &at, Deed::Revoke { key }).await,
-            1 => self.write(worker.id, &at, Deed::Misuse { key }).await,
-            2 if is_early(key) => self.write(worker.id, &at, Deed::Provide { key }).await,
+            0 => self.write(worker.id, &at, ClientAction::Revoke { key }).await,
+            1 => self.write(worker.id, &at, ClientAction::Misuse { key }).await,
+            2 if is_early(key) => self.write(worker.id, &at, ClientAction::Provide { key }).await,
             3 | 4 => self.list(worker.id, at.node, &at.check, key).await,
             _ => self.make(worker.id, at.node, hasty(worker.id, &at), key).await,
         }
     }
 
     async fn make(&self, client: u32, node: u64, connection: &Client, key: u64) {
-        let deed = Deed::Make { key, is_early: is_early(key) };
+        let deed = ClientAction::Make { key, is_early: is_early(key) };
         let call = async { outcome::written(create(connection, key, "folder:retries").await) };
         self.desk.ask(client, node, &deed, call).await;
     }
 
-    async fn write(&self, client: u32, at: &Connections, deed: Deed) {
+    async fn write(&self, client: u32, at: &Connections, deed: ClientAction) {
         let call = async { change(&at.write, deed).await };
         self.desk.ask(client, at.node, &deed, call).await;
     }
@@ -157,7 +157,7 @@ impl Retry {
                 (Answer::Had(ids), revision(listed.position))
             }))
         };
-        self.desk.ask(client, node, &Deed::List { key }, call).await;
+        self.desk.ask(client, node, &ClientAction::List { key }, call).await;
     }
 
     /// Picks a used key.
@@ -219,20 +219,22 @@ async fn create(client: &Client, key: u64, scope: &str) -> Result<(Answer, u64),
     Ok((Answer::Made(made.grant.unwrap_or_default().id), revision(made.position)))
 }
 
-async fn change(client: &Client, deed: Deed) -> EventOutcome {
+async fn change(client: &Client, deed: ClientAction) -> EventOutcome {
     match deed {
-        Deed::Misuse { key } => outcome::written(create(client, key, "folder:elsewhere").await),
-        Deed::Provide { key } => {
+        ClientAction::Misuse { key } => outcome::written(create(client, key, "folder:elsewhere").await),
+        ClientAction::Provide { key } => {
             let made = create_role(client, &role(key), "document#view").await;
             outcome::written(made.map(|made| (Answer::Done, revision(made))))
         }
-        Deed::Revoke { key } => {
+        ClientAction::Revoke { key } => {
             let filter = Some(v1::GrantFilter { subject: user(key), ..v1::GrantFilter::default() });
             let request = v1::RevokeGrantsByFilterRequest { filter, ..v1::RevokeGrantsByFilterRequest::default() };
             let revoked = client.revoke_grants_by_filter(request).await;
             outcome::written(revoked.map(|revoked| (Answer::Done, revision(revoked.position))))
         }
-        Deed::Make { .. } | Deed::List { .. } => unreachable!("INVARIANT: these calls are handled elsewhere"),
+        ClientAction::Make { .. } | ClientAction::List { .. } => {
+            unreachable!("INVARIANT: these calls are handled elsewhere")
+        }
     }
 }
 

@@ -36,7 +36,7 @@ pub const KIND: Kind = Kind {
 /// A request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "snake_case")]
-pub enum Deed {
+pub enum ClientAction {
     /// Makes these changes atomically.
     Change(Vec<String>),
     /// Receives the next watch message.
@@ -55,7 +55,7 @@ pub enum Answer {
     Checkpoint,
 }
 
-impl history::Request for Deed {
+impl history::Request for ClientAction {
     type Answer = Answer;
 
     fn writes(&self) -> bool {
@@ -133,7 +133,7 @@ impl Watching {
                 let written = write.make(&at.write, key).await;
                 outcome::written(written.map(|position| (Answer::Done, revision(position))))
             };
-            let came = self.desk.ask(worker.id, at.node, &Deed::Change(write.told()), call).await;
+            let came = self.desk.ask(worker.id, at.node, &ClientAction::Change(write.told()), call).await;
             // If the write may not have happened, the effect of the next one would be unknown.
             let EventOutcome::Ok { revision, .. } = came else { return };
             self.reached.fetch_max(revision, Ordering::SeqCst);
@@ -172,7 +172,7 @@ impl Watching {
                 self.lock().insert(watcher, watch.token().to_owned());
             }
             let came = outcome::read(told.map(|message| (answer(&message), reached)));
-            self.desk.ask(watcher, node, &Deed::Watch, std::future::ready(came)).await;
+            self.desk.ask(watcher, node, &ClientAction::Watch, std::future::ready(came)).await;
             if !is_told || reached >= until {
                 return;
             }

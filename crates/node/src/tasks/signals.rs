@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use portcullis_consensus::Ack;
-use portcullis_machine::{Change, IdempotencyRecordKey, Refusal, Remembered, Unreadable, since};
+use portcullis_machine::{Change, IdempotencyRecord, IdempotencyRecordKey, Refusal, Unreadable, since};
 use portcullis_model::{Actor, Alert, IdempotencyKey, Object, Subject, TenantId, Verified, limit};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
@@ -69,7 +69,7 @@ impl Node {
     fn was_raised(&self, key: &IdempotencyRecordKey) -> Result<bool, WriteError> {
         let known = self.reader.remembered(key).map_err(|error| WriteError::Failed(error.to_string()))?;
         let now = self.wall().reading.0;
-        let is_recent = |known: &Remembered| now.saturating_sub(known.at.0) < limit::IDEMPOTENCY_RETENTION_MS;
+        let is_recent = |known: &IdempotencyRecord| now.saturating_sub(known.at.0) < limit::IDEMPOTENCY_RETENTION_MS;
         Ok(known.is_some_and(|known| known.digest == ALERT_DIGEST && is_recent(&known)))
     }
 }

@@ -20,7 +20,7 @@ use serde_json::json;
 use tokio::time::MissedTickBehavior;
 
 pub(super) use folder::newest;
-use folder::{Evidence, Folder, Kept};
+use folder::{AuditReader, Folder, Kept};
 use publish::{Publisher, Refused};
 
 use super::audit::{NOT_INTACT, path};
@@ -79,7 +79,7 @@ struct Watching {
 /// Runs the command.
 pub(super) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCode> {
     let mut watching = Watching::new(global, &flags, Folder::open(&flags.dir)?)?;
-    if let Some(Evidence { time, problem, node, shown, signed, .. }) = watching.folder.alarm()? {
+    if let Some(AuditReader { time, problem, node, shown, signed, .. }) = watching.folder.alarm()? {
         // An alarm persists until an operator clears it, unless it was caused by a missing key that has since been
         // supplied.
         if signed || watching.witness.open(&node, &shown).is_err() {
@@ -259,7 +259,7 @@ impl Watching {
             None => newest(self.folder.path())?,
         };
         let (time, problem) = (now().to_string(), alarm.to_string());
-        let evidence = Evidence { time, problem, node, shown, signed, kept };
+        let evidence = AuditReader { time, problem, node, shown, signed, kept };
         self.folder.cry(&evidence)?;
         Ok(print_alarm(self.output, &evidence.problem, Some(&self.folder)))
     }

@@ -1,7 +1,7 @@
 //! Golden samples of effects and outcomes.
 
 use portcullis_lease::{Configuration, Parameters, Roster};
-use portcullis_machine::{Effect, Outcome, Remembered, StoredSchema, WebhookEffect};
+use portcullis_machine::{Effect, IdempotencyRecord, Outcome, StoredSchema, WebhookEffect};
 use portcullis_model::{
     Alert, AlertRule, Authority, ClusterId, DeadLetter, EventKind, EventPlace, Fingerprint, GrantState, JoinToken,
     NodeId, Quota, Revision, Risk, SigningKey, SigningKeys, Tenant, Timestamp, Trust, Webhook, WebhookProgress,
@@ -19,8 +19,8 @@ pub(super) fn check(frozen: &mut GoldenFile) {
     frozen.value("Remembered", &remembered());
 }
 
-fn remembered() -> Remembered {
-    Remembered { digest: [5; 32], revision: Revision(7), at: Timestamp(1_000), result: Ok(Outcome::Done) }
+fn remembered() -> IdempotencyRecord {
+    IdempotencyRecord { digest: [5; 32], revision: Revision(7), at: Timestamp(1_000), result: Ok(Outcome::Done) }
 }
 
 /// An unsettled configuration, so that every field is populated.

@@ -2,7 +2,7 @@
 
 use portcullis_lease::Configuration;
 use portcullis_machine::elevation::Group;
-use portcullis_machine::{IdempotencyRecordKey, Read, Remembered, RoleUser, State};
+use portcullis_machine::{IdempotencyRecord, IdempotencyRecordKey, Read, RoleUser, State};
 use portcullis_model::{
     AccessRequest, AccessReview, AccessReviewId, ClusterId, DeadLetter, Entitlement, EntitlementId, External, Grant,
     GrantFilter, GrantId, Lock, LockId, NodeId, Object, Qualifier, Quotas, Relationship, RequestId, ReviewedGrant,
@@ -239,7 +239,7 @@ impl State for Reads {
         Ok(self.page_under(&DEAD_LETTER, tenant, webhook, None, usize::MAX)?.items)
     }
 
-    fn remembered(&self, key: &IdempotencyRecordKey) -> Read<Option<Remembered>> {
+    fn remembered(&self, key: &IdempotencyRecordKey) -> Read<Option<IdempotencyRecord>> {
         Ok(self.get(&REMEMBERED, &key.tenant, (&key.caller, &key.key))?)
     }
 
@@ -247,7 +247,11 @@ impl State for Reads {
         Ok(self.get(&TOTALS, tenant, ())?.map_or(0, |totals| totals.remembered))
     }
 
-    fn oldest_remembered(&self, tenant: &TenantId, most: usize) -> Read<Vec<(IdempotencyRecordKey, Remembered)>> {
+    fn oldest_remembered(
+        &self,
+        tenant: &TenantId,
+        most: usize,
+    ) -> Read<Vec<(IdempotencyRecordKey, IdempotencyRecord)>> {
         Ok(self.oldest_records(tenant, most)?)
     }
 }

@@ -3,21 +3,21 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use portcullis_machine::{IdempotencyRecordKey, Remembered};
+use portcullis_machine::{IdempotencyRecord, IdempotencyRecordKey};
 use portcullis_model::TenantId;
 
 /// The cached records, each kept until it changes.
 #[derive(Default)]
 pub(super) struct Oldest {
-    read: Mutex<BTreeMap<TenantId, (IdempotencyRecordKey, Remembered)>>,
+    read: Mutex<BTreeMap<TenantId, (IdempotencyRecordKey, IdempotencyRecord)>>,
 }
 
 impl Oldest {
-    pub(super) fn get(&self, tenant: &TenantId) -> Option<(IdempotencyRecordKey, Remembered)> {
+    pub(super) fn get(&self, tenant: &TenantId) -> Option<(IdempotencyRecordKey, IdempotencyRecord)> {
         self.read.lock().expect("INVARIANT: nothing panics while holding it").get(tenant).cloned()
     }
 
-    pub(super) fn put(&self, tenant: &TenantId, oldest: (IdempotencyRecordKey, Remembered)) {
+    pub(super) fn put(&self, tenant: &TenantId, oldest: (IdempotencyRecordKey, IdempotencyRecord)) {
         self.read.lock().expect("INVARIANT: nothing panics while holding it").insert(tenant.clone(), oldest);
     }
 

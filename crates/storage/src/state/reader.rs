@@ -7,7 +7,7 @@ use portcullis_lease::Configuration;
 use portcullis_machine::command::{DueEnd, DueLock, DueRelationship, DueStart};
 use portcullis_machine::elevation::access_review::CompleteReview;
 use portcullis_machine::elevation::{self, DueRequest, Memberships, Preview, RequestAccess};
-use portcullis_machine::{Change, Effect, IdempotencyRecordKey, Read, Remembered, State};
+use portcullis_machine::{Change, Effect, IdempotencyRecord, IdempotencyRecordKey, Read, State};
 use portcullis_model::{
     Actor, Clock, ClusterId, Grant, GrantState, NodeId, Object, Reason, Region, Relationship, Revision, TenantId,
     Timestamp, Trust,
@@ -211,7 +211,7 @@ impl Reader {
     }
 
     /// Returns the idempotency record for a key.
-    pub fn remembered(&self, key: &IdempotencyRecordKey) -> Read<Option<Remembered>> {
+    pub fn remembered(&self, key: &IdempotencyRecordKey) -> Read<Option<IdempotencyRecord>> {
         self.reads().remembered(key)
     }
 

@@ -1,20 +1,20 @@
 //! Compares the state store with the in-memory reference state, and with the same state reached by other paths.
 
+mod audit;
 mod batches;
 mod changes;
 mod commands;
 mod differential;
-mod doubts;
 mod erasures;
-mod evidence;
-mod foresight;
 mod history;
 mod lists;
 mod moments;
+mod overlay;
 mod releases;
 mod requests;
 mod scripts;
 mod snapshots;
+mod speculative;
 mod tenants;
 
 use std::fs;

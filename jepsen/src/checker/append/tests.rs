@@ -5,7 +5,7 @@ use crate::history::samples::{event, lost, of_events, ok, refused};
 
 fn append(lists: &[u64], element: u64, invoked_us: u64, completed_us: u64, revision: u64) -> Event {
     let steps = appended(lists, element);
-    event(&Deed::Txn(steps.clone()), invoked_us, completed_us, ok(steps, revision))
+    event(&ClientAction::Txn(steps.clone()), invoked_us, completed_us, ok(steps, revision))
 }
 
 fn appended(lists: &[u64], element: u64) -> Vec<Step> {
@@ -15,7 +15,7 @@ fn appended(lists: &[u64], element: u64) -> Vec<Step> {
 fn read(lists: &[(u64, &[u64])], invoked_us: u64, completed_us: u64, revision: u64) -> Event {
     let asked = lists.iter().map(|(list, _)| Step(Verb::R, *list, Content::Unread)).collect();
     let seen = lists.iter().map(|(list, read)| Step(Verb::R, *list, Content::List(read.to_vec())));
-    event(&Deed::Txn(asked), invoked_us, completed_us, ok(seen.collect::<Vec<_>>(), revision))
+    event(&ClientAction::Txn(asked), invoked_us, completed_us, ok(seen.collect::<Vec<_>>(), revision))
 }
 
 fn found(events: Vec<Event>) -> Vec<Rule> {
@@ -40,7 +40,7 @@ fn a_serializable_history_passes() {
 fn a_write_is_seen_in_all_lists_or_in_none() {
     let torn = found(vec![append(&[1, 2], 10, 0, 30, 2), read(&[(1, &[10]), (2, &[])], 5, 9, 2)]);
     assert_eq!(torn, [Rule::AnswerOfRevision, Rule::Serializable]);
-    let lost = event(&Deed::Txn(appended(&[1, 2], 10)), 0, 30, lost());
+    let lost = event(&ClientAction::Txn(appended(&[1, 2], 10)), 0, 30, lost());
     assert_eq!(found(vec![lost, read(&[(1, &[10]), (2, &[])], 5, 9, 2)]), [Rule::Serializable]);
 }
 
@@ -66,13 +66,13 @@ fn two_readers_see_two_writes_in_the_same_order() {
 #[test]
 fn a_read_of_an_unwritten_element_is_detected() {
     assert_eq!(found(vec![read(&[(1, &[10])], 5, 9, 2)]), [Rule::NeverWritten]);
-    let failed = event(&Deed::Txn(appended(&[1], 10)), 0, 3, refused());
+    let failed = event(&ClientAction::Txn(appended(&[1], 10)), 0, 3, refused());
     assert_eq!(found(vec![failed, read(&[(1, &[10])], 5, 9, 2)]), [Rule::NeverWritten]);
 }
 
 #[test]
 fn an_unknown_write_may_apply_late_or_never() {
-    let open = event(&Deed::Txn(appended(&[1, 2], 10)), 0, 3, lost());
+    let open = event(&ClientAction::Txn(appended(&[1, 2], 10)), 0, 3, lost());
     assert_eq!(found(vec![open.clone(), read(&[(1, &[]), (2, &[])], 5, 9, 2)]), []);
     let late = vec![
         open,
@@ -96,7 +96,7 @@ fn elle_gets_lists_in_append_order() {
     let history = of_events([
         append(&[1], 20, 0, 9, 1),
         append(&[1], 10, 10, 19, 2),
-        event(&Deed::Txn(appended(&[1], 15)), 0, 3, lost()),
+        event(&ClientAction::Txn(appended(&[1], 15)), 0, 3, lost()),
         read(&[(1, &[10, 15, 20])], 20, 29, 3),
     ]);
     let told = serde_json::to_string(&in_order(&history)[3].came).unwrap();
@@ -166,7 +166,7 @@ fn has_order(events: &[Event], done: &mut Vec<usize>) -> bool {
 fn is_possible(events: &[Event], order: &[usize]) -> bool {
     let history = of_events([]);
     let history = History { events: events.to_vec(), ..history };
-    let told = history.told::<Deed>().unwrap();
+    let told = history.told::<ClientAction>().unwrap();
     let mut held: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
     order.iter().all(|number| {
         let txn = Txn::of(&told[*number]);

@@ -7,7 +7,7 @@ use crate::workload::elevation::Ending;
 
 const KEY: u64 = 1;
 
-fn call(deed: Deed, invoked_us: u64, came: EventOutcome) -> Event {
+fn call(deed: ClientAction, invoked_us: u64, came: EventOutcome) -> Event {
     assert!(
         deed.writes() || !matches!(came, EventOutcome::Unknown { .. }),
         "a read without a response is recorded as failed"
@@ -20,19 +20,19 @@ fn stands(standing: RequestState) -> EventOutcome {
 }
 
 fn ask(approvals: u8, came: EventOutcome) -> Event {
-    call(Deed::Ask { key: KEY, approvals, start_us: 0 }, 0, came)
+    call(ClientAction::Ask { key: KEY, approvals, start_us: 0 }, 0, came)
 }
 
 fn review(reviewer: u8, agrees: bool, invoked_us: u64, came: EventOutcome) -> Event {
-    call(Deed::Review { key: KEY, reviewer, agrees }, invoked_us, came)
+    call(ClientAction::Review { key: KEY, reviewer, agrees }, invoked_us, came)
 }
 
 fn stand(invoked_us: u64, standing: RequestState) -> Event {
-    call(Deed::Stand { key: KEY }, invoked_us, stands(standing))
+    call(ClientAction::Stand { key: KEY }, invoked_us, stands(standing))
 }
 
 fn look(invoked_us: u64, is_allowed: bool) -> Event {
-    call(Deed::Look { key: KEY }, invoked_us, ok(Answer::Allowed(is_allowed), 4))
+    call(ClientAction::Look { key: KEY }, invoked_us, ok(Answer::Allowed(is_allowed), 4))
 }
 
 fn held(is_over: bool, end_us: u64) -> Held {
@@ -40,15 +40,15 @@ fn held(is_over: bool, end_us: u64) -> Held {
 }
 
 fn list(invoked_us: u64, held: &[Held]) -> Event {
-    call(Deed::List { key: KEY }, invoked_us, ok(Answer::Grants(held.to_vec()), 4))
+    call(ClientAction::List { key: KEY }, invoked_us, ok(Answer::Grants(held.to_vec()), 4))
 }
 
 fn renew(invoked_us: u64, came: EventOutcome) -> Event {
-    call(Deed::Renew { key: KEY }, invoked_us, came)
+    call(ClientAction::Renew { key: KEY }, invoked_us, came)
 }
 
 fn end(how: Ending, invoked_us: u64, came: EventOutcome) -> Event {
-    call(Deed::End { key: KEY, how }, invoked_us, came)
+    call(ClientAction::End { key: KEY, how }, invoked_us, came)
 }
 
 fn done() -> EventOutcome {
@@ -81,7 +81,7 @@ fn a_request_has_one_decision_on_all_nodes() {
     assert_eq!(after_agreement([stand(20, RequestState::Denied)]), [Rule::DecidedTwice]);
     assert_eq!(after_agreement([stand(20, RequestState::Pending)]), [Rule::DecidedTwice], "it became pending again");
     assert_eq!(after_agreement([stand(12, RequestState::Pending)]), [], "the read may have come first");
-    let withdrawn = call(Deed::Withdraw { key: KEY }, 10, stands(RequestState::Withdrawn));
+    let withdrawn = call(ClientAction::Withdraw { key: KEY }, 10, stands(RequestState::Withdrawn));
     let open = || ask(1, stands(RequestState::Pending));
     assert_eq!(found([open(), withdrawn.clone(), stand(20, RequestState::Withdrawn)]), []);
     assert_eq!(found([open(), withdrawn.clone(), stand(20, RequestState::Expired)]), [Rule::DecidedTwice]);
@@ -144,7 +144,7 @@ fn an_allow_at_or_after_the_end_time_is_detected() {
 
 #[test]
 fn an_allow_before_the_start_time_is_detected() {
-    let later = || call(Deed::Ask { key: KEY, approvals: 0, start_us: 100 }, 0, stands(RequestState::Approved));
+    let later = || call(ClientAction::Ask { key: KEY, approvals: 0, start_us: 100 }, 0, stands(RequestState::Approved));
     assert_eq!(found([later(), look(95, true)]), [], "it may have been decided at the start time");
     assert_eq!(found([later(), look(94, true)]), [Rule::BeforeStart]);
 }

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use portcullis_client::{Client, Error, v1};
 
-use super::{Answer, Deed, Ending, Held, LASTS, RequestState, VAULT, entitlement_id, id, reviewer, user};
+use super::{Answer, ClientAction, Ending, Held, LASTS, RequestState, VAULT, entitlement_id, id, reviewer, user};
 use crate::history::EventOutcome;
 use crate::messages::{may_view, revision};
 use crate::outcome;
@@ -14,21 +14,21 @@ use crate::recorder::Recorder;
 type Position = Option<v1::Position>;
 
 /// Calls a node and returns the outcome.
-pub(super) async fn call(recorder: &Recorder, client: &Client, deed: Deed) -> EventOutcome {
+pub(super) async fn call(recorder: &Recorder, client: &Client, deed: ClientAction) -> EventOutcome {
     match deed {
-        Deed::Ask { key, approvals, start_us } => {
+        ClientAction::Ask { key, approvals, start_us } => {
             let start = (start_us > 0).then(|| recorder.wall(start_us));
             outcome::written(ask(client, key, approvals, start).await)
         }
-        Deed::Review { key, reviewer, agrees } => outcome::written(review(client, key, reviewer, agrees).await),
-        Deed::Withdraw { key } => outcome::written(withdraw(client, key).await),
-        Deed::Renew { key } => outcome::written(renew(recorder, client, key).await),
-        Deed::End { key, how } => {
+        ClientAction::Review { key, reviewer, agrees } => outcome::written(review(client, key, reviewer, agrees).await),
+        ClientAction::Withdraw { key } => outcome::written(withdraw(client, key).await),
+        ClientAction::Renew { key } => outcome::written(renew(recorder, client, key).await),
+        ClientAction::End { key, how } => {
             outcome::written(end(client, key, how).await.map(|position| (Answer::Done, revision(position))))
         }
-        Deed::Stand { key } => outcome::read(stand(client, key).await),
-        Deed::List { key } => outcome::read(list(recorder, client, key).await),
-        Deed::Look { key } => outcome::read(look(client, key).await),
+        ClientAction::Stand { key } => outcome::read(stand(client, key).await),
+        ClientAction::List { key } => outcome::read(list(recorder, client, key).await),
+        ClientAction::Look { key } => outcome::read(look(client, key).await),
     }
 }
 

@@ -3,7 +3,7 @@
 
 use portcullis_client::{Client, Error, v1};
 
-use super::{Answer, CallKind, Deed, KEPT_OUT, SERVICE, SYSTEM};
+use super::{Answer, CallKind, ClientAction, KEPT_OUT, SERVICE, SYSTEM};
 use crate::history::EventOutcome;
 use crate::messages::{Touch, grant, may_view, revision, updates};
 use crate::outcome;
@@ -31,22 +31,22 @@ pub(super) async fn make(client: &Client, key: u64, id: Option<&str>) -> Result<
 }
 
 /// Revokes a secret of the key with this public ID, or grants or revokes its service account's permission.
-pub(super) async fn change(client: &Client, id: &str, deed: Deed) -> Result<Option<v1::Position>, Error> {
+pub(super) async fn change(client: &Client, id: &str, deed: ClientAction) -> Result<Option<v1::Position>, Error> {
     let tenant = SYSTEM.to_owned();
     Ok(match deed {
-        Deed::Revoke { secret, .. } => {
+        ClientAction::Revoke { secret, .. } => {
             let request = v1::RevokeApiKeyRequest { id: id.to_owned(), secret, options: None };
             client.revoke_api_key(request).await?.position
         }
-        Deed::Give { key, round } => {
+        ClientAction::Give { key, round } => {
             let right = grant(&right(key, round), &service(key), SERVICE, "tenant:default");
             client.create_grant(v1::CreateGrantRequest { tenant, ..right }).await?.position
         }
-        Deed::Take { key, round } => {
+        ClientAction::Take { key, round } => {
             let ids = vec![right(key, round)];
             client.revoke_grants(v1::RevokeGrantsRequest { tenant, ids, ..<_>::default() }).await?.position
         }
-        Deed::Create { .. } | Deed::Rotate { .. } | Deed::Call { .. } => {
+        ClientAction::Create { .. } | ClientAction::Rotate { .. } | ClientAction::Call { .. } => {
             unreachable!("INVARIANT: these calls are handled elsewhere")
         }
     })

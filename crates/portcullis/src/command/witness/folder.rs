@@ -38,7 +38,7 @@ pub(in crate::command) struct Kept {
 
 /// The cause of an alarm, and the two heads that prove it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Evidence {
+pub(super) struct AuditReader {
     pub(super) time: String,
     pub(super) problem: String,
     /// The node that returned the offending head.
@@ -85,7 +85,7 @@ impl Folder {
     }
 
     /// Returns the unresolved alarm, if any.
-    pub(super) fn alarm(&self) -> anyhow::Result<Option<Evidence>> {
+    pub(super) fn alarm(&self) -> anyhow::Result<Option<AuditReader>> {
         let path = self.alarm_path();
         match fs::read(&path) {
             Ok(bytes) => {
@@ -98,7 +98,7 @@ impl Folder {
     }
 
     /// Stores the evidence of an alarm.
-    pub(super) fn cry(&self, evidence: &Evidence) -> anyhow::Result<()> {
+    pub(super) fn cry(&self, evidence: &AuditReader) -> anyhow::Result<()> {
         // The file gets its final name only once it is complete.
         let mut file = tempfile::NamedTempFile::new_in(&self.path)?;
         serde_json::to_writer(&mut file, evidence)?;
@@ -231,7 +231,7 @@ mod tests {
         assert!(opened.alarm().unwrap().is_none());
         let text = |text: &str| text.to_owned();
         let (time, problem, node, shown) = (text("t"), text("rolled back"), text("a:1"), text("head"));
-        opened.cry(&Evidence { time, problem, node, shown, signed: true, kept: Some(kept(7)) }).unwrap();
+        opened.cry(&AuditReader { time, problem, node, shown, signed: true, kept: Some(kept(7)) }).unwrap();
         drop(opened);
         assert_eq!(Folder::open(folder.path()).unwrap().alarm().unwrap().unwrap().problem, "rolled back");
     }

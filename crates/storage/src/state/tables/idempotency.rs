@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use portcullis_machine::{IdempotencyRecordKey, Remembered};
+use portcullis_machine::{IdempotencyRecord, IdempotencyRecordKey};
 use portcullis_model::{IdempotencyKey, Revision, Subject, TenantId};
 
 use crate::state::batch::Batch;
@@ -15,7 +15,7 @@ use crate::state::table::{Erase, Index, Kind, Table, tables};
 
 tables! {
     /// Idempotency records by caller and key.
-    REMEMBERED: Table<TenantId, (Subject, IdempotencyKey), Remembered> =
+    REMEMBERED: Table<TenantId, (Subject, IdempotencyKey), IdempotencyRecord> =
         Table::new(0x40, Kind::Hashed, Erase::With(erase)).on_rename(invalidate_oldest);
     /// Idempotency records by revision.
     REMEMBERED_BY_AGE: Index<(Revision, Subject, IdempotencyKey)> = Table::index(0x41);
@@ -27,7 +27,7 @@ impl Reads {
         &self,
         tenant: &TenantId,
         most: usize,
-    ) -> Result<Vec<(IdempotencyRecordKey, Remembered)>, StoreError> {
+    ) -> Result<Vec<(IdempotencyRecordKey, IdempotencyRecord)>, StoreError> {
         let cache = self.ahead.as_ref().map(|ahead| &ahead.oldest);
         if most == 1
             && let Some(oldest) = cache.and_then(|cache| cache.get(tenant))
@@ -48,14 +48,18 @@ impl Reads {
 }
 
 impl Batch<'_> {
-    pub(super) fn remember(&mut self, record: &IdempotencyRecordKey, new: &Remembered) -> Result<(), StoreError> {
+    pub(super) fn remember(
+        &mut self,
+        record: &IdempotencyRecordKey,
+        new: &IdempotencyRecord,
+    ) -> Result<(), StoreError> {
         let IdempotencyRecordKey { tenant, caller, key: name } = record;
         let key = REMEMBERED.key(self.keys, tenant, (caller, name));
         let old = self.reads.raw(&key)?.map(Cow::into_owned);
         match &old {
             Some(old) => {
                 self.ahead().oldest.changes(record);
-                self.index_age(record, decode::<Remembered>(key.as_bytes(), old)?.revision, false);
+                self.index_age(record, decode::<IdempotencyRecord>(key.as_bytes(), old)?.revision, false);
             }
             None => self.totals(tenant)?.remembered += 1,
         }
@@ -73,7 +77,7 @@ impl Batch<'_> {
 
     /// Deletes an idempotency record, given its row.
     pub(crate) fn forget_row(&mut self, tenant: &TenantId, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        self.forget(&record_key(tenant, key, 0)?, decode::<Remembered>(key, value)?.revision)
+        self.forget(&record_key(tenant, key, 0)?, decode::<IdempotencyRecord>(key, value)?.revision)
     }
 
     fn index_age(&mut self, record: &IdempotencyRecordKey, revision: Revision, present: bool) {
@@ -93,7 +97,7 @@ fn record_key(tenant: &TenantId, key: &[u8], skip: usize) -> Result<IdempotencyR
 /// twice.
 fn erase(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
     let is_theirs = row.first_text().is_some_and(|caller| row.is(&caller));
-    if is_theirs { Ok(ErasureAction::Goes) } else { rename_value::<Remembered>(row) }
+    if is_theirs { Ok(ErasureAction::Goes) } else { rename_value::<IdempotencyRecord>(row) }
 }
 
 fn invalidate_oldest(
