@@ -13,7 +13,7 @@ use portcullis_model::TenantId;
 use portcullis_wire::v1::report_access_request::About;
 use portcullis_wire::{self as wire, v1};
 
-use crate::{Error, Guarded, Request, Service, Stream, error};
+use crate::{Call, Error, Guarded, Request, Service, Stream, error};
 use snapshot::TenantSnapshot;
 
 /// The number of items in one response.
@@ -27,6 +27,7 @@ impl Service {
     ) -> Result<Stream<v1::ReportGrantsResponse>, Error> {
         let v1::ReportGrantsRequest { tenant, consistency, elevated } = request.message.clone();
         let then = TenantSnapshot::pin(self, request, &tenant, consistency).await?;
+        let caller = then.call.with(());
         let grants = async move {
             let mut grants = then.grants().await?;
             grants.retain(|grant| {
@@ -38,7 +39,7 @@ impl Service {
             });
             Ok(grants)
         };
-        Ok(in_parts(grants, |grants| v1::ReportGrantsResponse { grants }))
+        Ok(in_parts(&caller, grants, |grants| v1::ReportGrantsResponse { grants }))
     }
 
     pub async fn report_unused(
@@ -50,6 +51,7 @@ impl Service {
         let period = period.ok_or_else(|| error::invalid("period", "a value is required"))?;
         let since =
             self.node.wall().reading.minus_ms(wire::duration_ms("period", &period).map_err(error::field)?.get());
+        let caller = then.call.with(());
         let findings = async move {
             if then.tenant == TenantId::system() {
                 unused::keys(&then, since).await
@@ -57,7 +59,7 @@ impl Service {
                 unused::records(&then, since).await
             }
         };
-        Ok(in_parts(findings, |findings| v1::ReportFindingsResponse { findings }))
+        Ok(in_parts(&caller, findings, |findings| v1::ReportFindingsResponse { findings }))
     }
 
     pub async fn report_orphans(
@@ -66,7 +68,10 @@ impl Service {
     ) -> Result<Stream<v1::ReportFindingsResponse>, Error> {
         let v1::ReportOrphansRequest { tenant, consistency } = request.message.clone();
         let then = TenantSnapshot::pin(self, request, &tenant, consistency).await?;
-        Ok(in_parts(async move { orphans::find(&then).await }, |findings| v1::ReportFindingsResponse { findings }))
+        let caller = then.call.with(());
+        Ok(in_parts(&caller, async move { orphans::find(&then).await }, |findings| v1::ReportFindingsResponse {
+            findings,
+        }))
     }
 
     pub async fn report_access(
@@ -88,11 +93,12 @@ impl Service {
 }
 
 fn in_parts<T: Send + 'static, R: Send + 'static>(
+    caller: &Call<()>,
     items: impl Future<Output = Result<Vec<T>, Error>> + Send + 'static,
     response: fn(Vec<T>) -> R,
 ) -> Stream<R> {
     let parts = move |items: Vec<T>| stream::iter(items).chunks(RESPONSE_ITEMS_MAX).map(move |part| Ok(response(part)));
-    stream::once(items).map_ok(parts).try_flatten().boxed()
+    caller.while_admitted(stream::once(items).map_ok(parts).try_flatten().boxed())
 }
 
 fn finding(kind: &str, id: &str, problem: impl Into<String>) -> v1::ReportFinding {

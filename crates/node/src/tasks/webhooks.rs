@@ -120,6 +120,11 @@ impl Node {
         let read = self.as_of_now(source, |present| {
             let webhooks = present.webhooks(tenant)?;
             let confirming = webhooks.iter().filter(|webhook| webhook.confirms);
+            // The webhook of a deleted tenant receives no grants of `system`.
+            let is_moved = |webhook: &&Webhook| {
+                *tenant == TenantId::system() && webhook.id.as_str().starts_with("deleted-tenant-")
+            };
+            let confirming = confirming.filter(|webhook| !is_moved(webhook));
             let standing = confirming.map(|webhook| standing(present, tenant, &webhook.id));
             Ok(standing.collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect())
         });

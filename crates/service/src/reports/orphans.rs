@@ -42,8 +42,7 @@ pub(super) async fn find(then: &TenantSnapshot) -> Result<Vec<v1::ReportFinding>
         if is_unnamed(then, &object).await? {
             holdings.unnamed.insert(object.to_string());
         }
-        // These reads never wait, and there may be one per grant.
-        tokio::task::yield_now().await;
+        then.pause().await?;
     }
     Ok(holdings.orphans())
 }

@@ -1,9 +1,11 @@
 //! Reads the parts of a tenant that a report needs, at a single revision and as the report's caller.
 
 use portcullis_model::{Subject, TenantId, Tuple};
+use portcullis_node::ViewError;
 use portcullis_schema::Schema;
 use portcullis_wire::v1::consistency::Mode;
 use portcullis_wire::{self as wire, v1};
+use tokio::time::Instant;
 
 use crate::call::{Call, freshness};
 use crate::{Error, Freshness, Request, RequiresPermissions, Service, error};
@@ -14,6 +16,7 @@ pub(super) struct TenantSnapshot {
     pub(super) tenant: TenantId,
     pub(super) when: v1::Consistency,
     caller: Request<()>,
+    pub(super) call: Call<()>,
 }
 
 /// Collects a list field from all pages of a method.
@@ -23,6 +26,7 @@ macro_rules! all {
         loop {
             let page = $then.service.$method($then.request(request.clone())).await?;
             items.extend(page.$items);
+            $then.pause().await?;
             if page.next_page_token.is_empty() {
                 break Ok::<_, Error>(items);
             }
@@ -49,12 +53,18 @@ impl TenantSnapshot {
             }
         };
         call.require_tenant(&call.source(Some(&when)).await?, &tenant).await?;
-        Ok(Self { service: service.clone(), tenant, when, caller })
+        Ok(Self { service: service.clone(), tenant, when, caller, call })
     }
 
     /// Returns a request by the report's caller.
     pub(super) fn request<M>(&self, message: M) -> Request<M> {
         Request { headers: self.caller.headers.clone(), connection: self.caller.connection.clone(), message }
+    }
+
+    /// Lets other calls run, and enforces the report's deadline. Reads of a pinned revision never wait by themselves.
+    pub(super) async fn pause(&self) -> Result<(), Error> {
+        tokio::task::yield_now().await;
+        if Instant::now() < self.call.deadline { Ok(()) } else { Err(error::view(&ViewError::Late)) }
     }
 
     /// Returns the fields `tenant` and `consistency` of a read.
