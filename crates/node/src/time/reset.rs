@@ -4,9 +4,9 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use portcullis_machine::command::ResetTime;
-use portcullis_machine::elevation::Elevation;
+use portcullis_machine::elevation::{Elevation, Put};
 use portcullis_machine::{Change, Command, Effect, since};
-use portcullis_model::{Grant, GrantState, Revision, TenantId, Timestamp};
+use portcullis_model::{Grant, GrantState, RequestState, Revision, TenantId, Timestamp};
 use portcullis_storage::state::{ReadLimits, Reader, StoreError};
 use tokio::time::Instant;
 
@@ -75,6 +75,12 @@ impl Node {
         let filled = blocking(move || Ok(report.fill(&reader, correct_until).map(|()| report)?));
         filled.await.map_err(|error| refused(&error))
     }
+
+    fn is_log_younger_than(&self, age: Duration) -> bool {
+        let first = self.reader.changes(Revision(0), self.visible(), ReadLimits { records: 1, ..PIECE }).ok();
+        let first = first.and_then(|read| read.records.first().map(|record| record.change.at));
+        first.zip(self.last_stamp()).is_some_and(|(first, last)| Duration::from_millis(last.0.abs_diff(first.0)) < age)
+    }
 }
 
 /// Resets the time of the log without an operator after a first time synchronisation has stepped the clocks back.
@@ -92,15 +98,18 @@ pub(crate) async fn reset_after_first_sync(node: Weak<Node>) {
             && node.active_version().is_some_and(|version| version >= since::TIME_RESET)
             && now.is_confirmed()
             && logged_at_start <= now.latest
-            && node.log_ahead_ms(&now).is_some();
+            && node.log_ahead_ms(&now).is_some()
+            // An empty store may as well have joined an old cluster.
+            && (logged_at_start.0 > 0 || node.is_log_younger_than(FIRST_SYNC_WINDOW));
         if !may_reset {
             continue;
         }
+        let examined = node.visible();
         let Ok(report) = node.time_report(Instant::now() + REPORT_TIMEOUT).await else { continue };
         if !report.findings.is_empty() {
             return;
         }
-        let Some(clock) = node.confirmed_clock() else { continue };
+        let Some(clock) = node.confirmed_clock().filter(|_| node.visible() == examined) else { continue };
         if propose(&node, clock, Command::ResetTime(ResetTime)).await {
             tracing::warn!(from = %report.logged, to = %report.now, "the clocks stepped back, and the time of the log was reset");
         }
@@ -162,6 +171,9 @@ impl TimeReport {
                     // The history that holds the lock's end may have been deleted by the same wrong clock.
                     let lock = reader.past(Revision(revision.0 - 1)).lock(tenant, id).ok().flatten();
                     found("LOCK_ENDED_EARLY", tenant, format!("{id} on {target}"), lock.and_then(|lock| lock.end));
+                }
+                Effect::Elevation { tenant, put: Put::Request(request) } if request.state == RequestState::Pending => {
+                    found("REQUEST_MAY_EXPIRE_LATE", tenant, request.id.to_string(), None);
                 }
                 Effect::PutNotBefore { subject, time } => {
                     found("NOT_BEFORE_AHEAD", &change.tenant, subject.to_string(), Some(*time));
