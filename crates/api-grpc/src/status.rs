@@ -7,12 +7,17 @@ use tonic::Status;
 use tonic::metadata::MetadataValue;
 use tonic_types::{ErrorDetails, StatusExt};
 
+/// The longest text of an error once it is percent-encoded. A status carries it up to three times, twice in base64, and stock
+/// clients refuse more than 8 KiB of metadata.
+const TEXT_BYTES_MAX: usize = 1_800;
+
 pub(crate) fn of(error: Error) -> Status {
     let Details { code, reason, domain, message, metadata, retry_after, is_retry_unsafe, field, leader, cause } =
         error.into_details();
     if let Some(Cause::Receive(cause)) = cause {
         return Status::from_error(cause);
     }
+    let message = shortened(message);
     let mut status = match reason {
         None => Status::new(grpc_code(code), message),
         Some(reason) => {
@@ -21,7 +26,7 @@ pub(crate) fn of(error: Error) -> Status {
                 details.set_retry_info(retry_after);
             }
             if let Some(field) = field {
-                details.add_bad_request_violation(field.field, field.problem);
+                details.add_bad_request_violation(shortened(field.field), shortened(field.problem));
             }
             Status::with_error_details(grpc_code(code), message, details)
         }
@@ -40,6 +45,22 @@ pub(crate) fn of(error: Error) -> Status {
 pub(crate) fn not_received(status: Status) -> Error {
     Error::without_reason(Code::InvalidArgument, status.message())
         .with(|details| details.cause = Some(Cause::Receive(Box::new(status))))
+}
+
+/// Cuts out the middle of a long text. Messages name the value first and the remedy last.
+fn shortened(text: String) -> String {
+    // Spaces and most punctuation are escaped as three bytes, like every byte outside ASCII.
+    let encoded = |letter: char| if letter.is_ascii_alphanumeric() { 1 } else { 3 * letter.len_utf8() };
+    if text.chars().map(encoded).sum::<usize>() <= TEXT_BYTES_MAX {
+        return text;
+    }
+    let fitting = |letters: &mut dyn Iterator<Item = char>, mut room: usize| -> usize {
+        let fits = |letter: &char| room.checked_sub(encoded(*letter)).inspect(|left| room = *left).is_some();
+        letters.take_while(fits).map(char::len_utf8).sum()
+    };
+    let head = fitting(&mut text.chars(), TEXT_BYTES_MAX * 3 / 4);
+    let tail = text.len() - fitting(&mut text.chars().rev(), TEXT_BYTES_MAX / 4);
+    format!("{} [{} bytes omitted] {}", &text[..head], tail - head, &text[tail..])
 }
 
 fn grpc_code(code: Code) -> tonic::Code {

@@ -115,6 +115,7 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
         joined = join(&node, &config, &settings.join.value, papers.as_ref()) => return Err(joined.expect_err("INVARIANT: a node that has joined waits")),
     };
     tracing::info!("stopping");
+    running.announce_stop();
     node.drain(DRAIN_TIMEOUT).await;
     running.stop().await;
     node.stop().await;

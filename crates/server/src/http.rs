@@ -11,6 +11,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use portcullis_consensus::LeaseStatus;
 use portcullis_node::{Node, TypeErased};
 use portcullis_service::{Code, Request, Service};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::{ready, replication, tenant_metrics};
@@ -23,18 +24,24 @@ struct Watched {
     node: TypeErased<Arc<Node>>,
     service: Service,
     metrics: PrometheusHandle,
+    stopping: watch::Receiver<bool>,
 }
 
-pub(crate) fn router(node: &Arc<Node>, service: Service, metrics: PrometheusHandle) -> Router {
+pub(crate) fn router(
+    node: &Arc<Node>,
+    service: Service,
+    metrics: PrometheusHandle,
+    stopping: watch::Receiver<bool>,
+) -> Router {
     Router::new()
         .route("/livez", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
         .route("/metrics", get(show_metrics))
-        .with_state(Watched { node: Arc::clone(node).into(), service, metrics })
+        .with_state(Watched { node: Arc::clone(node).into(), service, metrics, stopping })
 }
 
 async fn ready(State(watched): State<Watched>) -> (StatusCode, String) {
-    match ready::look(&watched.node).await {
+    match ready::look(&watched.node, &watched.stopping).await {
         Ok(()) => (StatusCode::OK, "ok\n".to_owned()),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
     }

@@ -75,6 +75,7 @@ pub struct Listeners {
 pub struct Running {
     /// In shutdown order.
     served: [Served; 3],
+    stopping: watch::Sender<bool>,
 }
 
 /// One running listener.
@@ -151,15 +152,17 @@ impl Listeners {
         webhook_delivery::start_delivery(node, &post(node, serving));
         serving.signals.run_scanner(node);
         let (client, http) = (handed_over(self.client)?, handed_over(self.http)?);
+        let (announce, stopping) = watch::channel(false);
         Ok(Running {
+            stopping: announce,
             served: [
                 Served::start("client", |stopped| {
-                    let services = client_services(node, serving, &stopped);
+                    let services = client_services(node, serving, &stopped, stopping.clone());
                     serve_clients(client, callers, serving.source_connections, services, stopped)
                 }),
                 peer,
                 Served::start("http", |stopped| {
-                    let router = http::router(node, service(node, serving, &stopped), metrics);
+                    let router = http::router(node, service(node, serving, &stopped), metrics, stopping);
                     serve_http(http, watchers, router, stopped)
                 }),
             ],
@@ -168,6 +171,11 @@ impl Listeners {
 }
 
 impl Running {
+    /// Reports the node as not ready, so that clients and load balancers move on while it still answers.
+    pub fn announce_stop(&self) {
+        self.stopping.send_replace(true);
+    }
+
     /// Waits until a listener exits unexpectedly, and returns a message that names it. The node must then stop.
     pub async fn failed(&self) -> String {
         loop {
@@ -224,9 +232,14 @@ fn secured(node: &Arc<Node>, serving: &Serving) -> std::io::Result<Option<[Arc<S
     Ok(Some([peers?, clients?, http?]))
 }
 
-fn client_services(node: &Arc<Node>, serving: &Serving, stopped: &watch::Receiver<bool>) -> Routes {
+fn client_services(
+    node: &Arc<Node>,
+    serving: &Serving,
+    stopped: &watch::Receiver<bool>,
+    stopping: watch::Receiver<bool>,
+) -> Routes {
     let (health, health_service) = tonic_health::server::health_reporter();
-    node.spawn_essential("readiness", Box::pin(ready::report(Arc::downgrade(node), health)));
+    node.spawn_essential("readiness", Box::pin(ready::report(Arc::downgrade(node), health, stopping)));
     let (service, authzed_key) = (service(node, serving, stopped), serving.authzed_key.as_deref());
     require_own_cluster(node, portcullis_api_grpc::add_to(Routes::new(health_service), &service, authzed_key))
 }

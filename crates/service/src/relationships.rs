@@ -106,7 +106,8 @@ impl Service {
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let read = call.node.relationships(&source, &tenant, &filter, after.as_deref(), most);
-        let read = read.map_err(|error| error::view(&error))?;
+        let mut read = read.map_err(|error| error::view(&error))?;
+        reading::fit_message(&mut read.found.items, &mut read.found.next);
         Ok(v1::ReadRelationshipsResponse {
             relationships: read.found.items.iter().map(ToString::to_string).collect(),
             next_page_token: paging::token(&call, "relationships", read.found.next.as_deref()),

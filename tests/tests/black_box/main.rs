@@ -61,6 +61,7 @@ mod shell;
 mod signals;
 mod snapshots;
 mod stock_clients;
+mod stock_limits;
 mod tenant_isolation;
 mod tls;
 mod versions;

@@ -214,6 +214,11 @@ impl Node {
         }
     }
 
+    /// Returns whether this node can serve a linearizable check from its lease now.
+    pub fn holds_lease(&self) -> bool {
+        self.group.begin_read().is_ok()
+    }
+
     pub(crate) async fn at_least(&self, token: Token, deadline: Instant) -> Result<Served, ViewError> {
         let revision = self.check_group(token)?;
         self.group.wait_published(revision.0, deadline).await?;

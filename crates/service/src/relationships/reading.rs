@@ -112,10 +112,28 @@ impl Reading {
         let source = source.map_err(|problem| self.call.hinted(error::view(&problem)))?;
         let most = self.left.min(self.piece);
         let read = self.call.node.relationships(&source, &self.tenant, &self.filter, self.after.as_deref(), most);
-        let found = read.map_err(|problem| error::view(&problem))?.found;
+        let mut found = read.map_err(|problem| error::view(&problem))?.found;
+        fit_message(&mut found.items, &mut found.next);
         self.is_done = found.next.is_none();
         self.left -= found.items.len();
         self.after = found.next;
         Ok((!found.items.is_empty()).then_some(found.items))
+    }
+}
+
+/// Ends a page before it would outgrow the 4 MiB that a stock client accepts, and moves its cursor accordingly.
+pub(super) fn fit_message(tuples: &mut Vec<Tuple>, next: &mut Option<Vec<u8>>) {
+    // A context can be six times larger as a protobuf `Struct` than as JSON.
+    const TEXT_BYTES_MAX: usize = 512 * 1_024;
+    let mut bytes = 0;
+    let fitting = tuples.iter().take_while(|tuple| {
+        let fits = bytes < TEXT_BYTES_MAX;
+        bytes += tuple.to_string().len();
+        fits
+    });
+    let count = fitting.count();
+    if count < tuples.len() {
+        tuples.truncate(count);
+        *next = tuples.last().map(|last| Node::behind(&last.relationship));
     }
 }
