@@ -41,7 +41,9 @@ pub(crate) async fn get(settings: &Settings, config: &Config) -> anyhow::Result<
         }
         return Ok(Some(papers));
     }
-    if data_dir.join("log").exists() {
+    // A node that tried to join without `--tls` has a log, but no cluster.
+    let retries_join = !settings.join.value.is_empty() && crate::serve::join_key::is_pending(data_dir);
+    if data_dir.join("log").exists() && !retries_join {
         bail!(
             "the node in `{}` belongs to a cluster without TLS: start it without `--tls`, or join a TLS \
              cluster with an unused id and an empty data folder",
@@ -78,7 +80,7 @@ fn warn_of_other_authority(path: &Path, papers: &NodeCredentials) {
     if !papers.authorities.iter().any(|authority| given.contains(&compact(&portcullis_pki::pem(authority)))) {
         tracing::warn!(
             file = %path.display(),
-            "`authority-file` has no effect: this data folder already has another certificate authority"
+            "`authority-file` has no effect after the first start, and is missing or holds another authority than the cluster's"
         );
     }
 }

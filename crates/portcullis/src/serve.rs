@@ -3,7 +3,7 @@
 mod address;
 mod fatal;
 mod folder;
-mod join_key;
+pub(crate) mod join_key;
 
 use std::net::SocketAddr;
 use std::process::ExitCode;

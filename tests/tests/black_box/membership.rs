@@ -275,3 +275,22 @@ async fn init_creates_no_second_cluster_beside_an_endpoint_that_has_one() -> any
     cluster.finish_unchecked();
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_join_that_forgot_tls_succeeds_once_the_flags_are_added() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start_with_tls(1).await?;
+    cluster.launch_flagged(2, Some(1), &[])?;
+    until_logged(&cluster, 2, "--join-token-file").await?;
+    cluster.kill(2)?;
+    let token = cluster.client(1).create_join_token(v1::CreateJoinTokenRequest::default()).await?.token;
+    let file = tempfile::NamedTempFile::new()?;
+    std::fs::write(&file, token)?;
+    cluster.set_flags(2, &["--tls", "--insecure", "--join-token-file", &file.path().display().to_string()]);
+    cluster.restart_unready(2)?;
+    wait::until_true("node 2 to be a reachable member", WAIT_TIMEOUT, async || {
+        Ok(status(&cluster, 1).await?.nodes.iter().any(|node| node.id == 2 && node.reachable))
+    })
+    .await?;
+    cluster.finish_unchecked();
+    Ok(())
+}

@@ -24,6 +24,11 @@ pub(super) fn load_or_create(node: &Node, data_dir: &Path) -> anyhow::Result<Str
     key.with_context(|| format!("cannot read or write `{}`", path.display()))
 }
 
+/// Returns whether the node has asked to join a cluster, and has not yet been admitted.
+pub(crate) fn is_pending(data_dir: &Path) -> bool {
+    data_dir.join(FOLDER).join(FILE).exists()
+}
+
 /// Deletes the key, if there is one.
 pub(super) fn delete(data_dir: &Path) -> anyhow::Result<()> {
     let path = data_dir.join(FOLDER).join(FILE);
