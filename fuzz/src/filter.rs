@@ -8,14 +8,14 @@ pub(crate) fn run(input: &[u8]) {
     let (text, relationship) = text.split_once('\n').unwrap_or((text, ""));
     let older = text.parse::<RelationshipFilter>().ok();
     if let Some(older) = &older {
-        assert_eq!(older.to_string(), text, "a filter has one text");
+        assert_eq!(older.to_string(), TupleFilter::from(older).to_string());
         assert_eq!(text.parse(), Ok(TupleFilter::from(older)));
     }
     let Ok(filter) = text.parse::<TupleFilter>() else { return };
     let printed = filter.to_string();
     // The ASCII spellings are printed in the canonical form.
     assert!(printed == text || text.contains(['*', '…']), "{text} is printed as {printed}");
-    assert!(older.is_none() || filter.simple() == older, "{text}");
+    assert_eq!(filter.simple(), older, "{text}");
     sound(&filter);
     if let Ok(relationship) = relationship.parse::<Relationship>() {
         let selected = filter.matches(&relationship);
