@@ -52,8 +52,7 @@ pub(crate) struct Global {
     /// CA certificates (PEM) for verifying nodes, such as `tls/ca.crt` in a node's data folder. Enables TLS.
     #[arg(long, global = true, value_name = "FILE", env = "PORTCULLIS_CA_FILE")]
     pub ca_file: Option<PathBuf>,
-    /// File containing the API key, which other users could read on a command line. Alternatively, set
-    /// `PORTCULLIS_API_KEY` to the key itself.
+    /// File containing the API key. Alternatively, set `PORTCULLIS_API_KEY` to the key itself.
     #[arg(long, global = true, value_name = "FILE", env = "PORTCULLIS_API_KEY_FILE")]
     pub api_key_file: Option<PathBuf>,
     /// Client certificate (PEM).

@@ -84,8 +84,8 @@ settings! {
     advertise(value_name = "HOST"): String => Option<String> = Ok;
     /// Client addresses of the cluster to join.
     join(value_name = "ADDRESS,...", value_delimiter = ','): Vec<String> => Vec<String> = list;
-    /// Unauthenticated access on non-loopback addresses: callers' claimed identities are trusted and, without `--tls`,
-    /// so are those of nodes.
+    /// Allow unauthenticated access on non-loopback addresses: callers' claimed identities are trusted and, without
+    /// `--tls`, so are those of nodes.
     insecure(num_args = 0, default_missing_value = "true"): bool => bool = or(false);
     /// TLS on all connections, with authentication of nodes and callers. Must be the same on all nodes from their first
     /// start.

@@ -150,7 +150,7 @@ async fn a_rejected_event_becomes_a_dead_letter_and_can_be_redelivered() -> anyh
     let secret = run(&cluster, &create).await?.done().trim().to_owned();
     run(&cluster, &create).await?.assert_refused(&["webhook `hook` already exists"]);
     let tested = run(&cluster, &["test", "hook"]).await?.done();
-    assert!(tested.starts_with("webhook hook has taken event test-"), "{tested}");
+    assert!(tested.starts_with("webhook hook accepted event test-"), "{tested}");
     let test = endpoint.taken().pop().context("nothing was sent")?;
     ensure!(test.is_signed(&secret) && test.event()?["type"] == "portcullis.webhook.test", "{test:?}");
     endpoint.forget();
@@ -179,7 +179,7 @@ async fn a_rejected_event_becomes_a_dead_letter_and_can_be_redelivered() -> anyh
     run(&cluster, &["redeliver", "hook", &none]).await?.assert_refused(&["has no dead letter for revision"]);
     endpoint.forget();
     let again = run(&cluster, &["redeliver", "hook", &revision.to_string()]).await?.done();
-    assert_eq!(again, "1 event is told again\n");
+    assert_eq!(again, "1 event queued for redelivery\n");
     until_delivered(&endpoint, &secret, &["role.changed viewer".to_owned()]).await?;
     assert_eq!(endpoint.taken()[0].header("webhook-id"), given_up[0].header("webhook-id"), "it is the same event");
     wait::until_true("the redelivery to be recorded", WAIT_TIMEOUT, async || {

@@ -26,7 +26,7 @@ pub(crate) struct Import {
     /// Action for relationships that already exist.
     #[arg(long, value_enum, default_value_t = OnConflict::Skip)]
     on_conflict: OnConflict,
-    /// Validation against the schema only; nothing is written.
+    /// Validate the file against the schema without writing; conflicts are not detected.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -68,6 +68,9 @@ pub(crate) async fn run(client: &Client, output: Output, import: Import) -> anyh
     let failure;
     (last, failure) = load(client, &import, &lines, false).await;
     if let Some(error) = failure {
+        if last.written == 0 && error.kind() == Kind::Invalid {
+            return Err(error.into());
+        }
         let remedy = match import.on_conflict {
             OnConflict::Skip => {
                 "run the import again, which keeps existing relationships; before cluster version 9, use \
@@ -155,7 +158,9 @@ fn parse(text: &str) -> anyhow::Result<Vec<Line>> {
         let tuple: Tuple = line.parse().with_context(|| format!("line {number}, `{line}`"))?;
         tuples.insert(tuple.relationship.clone(), (number, tuple));
     }
-    Ok(tuples.into_values().collect())
+    let mut lines: Vec<Line> = tuples.into_values().collect();
+    lines.sort_unstable_by_key(|(number, _)| *number);
+    Ok(lines)
 }
 
 #[cfg(test)]

@@ -46,7 +46,7 @@ pub(crate) enum Command {
         /// Maximum number to delete; if more match, nothing is deleted.
         #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
         limit: u32,
-        /// Partial deletion, up to the limit, if more match.
+        /// Delete up to the limit even if more match.
         #[arg(long)]
         partial: bool,
         /// `type[:id][#relation][@subject]`. `*` is any type or relation, `doc:plan*` an id prefix, `@user:**` any user, and

@@ -62,8 +62,7 @@ pub(crate) struct Create {
     /// Kind of event to deliver, such as `grant.revoked`; repeatable. All kinds by default.
     #[arg(long = "event", value_name = "KIND")]
     events: Vec<EventKind>,
-    /// Confirmation of grants by this endpoint, which provisions them in another system: a grant is reported as not
-    /// usable there until its event is accepted.
+    /// Report a grant as not yet usable in the external system until this endpoint has accepted its event.
     #[arg(long)]
     confirm: bool,
     /// File containing the signing secret: `whsec_` followed by 24 to 64 bytes in base64. By default a secret is
@@ -95,7 +94,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let answer = client.get_webhook(v1::GetWebhookRequest { tenant, id: id.to_string() }).await?;
             output::one(output, &answer.webhook.unwrap_or_default(), |webhook| {
                 format!(
-                    "webhook {}: {} to {}, told up to revision {}, {} given up, {} more forgotten",
+                    "webhook {}: {} to {}, delivered through revision {}, {} dead letters, {} discarded",
                     webhook.id,
                     kinds(webhook),
                     webhook.url,
@@ -116,7 +115,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             if !answer.error.is_empty() {
                 bail!("delivery to webhook `{id}` failed: {}", answer.error);
             }
-            output::one(output, &answer, |answer| format!("webhook {id} has taken event {}", answer.event_id));
+            output::one(output, &answer, |answer| format!("webhook {id} accepted event {}", answer.event_id));
         }
         Command::DeadLetters { id } => {
             let letters = dead_letters(client, &id).await?;
@@ -136,8 +135,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let answer = client.redeliver_events(request).await?;
             output::one(output, &answer, |answer| match answer.events {
                 0 => format!("webhook {id} has given up nothing"),
-                1 => "1 event is told again".to_owned(),
-                count => format!("{count} events are told again"),
+                1 => "1 event queued for redelivery".to_owned(),
+                count => format!("{count} events queued for redelivery"),
             });
         }
     }

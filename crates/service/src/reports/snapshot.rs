@@ -1,5 +1,7 @@
 //! Reads the parts of a tenant that a report needs, at a single revision and as the report's caller.
 
+use std::time::Duration;
+
 use portcullis_model::{Subject, TenantId, Tuple};
 use portcullis_node::ViewError;
 use portcullis_schema::Schema;
@@ -9,6 +11,9 @@ use tokio::time::Instant;
 
 use crate::call::{Call, freshness};
 use crate::{Error, Freshness, Request, RequiresPermissions, Service, error};
+
+/// How long a report waits for its revision.
+const PIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A tenant at one point in history.
 pub(super) struct TenantSnapshot {
@@ -46,13 +51,16 @@ impl TenantSnapshot {
         let caller = Request { headers: request.headers.clone(), connection: request.connection.clone(), message: () };
         let (call, _) = Call::streamed(service, request).await?.split();
         let tenant = wire::tenant(tenant).map_err(error::field)?;
+        // The client waits for the response to begin, so it should hear why a revision is not available before it gives up.
+        let mut pinning = call.with(());
+        pinning.deadline = call.deadline.min(Instant::now() + PIN_TIMEOUT);
         let when = match (freshness(consistency.as_ref())?, consistency) {
             (Freshness::Exactly(_) | Freshness::ExactlyAt(_), Some(when)) => when,
             (freshness, _) => {
-                v1::Consistency { mode: Some(Mode::AtExact(call.standing(freshness).await?.to_string())) }
+                v1::Consistency { mode: Some(Mode::AtExact(pinning.standing(freshness).await?.to_string())) }
             }
         };
-        call.require_tenant(&call.source(Some(&when)).await?, &tenant).await?;
+        pinning.require_tenant(&pinning.source(Some(&when)).await?, &tenant).await?;
         Ok(Self { service: service.clone(), tenant, when, caller, call })
     }
 
