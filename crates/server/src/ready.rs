@@ -39,14 +39,14 @@ pub(crate) async fn look(node: &Node, stopping: &watch::Receiver<bool>) -> Resul
 pub(crate) async fn report(node: Weak<Node>, mut reporter: HealthReporter, mut stopping: watch::Receiver<bool>) {
     let mut looks = tokio::time::interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut reported, state) = (None, stopping.clone());
+    let (mut last, state) = (None, stopping.clone());
     let changes = async {
         loop {
             let Some(node) = node.upgrade() else { return };
             let status =
                 if look(&node, &state).await.is_ok() { ServingStatus::Serving } else { ServingStatus::NotServing };
             drop::<Arc<Node>>(node);
-            if reported.replace(status) != Some(status) {
+            if last.replace(status) != Some(status) {
                 reporter.set_service_status(WHOLE_SERVER, status).await;
             }
             looks.tick().await;
