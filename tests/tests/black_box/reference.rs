@@ -143,3 +143,31 @@ fn the_api_reference_is_current() -> anyhow::Result<()> {
     }
     compare("api.md", "API reference: `portcullis.v1`", "the comments in `proto/portcullis/v1`", &body)
 }
+
+/// Returns the Rust sources below a folder.
+fn sources(folder: &Path) -> anyhow::Result<String> {
+    let mut text = String::new();
+    for entry in std::fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            text.push_str(&sources(&path)?);
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            text.push_str(&std::fs::read_to_string(path)?);
+        }
+    }
+    Ok(text)
+}
+
+#[test]
+fn every_metric_is_documented() -> anyhow::Result<()> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let (code, page) = (sources(&root.join("crates"))?, std::fs::read_to_string(root.join("docs/monitoring.md"))?);
+    let is_name = |word: &&str| {
+        word.starts_with("portcullis_") && word.bytes().all(|byte| byte == b'_' || byte.is_ascii_lowercase())
+    };
+    let metrics: Vec<&str> = code.split('"').filter(is_name).collect();
+    ensure!(metrics.len() > 30, "too few metrics found in the sources: {metrics:?}");
+    let missing: Vec<&str> = metrics.into_iter().filter(|metric| !page.contains(metric)).collect();
+    ensure!(missing.is_empty(), "docs/monitoring.md does not document {missing:?}");
+    Ok(())
+}
