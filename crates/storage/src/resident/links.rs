@@ -31,6 +31,9 @@ const LARGE_BYTES: usize = 120;
 /// The average size of a row in an out-of-line list.
 const LARGE_ROW_BYTES: usize = 16;
 
+/// The type in the header of a key that no object has.
+const VACANT: TypeKey = TypeKey(u32::MAX);
+
 /// The direction in which a relationship is traversed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Side {
@@ -55,6 +58,8 @@ pub(super) struct Row {
 pub(super) struct Links {
     blocks: Vector<Arc<[u64]>>,
     objects: u32,
+    /// The keys below `objects` that no object has.
+    vacant: imbl::Vector<ObjectKey>,
     apart: Map<(Side, NodeKey), Set<Row>>,
     /// The total number of words in blocks, and of out-of-line rows.
     words: usize,
@@ -65,7 +70,10 @@ impl Links {
     /// Returns the memory used, in bytes.
     pub(super) fn bytes(&self) -> usize {
         let blocks = self.words * size_of::<u64>() + self.blocks.len() * BLOCK_BYTES;
-        blocks + self.apart.len() * LARGE_BYTES + self.rows_apart * LARGE_ROW_BYTES
+        blocks
+            + self.vacant.len() * size_of::<ObjectKey>()
+            + self.apart.len() * LARGE_BYTES
+            + self.rows_apart * LARGE_ROW_BYTES
     }
 
     /// Returns the first unused object key.
@@ -73,21 +81,42 @@ impl Links {
         self.objects
     }
 
-    /// Adds an object with no relationships.
+    /// Adds an object with no relationships, under a vacant key if there is one.
     pub(super) fn add(&mut self, object_type: TypeKey) -> ObjectKey {
-        let object = ObjectKey(self.objects);
-        assert!(object.0 < u32::MAX, "INVARIANT: fewer than 2^32 objects in a tenant");
+        let object = self.vacant.pop_back().unwrap_or_else(|| {
+            let object = ObjectKey(self.objects);
+            assert!(object.0 < u32::MAX, "INVARIANT: fewer than 2^32 objects in a tenant");
+            if place(object).1 == 0 {
+                self.blocks.push(Arc::new([head(VACANT, OBJECTS); OBJECTS]));
+                self.words += OBJECTS;
+            }
+            self.objects += 1;
+            object
+        });
+        self.set_type(object, object_type);
+        object
+    }
+
+    /// Makes the key of an object without relationships available for reuse.
+    pub(super) fn vacate(&mut self, object: ObjectKey) {
+        self.set_type(object, VACANT);
+        self.vacant.push_back(object);
+    }
+
+    /// Whether an object has no relationships. All relation keys in use are below `relations_end`.
+    pub(super) fn is_isolated(&self, object: ObjectKey, relations_end: u32) -> bool {
+        // The lists of relations with keys too large to pack leave no marker in the block.
+        let mut unpacked = (RELATIONS..relations_end).map(|key| NodeKey { relation: RelationKey(key), object });
+        self.rows(object).is_empty()
+            && !unpacked.any(|node| [Side::Up, Side::Down].iter().any(|side| self.apart.contains_key(&(*side, node))))
+    }
+
+    fn set_type(&mut self, object: ObjectKey, object_type: TypeKey) {
         let (block, slot) = place(object);
-        if slot == 0 {
-            self.blocks.push(Arc::new([head(TypeKey(u32::MAX), OBJECTS); OBJECTS]));
-            self.words += OBJECTS;
-        }
         self.blocks.replace(block, |block| {
             let words = Arc::make_mut(block);
             words[slot] = head(object_type, end_of(words[slot]));
         });
-        self.objects += 1;
-        object
     }
 
     /// The type of an object that was added.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use portcullis_eval::{Bounds, LockHandle, LockRow, NodeKey};
+use portcullis_eval::{Bounds, LockHandle, LockRow, NodeKey, ObjectKey};
 use portcullis_model::{Lock, LockId};
 
 /// The locks of a tenant, sorted by target node. A handle is an index into the list.
@@ -34,16 +34,21 @@ impl Locks {
         })
     }
 
-    /// Adds a lock, replacing any with the same ID.
+    /// Whether an object, or one of its usersets, is the target of a lock.
+    pub(super) fn targets(&self, object: ObjectKey) -> bool {
+        self.0.iter().any(|(target, _)| target.object == object)
+    }
+
+    /// Adds a lock with an ID that no other has.
     pub(super) fn put(&mut self, target: NodeKey, lock: Lock) {
-        self.delete(&lock.id);
         let (before, after) = self.0.split_at(self.0.partition_point(|(known, _)| *known <= target));
         self.0 = before.iter().cloned().chain([(target, Arc::new(lock))]).chain(after.iter().cloned()).collect();
     }
 
-    pub(super) fn delete(&mut self, id: &LockId) {
-        if self.iter().any(|lock| lock.id == *id) {
-            self.0 = self.0.iter().filter(|(_, lock)| lock.id != *id).cloned().collect();
-        }
+    /// Removes a lock, and returns its target if it existed.
+    pub(super) fn delete(&mut self, id: &LockId) -> Option<NodeKey> {
+        let target = self.0.iter().find(|(_, lock)| lock.id == *id)?.0;
+        self.0 = self.0.iter().filter(|(_, lock)| lock.id != *id).cloned().collect();
+        Some(target)
     }
 }

@@ -1,9 +1,11 @@
-//! Name interning. A name's key is its index in a list, and interned names are never removed.
+//! Name interning. A name's key is its index in a list. The keys of objects are reused; those of types and relations
+//! are few, and are never removed.
 //!
 //! Objects are numerous, and their IDs are only displayed or compared. Sixteen IDs therefore share one allocation,
 //! without their types, which are stored elsewhere as keys.
 
 use std::iter;
+use std::ops::Range;
 use std::sync::Arc;
 
 use portcullis_eval::{Keys, RelationKey, TypeKey};
@@ -45,26 +47,41 @@ impl Ids {
         self.places.find(Hash::of_kind(object_type.0, id), is_it)
     }
 
-    /// Adds the id of the next object.
-    pub(super) fn add(&mut self, object_type: TypeKey, id: &str) {
-        let object = self.places.len();
-        let (block, slot) = (object / IDS, object % IDS);
-        if slot == 0 {
+    /// Sets the ID of an object key, which must be vacant or the first unused one.
+    pub(super) fn add(&mut self, object: u32, object_type: TypeKey, id: &str) {
+        if object as usize == self.blocks.len() * IDS {
             self.blocks.push(Arc::new([0; HEADS]));
             self.bytes += HEADS;
         }
-        self.blocks.replace(block, |block| {
-            let mut longer: Arc<[u8]> = std::iter::repeat_n(0, block.len() + id.len()).collect();
-            let end = u16::try_from(longer.len() - HEADS).expect("INVARIANT: ids have a limit");
-            let bytes = Arc::get_mut(&mut longer).expect("INVARIANT: a new allocation is not shared");
-            bytes[..block.len()].copy_from_slice(block);
-            bytes[block.len()..].copy_from_slice(id.as_bytes());
-            bytes[slot * size_of::<Head>()..][..size_of::<Head>()].copy_from_slice(&end.to_le_bytes());
-            *block = longer;
-        });
-        self.bytes += id.len();
-        let object = u32::try_from(object).expect("INVARIANT: fewer than 2^32 objects in a tenant");
+        self.store(object, id.as_bytes());
         self.places.add(Hash::of_kind(object_type.0, id), object);
+    }
+
+    /// Removes the ID of an object, leaving its key vacant.
+    pub(super) fn remove(&mut self, object: u32, object_type: TypeKey) {
+        self.places.remove(Hash::of_kind(object_type.0, self.id(object)), object);
+        self.store(object, &[]);
+    }
+
+    /// Replaces the bytes of one slot. A vacant slot has none.
+    fn store(&mut self, object: u32, id: &[u8]) {
+        let (block, slot) = (object as usize / IDS, object as usize % IDS);
+        let removed = self.blocks.replace(block, |block| {
+            let old = span(block, slot);
+            let mut changed: Arc<[u8]> = iter::repeat_n(0, block.len() + id.len() - old.len()).collect();
+            let bytes = Arc::get_mut(&mut changed).expect("INVARIANT: a new allocation is not shared");
+            bytes[..old.start].copy_from_slice(&block[..old.start]);
+            bytes[old.start..][..id.len()].copy_from_slice(id);
+            bytes[old.start + id.len()..].copy_from_slice(&block[old.end..]);
+            for later in slot..IDS {
+                let end = end_of(block, later) + id.len() - old.len() - HEADS;
+                let end = u16::try_from(end).expect("INVARIANT: ids have a limit");
+                bytes[later * size_of::<Head>()..][..size_of::<Head>()].copy_from_slice(&end.to_le_bytes());
+            }
+            *block = changed;
+            old.len()
+        });
+        self.bytes = self.bytes + id.len() - removed;
     }
 
     /// Returns the ID for an object key.
@@ -75,12 +92,18 @@ impl Ids {
     fn bytes_of(&self, object: u32) -> &[u8] {
         let (block, slot) = (object as usize / IDS, object as usize % IDS);
         let block = self.blocks.get(block).expect("INVARIANT: only names of objects that were added are asked for");
-        let end = |slot: usize| {
-            let at = slot * size_of::<Head>();
-            HEADS + usize::from(u16::from_le_bytes([block[at], block[at + 1]]))
-        };
-        &block[slot.checked_sub(1).map_or(HEADS, end)..end(slot)]
+        &block[span(block, slot)]
     }
+}
+
+/// Returns the position of a slot's ID in its block.
+fn span(block: &[u8], slot: usize) -> Range<usize> {
+    slot.checked_sub(1).map_or(HEADS, |before| end_of(block, before))..end_of(block, slot)
+}
+
+fn end_of(block: &[u8], slot: usize) -> usize {
+    let at = slot * size_of::<Head>();
+    HEADS + usize::from(u16::from_le_bytes([block[at], block[at + 1]]))
 }
 
 /// Names by number, and numbers by name.

@@ -1,5 +1,7 @@
 //! The in-memory index of one tenant.
 
+mod release;
+
 use std::sync::Arc;
 
 use portcullis_eval::{
@@ -179,12 +181,15 @@ impl TenantIndex {
     }
 
     pub(super) fn put_lock(&mut self, lock: &Lock) {
+        self.delete_lock(&lock.id);
         let target = self.intern(lock.target.as_subject());
         self.locks.put(target, lock.clone());
     }
 
     pub(super) fn delete_lock(&mut self, lock: &LockId) {
-        self.locks.delete(lock);
+        if let Some(target) = self.locks.delete(lock) {
+            self.release(target.object);
+        }
     }
 
     pub(crate) fn put_risk(&mut self, risk: &Risk) {
@@ -259,6 +264,7 @@ impl TenantIndex {
         let Some((subject, userset)) = self.ends(relationship) else { return };
         if let Some(row) = self.row(userset, subject) {
             self.delete_edge(userset, row);
+            self.release_both(subject.object, userset.object);
         }
     }
 
@@ -320,6 +326,7 @@ impl TenantIndex {
                 self.granted_usersets.remove(&kind);
             }
         }
+        self.release_both(row.subject.object, row.scope);
     }
 
     fn kind_of(&self, userset: NodeKey) -> (TypeKey, RelationKey) {
@@ -363,8 +370,9 @@ impl TenantIndex {
         if let Some(known) = self.find(object_type, id) {
             return known;
         }
-        self.ids.add(object_type, id);
-        self.links.add(object_type)
+        let object = self.links.add(object_type);
+        self.ids.add(object.0, object_type, id);
+        object
     }
 
     /// The key of an object, or of the wildcard of its type, by type and id.
