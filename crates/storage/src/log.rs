@@ -101,7 +101,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             tail_bytes: 64 * 1_024 * 1_024,
-            write_buffer_bytes: 64 * 1_024 * 1_024,
+            write_buffer_bytes: 16 * 1_024 * 1_024,
             journal_bytes: u64::MAX,
             opening_threads: OPENING_THREADS,
             queue_max: 65_536,

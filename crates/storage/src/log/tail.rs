@@ -5,6 +5,10 @@ use std::ops::Range;
 
 use super::{Bounds, Entry, LogId};
 
+/// The number of flushed entries that are kept. Without it, small entries would take hours to fill the tail, and their
+/// overhead would exceed the limit in bytes.
+const ENTRIES_MAX: usize = 32_768;
+
 /// The most recent entries, and the bounds of the log.
 pub(super) struct Tail {
     entries: VecDeque<Entry>,
@@ -76,7 +80,7 @@ impl Tail {
         if self.id(id.index) == Some(id) {
             self.flushed = self.flushed.max(Some(id.index));
         }
-        while self.bytes > self.bytes_max
+        while (self.bytes > self.bytes_max || self.entries.len() > ENTRIES_MAX)
             && let Some(first) = self.entries.front()
             && self.flushed.is_some_and(|flushed| first.id.index <= flushed)
         {

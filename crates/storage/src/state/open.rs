@@ -9,7 +9,9 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use portcullis_fault::{Faults, Points};
 use portcullis_model::{GroupId, Revision};
-use rocksdb::{BlockBasedOptions, Cache, DB, DBCompressionType, DataBlockIndexType, Options as RocksOptions};
+use rocksdb::{
+    BlockBasedIndexType, BlockBasedOptions, Cache, DB, DBCompressionType, DataBlockIndexType, Options as RocksOptions,
+};
 
 use super::folder::{Database, Folder};
 use super::keys::Keys;
@@ -239,6 +241,12 @@ fn rocks_options(options: &Options) -> RocksOptions {
     let mut table = BlockBasedOptions::default();
     table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
     table.set_block_cache(&Cache::new_lru_cache(BLOCK_CACHE_BYTES));
+    // Indexes and filters grow with the history, so they share the cache's limit. Partitions keep a miss cheap.
+    table.set_cache_index_and_filter_blocks(true);
+    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    table.set_partition_filters(true);
+    table.set_pin_top_level_index_and_filter(true);
+    table.set_pin_l0_filter_and_index_blocks_in_cache(true);
     table.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
     table.set_data_block_hash_ratio(BLOCK_HASH_RATIO);
     rocks.set_block_based_table_factory(&table);
