@@ -5,12 +5,13 @@
 //! in-process, and each of its results is verified against the dataset's expected decision.
 
 mod calls;
-mod cpu_time;
+mod churn;
 mod drive;
 mod elevation;
 mod evaluate;
 mod neighbour;
 mod print;
+mod process;
 mod reference;
 mod replica;
 mod revoke;
@@ -102,6 +103,8 @@ enum Benchmark {
     Evaluate,
     /// Revocations at each endpoint, spaced out and back to back, compared with the network's lower bound.
     Revoke,
+    /// Short-lived grants for new subjects, and the memory of the nodes, which must be on this machine.
+    Churn,
 }
 
 /// A measurement and its baseline.
@@ -124,6 +127,10 @@ pub(crate) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCod
     check_flags(&flags)?;
     if flags.what == Benchmark::Revoke {
         revoke::run(global, &flags).await?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    if flags.what == Benchmark::Churn {
+        churn::run(global, &flags).await?;
         return Ok(ExitCode::SUCCESS);
     }
     if flags.what == Benchmark::Neighbour {
@@ -150,7 +157,7 @@ pub(crate) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCod
         Benchmark::Mixed => (calls::mixed(&world), 1),
         Benchmark::Load => (calls::loads(), calls::LOADED),
         Benchmark::Lookup => (calls::lookups(&world), 1),
-        Benchmark::Evaluate | Benchmark::Neighbour | Benchmark::Elevation | Benchmark::Revoke => {
+        Benchmark::Evaluate | Benchmark::Neighbour | Benchmark::Elevation | Benchmark::Revoke | Benchmark::Churn => {
             unreachable!("INVARIANT: these were handled above")
         }
     };
@@ -166,7 +173,8 @@ pub(crate) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCod
         | Benchmark::Evaluate
         | Benchmark::Neighbour
         | Benchmark::Elevation
-        | Benchmark::Revoke => {
+        | Benchmark::Revoke
+        | Benchmark::Churn => {
             let reference = reference::sync_loop(flags.period)?;
             let ratio = measured.rate / reference.rate;
             measured.rate *= f64::from(per_call);

@@ -10,6 +10,7 @@ mod authzed_fresh;
 mod authzed_traces;
 mod callers;
 mod checks;
+mod churn;
 mod clocks;
 mod command_line;
 mod conformance;

@@ -9,7 +9,7 @@ use hdrhistogram::Histogram;
 use portcullis_client::Client;
 use serde::Serialize;
 
-use super::cpu_time;
+use super::process;
 
 /// Higher latencies are clamped to this value.
 const LATENCY_US_MAX: u64 = 60_000_000;
@@ -60,9 +60,9 @@ impl Load {
             })
             .collect();
         tokio::time::sleep_until(counted.start.into()).await;
-        let (before, processor_before) = (nth.load(Ordering::Relaxed), cpu_time::used(endpoints));
+        let (before, processor_before) = (nth.load(Ordering::Relaxed), process::cpu_time(endpoints));
         tokio::time::sleep_until(counted.end.into()).await;
-        let (after, processor_after) = (nth.load(Ordering::Relaxed), cpu_time::used(endpoints));
+        let (after, processor_after) = (nth.load(Ordering::Relaxed), process::cpu_time(endpoints));
         let mut tally = Tally::default();
         for caller in callers {
             tally.add(&caller.await.expect("INVARIANT: a caller does not panic"));

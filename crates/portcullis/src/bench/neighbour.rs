@@ -168,7 +168,12 @@ impl Target {
 
 /// Returns the flags that let a child process authenticate as this one.
 fn proof(global: &Global) -> Vec<String> {
-    let files = [("--ca-file", &global.ca_file), ("--api-key-file", &global.api_key_file)];
+    let files = [
+        ("--ca-file", &global.ca_file),
+        ("--api-key-file", &global.api_key_file),
+        ("--certificate-file", &global.certificate_file),
+        ("--certificate-key-file", &global.certificate_key_file),
+    ];
     let mut proof = Vec::new();
     for (flag, file) in files {
         proof.extend(file.iter().flat_map(|file| [flag.to_owned(), file.display().to_string()]));

@@ -1,4 +1,4 @@
-//! Reads the CPU time of the local processes that serve the endpoints.
+//! Reads the CPU time and memory of the local processes that serve the endpoints.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,13 +11,20 @@ use nix::unistd::{SysconfVar, sysconf};
 const LISTENING: &str = "0A";
 
 /// Returns the total CPU time of the processes that listen at the endpoints, or `None` if one is not found.
-pub(super) fn used(endpoints: &[String]) -> Option<Duration> {
+pub(super) fn cpu_time(endpoints: &[String]) -> Option<Duration> {
     let mut processes = BTreeSet::new();
     for endpoint in endpoints {
         let port = endpoint.rsplit_once(':')?.1.parse().ok()?;
         processes.insert(listener(port)?);
     }
     processes.into_iter().map(processor_time).sum()
+}
+
+/// Returns the resident memory of the process that listens at an endpoint, in KiB, or `None` if it is not found.
+pub(super) fn resident_kib(endpoint: &str) -> Option<u32> {
+    let process = listener(endpoint.rsplit_once(':')?.1.parse().ok()?)?;
+    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?.split_whitespace().next()?.parse().ok()
 }
 
 /// Returns the id of the local process that listens on a port.
@@ -57,7 +64,7 @@ mod tests {
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = socket.local_addr().unwrap().to_string();
         assert_eq!(listener(socket.local_addr().unwrap().port()), Some(std::process::id()));
-        assert!(used(&[endpoint]).is_some());
-        assert_eq!(used(&["127.0.0.1:1".to_owned()]), None);
+        assert!(cpu_time(&[endpoint]).is_some());
+        assert_eq!(cpu_time(&["127.0.0.1:1".to_owned()]), None);
     }
 }
