@@ -34,6 +34,7 @@ use portcullis_storage::state;
 use tokio::sync::{Notify, watch};
 
 use crate::clock::Clock;
+use crate::contact::Contact;
 use crate::propose::Acked;
 use crate::transport::Transport;
 use crate::types::Peer;
@@ -64,6 +65,7 @@ pub(crate) struct Leases {
     faults: Faults,
     /// The failpoint observer.
     pub(crate) points: Points,
+    pub(crate) contact: Contact,
     core: Mutex<Core>,
     shown: PublishedReadState,
     /// The highest index that this node knows to be visible.
@@ -209,6 +211,7 @@ impl Leases {
             transport,
             faults,
             points,
+            contact: Contact::new(),
             core: Mutex::new(core),
             visible,
             stopped,
@@ -482,6 +485,9 @@ impl Leases {
     fn met(&self, members: Members) {
         let leader = members.leader;
         if self.members.swap(Arc::new(members)).leader != leader {
+            if leader.is_some() {
+                self.contact.record();
+            }
             self.ask_now.notify_one();
         }
     }

@@ -9,6 +9,7 @@
 mod backstep;
 pub mod clock;
 mod confirm;
+mod contact;
 mod convert;
 mod followers;
 mod group;

@@ -54,6 +54,12 @@ pub enum ReadError {
         /// The visible index.
         shown: u64,
     },
+    /// This node has been out of contact for longer than a lease.
+    #[error("it has not reached a leader with a majority for {silent_ms} ms: try another node")]
+    CutOff {
+        /// The time since the last contact.
+        silent_ms: u128,
+    },
     /// Too many reads are already waiting.
     #[error("{WAITING_MAX} reads are already waiting on this node")]
     Overloaded,
@@ -87,6 +93,9 @@ impl ReadIndex {
                     waiters.push(waiter);
                 }
                 let answer = ask(&confirmer, timeout).await;
+                if answer.is_ok() {
+                    confirmer.leases.contact.record();
+                }
                 for waiter in waiters.drain(..) {
                     // The read may have stopped waiting.
                     let _ = waiter.send(answer.clone());

@@ -146,6 +146,7 @@ impl Leases {
                 match core.holder.granted(&now, grant) {
                     Ok(()) => {
                         core.refusal = None;
+                        self.contact.record();
                         self.points.pass(Point::LeaseGrantTaken);
                     }
                     Err(refused) => tracing::debug!(%refused, "a lease grant was not accepted"),

@@ -135,6 +135,11 @@ impl Leases {
         }
     }
 
+    /// Returns the configured lease length.
+    pub(crate) fn length(&self) -> Duration {
+        self.core().configuration.parameters().length()
+    }
+
     /// On the leader, returns the wait until all leases granted under an earlier configuration have expired (R8).
     pub(crate) fn unsettled(&self) -> Option<Unsettled> {
         let core = self.core();

@@ -292,7 +292,7 @@ impl Node {
         revision: Revision,
         deadline: Instant,
     ) -> Result<Admission, WriteError> {
-        let reached = self.group.wait_published(revision.0, deadline).await;
+        let reached = self.group.unless_cut_off(self.group.wait_published(revision.0, deadline)).await;
         reached.map_err(|error| WriteError::Failed(error.to_string()))?;
         self.admit_again(admission, deadline).await.map_err(|error| match error {
             RightsError::Undecided(error) => WriteError::Failed(error.to_string()),

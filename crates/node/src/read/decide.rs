@@ -138,7 +138,11 @@ impl Node {
             };
             let (judged, view, by) = match judge(&ReadContext::doubted(&view, tenant, fail_closed)) {
                 Err(CheckError::Undecided) => {
-                    let waited = self.group.wait_registered(&began, deadline).await.map_err(ViewError::from)?;
+                    let waited = self
+                        .group
+                        .unless_cut_off(self.group.wait_registered(&began, deadline))
+                        .await
+                        .map_err(ViewError::from)?;
                     let Some(view) = waited else { continue };
                     let judged = judge(&ReadContext::certain(&view.state, fail_closed));
                     (judged, view, ServedBy::Waiting)

@@ -252,7 +252,11 @@ impl Node {
         }
         loop {
             let Ok((began, _)) = self.group.begin_read() else { return Ok(self.view_without_lease(deadline).await?) };
-            let waited = self.group.wait_registered(&began, deadline).await.map_err(ViewError::from)?;
+            let waited = self
+                .group
+                .unless_cut_off(self.group.wait_registered(&began, deadline))
+                .await
+                .map_err(ViewError::from)?;
             if let Some(view) = waited {
                 let counted = Some(view.counted_without_doubts());
                 let token = portcullis_model::Revision(began.token(view.mark()).max(view.mark().registered.index));

@@ -79,7 +79,7 @@ impl Node {
     /// The state as it was at a token, once it is visible here.
     pub(crate) async fn past(&self, token: Token, deadline: Instant) -> Result<HistoricalReader, ViewError> {
         let revision = self.check_group(token)?;
-        self.group.wait_published(revision.0, deadline).await?;
+        self.group.unless_cut_off(self.group.wait_published(revision.0, deadline)).await?;
         Ok(self.reader.past(revision))
     }
 

@@ -207,7 +207,7 @@ impl Node {
         loop {
             let Ok((began, _)) = self.group.begin_read() else { return self.view_without_lease(deadline).await };
             let asked = self.clock.read();
-            if self.group.wait_registered(&began, deadline).await?.is_some() {
+            if self.group.unless_cut_off(self.group.wait_registered(&began, deadline)).await?.is_some() {
                 self.was_fresh(asked);
                 return Ok(self.newest(ServedBy::Lease));
             }
@@ -221,7 +221,7 @@ impl Node {
 
     pub(crate) async fn at_least(&self, token: Token, deadline: Instant) -> Result<Served, ViewError> {
         let revision = self.check_group(token)?;
-        self.group.wait_published(revision.0, deadline).await?;
+        self.group.unless_cut_off(self.group.wait_published(revision.0, deadline)).await?;
         Ok(self.newest(ServedBy::Nothing))
     }
 
@@ -240,7 +240,7 @@ impl Node {
     /// Returns a version proven fresh by a read index from the leader, for a node without a lease.
     pub(crate) async fn view_without_lease(&self, deadline: Instant) -> Result<Served, ViewError> {
         let asked = self.clock.read();
-        let fresh = self.group.wait_fresh(deadline).await;
+        let fresh = self.group.unless_cut_off(self.group.wait_fresh(deadline)).await;
         fresh.map_err(|error| if self.cluster().is_some() { error } else { ReadError::NoCluster })?;
         self.was_fresh(asked);
         Ok(self.newest(ServedBy::Leader))
