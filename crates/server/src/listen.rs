@@ -17,7 +17,9 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
+use tonic_health::pb::health_server::HealthServer;
 
+use crate::health::Health;
 use crate::signals::Signals;
 use crate::{http, ready, webhook_delivery};
 
@@ -238,8 +240,9 @@ fn client_services(
     stopped: &watch::Receiver<bool>,
     stopping: watch::Receiver<bool>,
 ) -> Routes {
-    let (health, health_service) = tonic_health::server::health_reporter();
-    node.spawn_essential("readiness", Box::pin(ready::report(Arc::downgrade(node), health, stopping)));
+    let (reporter, ready) = watch::channel(false);
+    let health_service = HealthServer::new(Health { ready, stopping: stopping.clone(), stopped: stopped.clone() });
+    node.spawn_essential("readiness", Box::pin(ready::report(Arc::downgrade(node), reporter, stopping)));
     let (service, authzed_key) = (service(node, serving, stopped), serving.authzed_key.as_deref());
     require_own_cluster(node, portcullis_api_grpc::add_to(Routes::new(health_service), &service, authzed_key))
 }

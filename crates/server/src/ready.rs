@@ -1,21 +1,16 @@
 //! Readiness. A node is ready if it can serve a linearizable check and, where required, its clock is synchronized.
 
-use std::sync::{Arc, Weak};
+use std::sync::Weak;
 use std::time::Duration;
 
-use futures::FutureExt;
 use portcullis_node::Node;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tonic_health::ServingStatus;
-use tonic_health::server::HealthReporter;
 
 /// Timeout of a readiness check.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout of the same check at a lease holder, which is ready either way.
 const LEASED_TIMEOUT: Duration = Duration::from_millis(200);
-/// The health service's name for the whole server.
-const WHOLE_SERVER: &str = "";
 /// How often the gRPC health status is refreshed. Health checks return the latest result.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
@@ -35,33 +30,14 @@ pub(crate) async fn look(node: &Node, stopping: &watch::Receiver<bool>) -> Resul
     }
 }
 
-/// Reports changes of readiness as the gRPC health status, and ends its watches when the node begins to stop.
-pub(crate) async fn report(node: Weak<Node>, mut reporter: HealthReporter, mut stopping: watch::Receiver<bool>) {
+/// Publishes readiness for the gRPC health service, until the node is dropped.
+pub(crate) async fn report(node: Weak<Node>, ready: watch::Sender<bool>, stopping: watch::Receiver<bool>) {
     let mut looks = tokio::time::interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut last, state) = (None, stopping.clone());
-    let changes = async {
-        loop {
-            let Some(node) = node.upgrade() else { return };
-            let status =
-                if look(&node, &state).await.is_ok() { ServingStatus::Serving } else { ServingStatus::NotServing };
-            drop::<Arc<Node>>(node);
-            if last.replace(status) != Some(status) {
-                reporter.set_service_status(WHOLE_SERVER, status).await;
-            }
-            looks.tick().await;
-        }
-    };
-    tokio::select! {
-        () = changes => return,
-        () = stopping.wait_for(|stopping| *stopping).map(drop) => {}
-    }
-    reporter.set_service_status(WHOLE_SERVER, ServingStatus::NotServing).await;
-    // Removing the entry ends the watches, which would otherwise keep the listener open. Later calls get the new entry.
-    reporter.clear_service_status(WHOLE_SERVER).await;
-    reporter.set_service_status(WHOLE_SERVER, ServingStatus::NotServing).await;
-    // This task is essential, so it must outlive the node.
-    while node.strong_count() > 0 {
-        tokio::time::sleep(LOOK_EVERY).await;
+    loop {
+        looks.tick().await;
+        let Some(node) = node.upgrade() else { return };
+        let is_ready = look(&node, &stopping).await.is_ok();
+        ready.send_if_modified(|ready| std::mem::replace(ready, is_ready) != is_ready);
     }
 }
