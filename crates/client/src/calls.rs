@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use futures::{FutureExt, Stream, StreamExt, TryFutureExt, TryStreamExt};
+use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
 use portcullis_wire::v1;
 use portcullis_wire::v1::access_requests_client::AccessRequestsClient;
 use portcullis_wire::v1::access_reviews_client::AccessReviewsClient;
@@ -41,7 +41,7 @@ const IMPORT_TIMEOUT: Duration = Duration::from_hours(7 * 24);
 
 /// The messages of a response stream.
 ///
-/// An error after the stream has opened is not retried. The messages received before it are valid, and the last cursor
+/// An error after the first message is not retried. The messages received before it are valid, and the last cursor
 /// is the position to resume from. The whole stream must finish within [`STREAM_TIMEOUT`].
 pub type Messages<T> = BoxStream<'static, Result<T, Error>>;
 
@@ -89,11 +89,9 @@ macro_rules! method {
             method!(@open self, message, $service, $name)
         }
     };
-    (@open $client:expr, $message:expr, $service:ident, $name:ident) => {{
-        let open = |channel, request| async move { $service::new(channel).$name(request).await };
-        let opened = $client.call_lasting($message, open, Some(STREAM_TIMEOUT));
-        opened.map_ok(|stream| stream.map_err(|status| Error::answered(&status)).boxed()).boxed()
-    }};
+    (@open $client:expr, $message:expr, $service:ident, $name:ident) => {
+        $client.stream($message, |channel, request| async move { $service::new(channel).$name(request).await }).boxed()
+    };
     (@tenant $client:expr, $message:expr) => { tenant!($client, $message) };
     (@key $client:expr, $message:expr) => { key!($message) };
 }
@@ -148,8 +146,8 @@ impl Client {
 
     /// Touches every relationship in a stream and reports progress. Each relationship may appear only once.
     ///
-    /// The import is sent to one node and is not retried. Relationships reported as imported are written, and touching
-    /// them again is safe. The import runs for as long as it makes progress.
+    /// The import is sent to a node that has just responded, and is not retried. Relationships reported as imported are
+    /// written, and touching them again is safe. The import runs for as long as it makes progress.
     pub fn import_relationships(
         &self,
         messages: impl Stream<Item = v1::ImportRelationshipsRequest> + Send + 'static,
@@ -161,8 +159,10 @@ impl Client {
             }
             message
         });
-        let (channel, request) = self.nearest(messages, IMPORT_TIMEOUT);
+        let client = self.clone();
         async move {
+            let channel = client.responsive_channel().await?;
+            let request = client.request(messages, IMPORT_TIMEOUT);
             let opened = RelationshipsClient::new(channel).import_relationships(request).await;
             let stream = opened.map_err(|status| Error::answered(&status))?.into_inner();
             Ok(stream.map_err(|status| Error::answered(&status)).boxed())
@@ -182,8 +182,10 @@ impl Client {
             }
             message
         });
-        let (channel, request) = self.nearest(messages, IMPORT_TIMEOUT);
+        let client = self.clone();
         async move {
+            let channel = client.responsive_channel().await?;
+            let request = client.request(messages, IMPORT_TIMEOUT);
             let opened = RelationshipsClient::new(channel).load_relationships(request).await;
             let stream = opened.map_err(|status| Error::answered(&status))?.into_inner();
             Ok(stream.map_err(|status| Error::answered(&status)).boxed())

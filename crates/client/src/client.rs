@@ -1,11 +1,12 @@
 //! The client.
 
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures::FutureExt;
 use portcullis_model::Subject;
-use portcullis_wire::{CLUSTER_HEADER, LEADER_HEADER};
+use portcullis_wire::CLUSTER_HEADER;
 use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
@@ -13,26 +14,17 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::age::Moment;
 use crate::credential::{Certificate, Credential};
-use crate::endpoints::{self, Node};
-use crate::error::{Error, in_words, is_transport_error};
-use crate::identity::{Identities, is_mismatch};
+use crate::endpoints::Endpoints;
+use crate::error::{Error, is_transport_error};
+use crate::failover::{HedgeBudget, Policy};
+use crate::identity::Identities;
+use crate::node::Node;
 use crate::tls::{TlsError, Trust};
-
-/// The initial backoff between attempts. It doubles up to [`PAUSE_MAX`], and half of it is random jitter.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// The maximum backoff between attempts.
-const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// One attempt may use the remaining time divided by this number, so that an unresponsive node leaves time to try
-/// another.
-const ATTEMPT_SHARE: u32 = 2;
-/// An attempt needs at least the call's timeout divided by this number. A shorter attempt would time out and hide the
-/// previous error.
-const LAST_ATTEMPT_SHARE: u32 = 10;
 
 /// Client configuration.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The node addresses, each as `host:port`. At least one is required.
+    /// The node addresses, each as `host:port`. At least one is required. Each address of a DNS name is a node.
     pub endpoints: Vec<String>,
     /// The tenant for calls that name none. Empty means `default`.
     pub tenant: String,
@@ -92,7 +84,8 @@ pub enum OptionsError {
 /// A client for a cluster. It is cheap to clone and can be shared between tasks.
 #[derive(Clone)]
 pub struct Client {
-    pub(crate) nodes: Arc<Vec<Node>>,
+    pub(crate) endpoints: Arc<Endpoints>,
+    pub(crate) hedges: Arc<HedgeBudget>,
     pub(crate) identities: Arc<Identities>,
     pub(crate) options: Arc<Options>,
     run_as: Option<MetadataValue<Ascii>>,
@@ -119,7 +112,8 @@ impl Client {
         let run_as = options.run_as.as_ref().map(name_of).transpose()?;
         let authorization = options.credential.as_ref().map(authorization_by).transpose()?;
         Ok(Self {
-            nodes: Arc::new(nodes),
+            endpoints: Endpoints::new(nodes),
+            hedges: Arc::default(),
             identities: Arc::default(),
             options: Arc::new(options),
             run_as,
@@ -154,103 +148,74 @@ impl Client {
     /// Returns the channel to the nearest node, for APIs that this library does not wrap. The channel does not add the
     /// credential to requests.
     pub fn channel(&self) -> Channel {
-        endpoints::choose(&self.nodes, 0, None).channel.clone()
+        let (nodes, now) = (self.endpoints.nodes(), Instant::now());
+        nodes.iter().min_by_key(|node| node.rank(now)).expect("INVARIANT: there is an endpoint").channel.clone()
     }
 
     /// Calls a method, retrying on any node until the timeout.
     pub(crate) async fn call<M, R, F, Fut>(&self, message: M, method: F) -> Result<R, Error>
     where
-        M: Clone,
-        F: Fn(Channel, Request<M>) -> Fut,
-        Fut: Future<Output = Result<Response<R>, Status>>,
+        M: Clone + Send + Sync,
+        R: Send,
+        F: Fn(Channel, Request<M>) -> Fut + Send + Sync,
+        Fut: Future<Output = Result<Response<R>, Status>> + Send,
     {
-        self.call_lasting(message, method, None).await
+        Ok(self.call_with(&message, &method, Policy::UNARY).await?.1)
     }
 
-    /// Like `call`, for a response stream that may stay open for `lasting`.
-    pub(crate) async fn call_lasting<M, R, F, Fut>(
+    /// Like [`Client::call`], but takes the policy and also returns the node that responded.
+    pub(crate) async fn call_with<M, R, F, Fut>(
         &self,
-        message: M,
-        method: F,
-        lasting: Option<Duration>,
-    ) -> Result<R, Error>
+        message: &M,
+        method: &F,
+        policy: Policy,
+    ) -> Result<(Arc<Node>, R), Error>
     where
-        M: Clone,
-        F: Fn(Channel, Request<M>) -> Fut,
-        Fut: Future<Output = Result<Response<R>, Status>>,
+        M: Clone + Send + Sync,
+        R: Send,
+        F: Fn(Channel, Request<M>) -> Fut + Send + Sync,
+        Fut: Future<Output = Result<Response<R>, Status>> + Send,
     {
-        self.call_somewhere(message, method, is_retryable, lasting).await.map(|(_, answer)| answer)
+        // The response bypasses the failover code, which is then compiled once and not for every method.
+        let slot = &Mutex::new(None::<R>);
+        let send = move |channel: Channel, request: Request<()>| {
+            let sent = method(channel, request.map(|()| message.clone()));
+            async move {
+                let (metadata, response, _) = sent.await?.into_parts();
+                *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(response);
+                Ok::<_, Status>(metadata)
+            }
+            .boxed()
+        };
+        let node = self.run(&send, policy).await?;
+        let response = slot.lock().unwrap_or_else(PoisonError::into_inner).take();
+        Ok((node, response.expect("INVARIANT: a successful attempt stores its response")))
     }
 
-    /// Like `call_lasting`, but takes the retry predicate and also returns the address of the node that responded.
-    pub(crate) async fn call_somewhere<M, R, F, Fut>(
-        &self,
-        message: M,
-        method: F,
-        is_retryable: impl Fn(&Status) -> bool,
-        lasting: Option<Duration>,
-    ) -> Result<(String, R), Error>
-    where
-        M: Clone,
-        F: Fn(Channel, Request<M>) -> Fut,
-        Fut: Future<Output = Result<Response<R>, Status>>,
-    {
-        let timeout = self.options.timeout;
-        let deadline = Instant::now() + timeout;
-        let mut pause = PAUSE_MIN;
-        let mut leader = None;
-        for attempt in 0.. {
-            let node = endpoints::choose(&self.nodes, attempt, leader.take().as_deref());
-            let left = deadline.saturating_duration_since(Instant::now());
-            // With a single node, there is no other node to leave time for.
-            let share = if self.nodes.len() == 1 { left } else { left / ATTEMPT_SHARE };
-            let status = match self.attempt(node, message.clone(), &method, (share, lasting.unwrap_or(share))).await {
-                Ok(answer) => return Ok((node.address.clone(), answer)),
-                Err(status) => status,
-            };
-            if !is_retryable(&status) && !is_mismatch(&status) {
-                return Err(Error::answered(&status));
-            }
-            node.failed();
-            leader = leader_beside(node, &status);
-            let jittered = pause.mul_f64(rand::random_range(0.5..1.0));
-            if Instant::now() + jittered + timeout / LAST_ATTEMPT_SHARE >= deadline {
-                return Err(self.gave_up(&status));
-            }
-            tokio::time::sleep(jittered).await;
-            pause = (pause * 2).min(PAUSE_MAX);
-        }
-        unreachable!("INVARIANT: the loop ends at the deadline")
-    }
-
-    /// Like [`Client::call`], but discards a decision that exceeds the maximum age when it arrives.
+    /// Like [`Client::call`], but hedges, and discards a decision that exceeds the maximum age when it arrives. The age
+    /// counts from the attempt that returned the decision.
     pub(crate) async fn decide<M, R, F, Fut>(&self, message: M, method: F) -> Result<R, Error>
     where
-        M: Clone,
-        F: Fn(Channel, Request<M>) -> Fut,
-        Fut: Future<Output = Result<Response<R>, Status>>,
+        M: Clone + Send + Sync,
+        R: Send,
+        F: Fn(Channel, Request<M>) -> Fut + Send + Sync,
+        Fut: Future<Output = Result<Response<R>, Status>> + Send,
     {
         let most = self.options.max_decision_age;
         let method = &method;
-        let timed = |channel, request| async move {
+        let timed = move |channel: Channel, request: Request<M>| async move {
             let sent = Moment::now();
-            Ok(method(channel, request).await?.map(|answer| (sent, answer)))
+            Ok::<_, Status>(method(channel, request).await?.map(|answer| (sent, answer)))
         };
-        let (sent, answer) = self.call(message, timed).await?;
+        let (_, (sent, answer)) = self.call_with(&message, &timed, Policy { is_hedged: true, ..Policy::UNARY }).await?;
         let age = sent.age(&Moment::now());
         if age > most { Err(Error::TooOld { age, most }) } else { Ok(answer) }
-    }
-
-    /// Returns the channel to the nearest node and a request with the timeout `lasting`.
-    pub(crate) fn nearest<M>(&self, message: M, lasting: Duration) -> (Channel, Request<M>) {
-        let node = endpoints::choose(&self.nodes, 0, None);
-        (node.channel.clone(), self.request(message, lasting))
     }
 
     pub(crate) fn request<M>(&self, message: M, lasting: Duration) -> Request<M> {
         let mut request = Request::new(message);
         request.set_timeout(lasting);
-        if self.nodes.len() > 1 {
+        if self.endpoints.nodes().len() > 1 {
             request.metadata_mut().insert(CLUSTER_HEADER, self.identities.expected());
         }
         if let Some(run_as) = &self.run_as {
@@ -262,33 +227,6 @@ impl Client {
         request
     }
 
-    async fn attempt<M, R, F, Fut>(
-        &self,
-        node: &Node,
-        message: M,
-        method: &F,
-        (share, lasting): (Duration, Duration),
-    ) -> Result<R, Status>
-    where
-        F: Fn(Channel, Request<M>) -> Fut,
-        Fut: Future<Output = Result<Response<R>, Status>>,
-    {
-        let request = self.request(message, lasting);
-        let sent = Instant::now();
-        match tokio::time::timeout(share, method(node.channel.clone(), request)).await {
-            Ok(Ok(answer)) => {
-                node.answered_in(sent.elapsed());
-                self.identities.observe(&self.options.endpoints, &node.address, answer.metadata());
-                Ok(answer.into_inner())
-            }
-            Ok(Err(status)) => {
-                self.identities.observe(&self.options.endpoints, &node.address, status.metadata());
-                Err(status)
-            }
-            Err(_) => Err(Status::deadline_exceeded(format!("`{}` did not answer within {share:?}", node.address))),
-        }
-    }
-
     /// Returns a client for the same nodes with new connections. It reuses no state from earlier connections, such as
     /// resumable TLS sessions.
     ///
@@ -297,32 +235,13 @@ impl Client {
     /// Panics if called outside a tokio runtime.
     #[must_use]
     pub fn with_new_connections(&self) -> Self {
-        Self { nodes: Arc::new(self.nodes.iter().map(Node::with_new_connection).collect()), ..self.clone() }
+        Self { endpoints: self.endpoints.with_new_connections(), ..self.clone() }
     }
 
     /// The earlier name of [`Client::with_new_connections`].
     #[must_use]
     pub fn anew(&self) -> Self {
         self.with_new_connections()
-    }
-
-    /// Temporarily deprioritizes a node that failed after it had responded.
-    pub(crate) fn failed(&self, address: &str) {
-        self.nodes.iter().filter(|node| node.address == address).for_each(Node::failed);
-    }
-
-    fn gave_up(&self, last: &Status) -> Error {
-        let error = Error::answered(last);
-        // A mismatch means that the client's own cluster is not responding, so it is reported as unreachable, not as a
-        // refusal.
-        if !error.reason().is_empty() && !is_mismatch(last) {
-            return error;
-        }
-        let endpoints = self.options.endpoints.join(",");
-        let trouble = self.nodes.iter().find_map(Node::trouble);
-        let last = trouble.map_or_else(|| in_words(last), |trouble| trouble.to_string());
-        let last = self.identities.conflict().unwrap_or(last);
-        Error::Unreachable { endpoints, waited: self.options.timeout, last }
     }
 }
 
@@ -337,12 +256,6 @@ fn authorization_by(credential: &Credential) -> Result<MetadataValue<Ascii>, Opt
     let mut value = MetadataValue::try_from(credential.bearer()).map_err(|_| OptionsError::Credential)?;
     value.set_sensitive(true);
     Ok(value)
-}
-
-/// Returns the leader address from a node's error, unless it is that node's own address.
-fn leader_beside(node: &Node, status: &Status) -> Option<String> {
-    let leader = status.metadata().get(LEADER_HEADER)?.to_str().ok()?;
-    (leader != node.address).then(|| leader.to_owned())
 }
 
 /// Returns whether a retry, possibly on another node, may succeed. A write is safe to retry if it carries an

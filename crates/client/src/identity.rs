@@ -18,6 +18,7 @@ use tonic_types::StatusExt;
 
 use crate::client::Client;
 use crate::error::{Error, Kind};
+use crate::node::Node;
 
 const CLUSTER_MISMATCH: &str = "CLUSTER_MISMATCH";
 /// How long [`Client::verify_endpoints`] waits for an endpoint.
@@ -42,14 +43,15 @@ impl Identities {
     }
 
     /// Records the identity in a response from `endpoint`, which is one of `all`.
-    pub(crate) fn observe(&self, all: &[String], endpoint: &str, response: &MetadataMap) {
+    pub(crate) fn observe(&self, all: &[&str], endpoint: &str, response: &MetadataMap) {
         let Some(id) = response.get(CLUSTER_HEADER) else { return };
         let mut known = self.lock();
         if known.by_endpoint.get(endpoint) == Some(id) {
             return;
         }
+        known.by_endpoint.retain(|endpoint, _| all.contains(&endpoint.as_str()));
         known.by_endpoint.insert(endpoint.to_owned(), id.clone());
-        if known.adopted.is_none() || all.iter().all(|endpoint| known.by_endpoint.get(endpoint) == Some(id)) {
+        if known.adopted.is_none() || all.iter().all(|endpoint| known.by_endpoint.get(*endpoint) == Some(id)) {
             known.adopted = Some(id.clone());
         }
     }
@@ -79,20 +81,22 @@ pub(crate) fn is_mismatch(status: &Status) -> bool {
 impl Client {
     /// Queries all endpoints for their cluster identity, and fails with the reason `CLUSTER_MISMATCH` if two differ.
     ///
-    /// Endpoints that do not respond within 500 ms, or run release 0.1.0, are skipped. With one endpoint, nothing is
+    /// Endpoints that do not respond within 500 ms, or run release 0.1.0, are skipped. With one node, nothing is
     /// sent.
     pub async fn verify_endpoints(&self) -> Result<(), Error> {
-        if self.nodes.len() == 1 {
+        self.endpoints.resolve(VERIFY_TIMEOUT).await;
+        let nodes = self.endpoints.nodes();
+        if nodes.len() == 1 {
             return Ok(());
         }
-        let probes = self.nodes.iter().map(|node| {
+        let probes = nodes.iter().map(|node| {
             let mut request = self.request(StatusRequest {}, VERIFY_TIMEOUT);
             // No cluster has this identity, so the node refuses immediately and returns its own.
             request.metadata_mut().insert(CLUSTER_HEADER, Id::from_static("none"));
             async move {
                 let mut cluster = ClusterClient::new(node.channel.clone());
                 if let Ok(Err(status)) = tokio::time::timeout(VERIFY_TIMEOUT, cluster.status(request)).await {
-                    self.identities.observe(&self.options.endpoints, &node.address, status.metadata());
+                    self.observe(node, status.metadata());
                 }
             }
         });
@@ -103,16 +107,28 @@ impl Client {
 
     /// Returns the endpoints that have reported a cluster identity.
     pub fn verified_endpoints(&self) -> Vec<&str> {
-        let known = self.identities.lock();
-        let addresses = self.nodes.iter().map(|node| node.address.as_str());
-        addresses.filter(|endpoint| known.by_endpoint.contains_key(*endpoint)).collect()
+        self.options.endpoints.iter().map(String::as_str).filter(|endpoint| self.is_verified(endpoint)).collect()
     }
 
     /// Returns the endpoints whose cluster identity is unknown, provided that another endpoint has reported one.
     pub fn unverified_endpoints(&self) -> Vec<&str> {
-        let known = self.identities.lock();
-        let is_unverified = |endpoint: &&str| known.adopted.is_some() && !known.by_endpoint.contains_key(*endpoint);
-        self.nodes.iter().map(|node| node.address.as_str()).filter(is_unverified).collect()
+        let has_identity = self.identities.lock().adopted.is_some();
+        let endpoints = self.options.endpoints.iter().map(String::as_str);
+        endpoints.filter(|endpoint| has_identity && !self.is_verified(endpoint)).collect()
+    }
+
+    /// Records the identity in a response from `node`.
+    pub(crate) fn observe(&self, node: &Node, response: &MetadataMap) {
+        if response.contains_key(CLUSTER_HEADER) {
+            let nodes = self.endpoints.nodes();
+            let labels: Vec<&str> = nodes.iter().map(|node| node.label.as_str()).collect();
+            self.identities.observe(&labels, &node.label, response);
+        }
+    }
+
+    fn is_verified(&self, endpoint: &str) -> bool {
+        let (nodes, known) = (self.endpoints.nodes(), self.identities.lock());
+        nodes.iter().any(|node| node.endpoint == endpoint && known.by_endpoint.contains_key(&node.label))
     }
 }
 
@@ -122,7 +138,7 @@ mod tests {
 
     #[test]
     fn the_first_identity_is_kept_until_all_endpoints_report_another() {
-        let (identities, all) = (Identities::default(), ["a:1".to_owned(), "b:1".to_owned()]);
+        let (identities, all) = (Identities::default(), ["a:1", "b:1"]);
         assert_eq!(identities.expected(), ANY_CLUSTER);
         for (endpoint, id, expected, has_conflict) in
             [("a:1", "old", "old", false), ("b:1", "new", "old", true), ("a:1", "new", "new", false)]

@@ -1,9 +1,10 @@
 //! The Portcullis client library, with failover, safe retries and a bound on decision age.
 //!
 //! A [`Client`] knows several nodes and calls the one with the lowest latency. When a node is unavailable, the client
-//! retries on another node with jittered backoff until the call's deadline. Most writes carry an idempotency key so
-//! that a retry is not applied twice; those that return a new secret or rotate a key do not, and document how they
-//! behave on retry. A decision that arrives more than `max_decision_age` after its request was sent is discarded.
+//! retries on another node until the call's deadline, and a slow check is also sent to a second node. Most writes
+//! carry an idempotency key so that a retry is not applied twice; those that return a new secret or rotate a key do
+//! not, and document how they behave on retry. A decision that arrives more than `max_decision_age` after its request
+//! was sent is discarded.
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -27,9 +28,12 @@ mod credential;
 mod diagnosis;
 mod endpoints;
 mod error;
+mod failover;
 mod identity;
+mod node;
 mod plain;
 mod shortcuts;
+mod streams;
 mod tls;
 mod watch;
 mod write;

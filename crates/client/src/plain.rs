@@ -1,6 +1,7 @@
 //! Plaintext connections that detect when the node requires TLS.
 
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -19,18 +20,21 @@ use crate::diagnosis::{ConnectionProblem, LastProblem};
 const ALERT: [u8; 2] = [21, 3];
 
 /// Returns a channel with unencrypted connections.
-pub(crate) fn channel(endpoint: &Endpoint, troubles: &Arc<LastProblem>) -> Channel {
+pub(crate) fn channel(endpoint: &Endpoint, address: Option<SocketAddr>, troubles: &Arc<LastProblem>) -> Channel {
     let troubles = Arc::clone(troubles);
     endpoint.connect_with_connector_lazy(service_fn(move |uri: Uri| {
         let troubles = Arc::clone(&troubles);
-        async move { connect(&uri).await.map(|stream| TokioIo::new(Plain { stream, troubles, is_new: true })) }
+        async move { connect(&uri, address).await.map(|stream| TokioIo::new(Plain { stream, troubles, is_new: true })) }
     }))
 }
 
-/// Connects to the host and port of an address.
-pub(crate) async fn connect(uri: &Uri) -> io::Result<TcpStream> {
+/// Connects to `address`, or without one to the host and port of `uri`.
+pub(crate) async fn connect(uri: &Uri, address: Option<SocketAddr>) -> io::Result<TcpStream> {
     let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']');
-    let stream = TcpStream::connect((host, uri.port_u16().unwrap_or_default())).await?;
+    let stream = match address {
+        Some(address) => TcpStream::connect(address).await?,
+        None => TcpStream::connect((host, uri.port_u16().unwrap_or_default())).await?,
+    };
     stream.set_nodelay(true)?;
     Ok(stream)
 }

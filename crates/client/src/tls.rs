@@ -1,6 +1,7 @@
 //! TLS connections that verify that a node belongs to the cluster. Only TLS 1.3 is supported.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -111,13 +112,18 @@ pub(crate) fn without_sessions(connector: &TlsConnector) -> TlsConnector {
     Arc::new(config).into()
 }
 
-/// Returns a channel that connects through `connector`.
-pub(crate) fn channel(endpoint: &Endpoint, connector: TlsConnector, troubles: &Arc<LastProblem>) -> Channel {
+/// Returns a channel that connects through `connector`. It verifies the endpoint's host, whatever the address.
+pub(crate) fn channel(
+    endpoint: &Endpoint,
+    address: Option<SocketAddr>,
+    connector: TlsConnector,
+    troubles: &Arc<LastProblem>,
+) -> Channel {
     let troubles = Arc::clone(troubles);
     endpoint.connect_with_connector_lazy(service_fn(move |uri: Uri| {
         let (connector, troubles) = (connector.clone(), Arc::clone(&troubles));
         async move {
-            let connected = tokio::time::timeout(CONNECT_TIMEOUT, connect(&connector, &uri)).await;
+            let connected = tokio::time::timeout(CONNECT_TIMEOUT, connect(&connector, &uri, address)).await;
             let connected = connected.map_err(io::Error::from)?;
             troubles.note(connected.as_ref().err().and_then(ConnectionProblem::of_handshake));
             connected.map(TokioIo::new)
@@ -125,8 +131,8 @@ pub(crate) fn channel(endpoint: &Endpoint, connector: TlsConnector, troubles: &A
     }))
 }
 
-async fn connect(connector: &TlsConnector, uri: &Uri) -> io::Result<TlsStream<TcpStream>> {
-    let stream = plain::connect(uri).await?;
+async fn connect(connector: &TlsConnector, uri: &Uri, address: Option<SocketAddr>) -> io::Result<TlsStream<TcpStream>> {
+    let stream = plain::connect(uri, address).await?;
     let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']').to_owned();
     let name = ServerName::try_from(host).map_err(io::Error::other)?;
     connector.connect(name, stream).await

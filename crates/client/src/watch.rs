@@ -1,5 +1,6 @@
 //! Watches that resume on another node after a failure.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -8,10 +9,13 @@ use portcullis_model::limit;
 use portcullis_wire::v1;
 use portcullis_wire::v1::watch_client::WatchClient;
 use tokio::time::timeout;
-use tonic::{Code, Response, Status, Streaming};
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::client::{Client, is_retryable};
 use crate::error::Error;
+use crate::failover::Policy;
+use crate::node::Node;
 
 /// How long a stream may be silent, beyond the checkpoint interval, before the client switches to another node.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -28,7 +32,7 @@ pub struct Watch {
 
 /// The stream from one node.
 struct Stream {
-    node: String,
+    node: Arc<Node>,
     messages: Streaming<v1::WatchResponse>,
     /// The first message, until it is returned to the caller.
     first: Option<v1::WatchResponse>,
@@ -74,7 +78,7 @@ impl Watch {
                         if !is_resumable(&status) {
                             return Err(Error::answered(&status));
                         }
-                        self.client.failed(&stream.node);
+                        self.client.endpoints.failed(&stream.node);
                     }
                 }
             }
@@ -86,13 +90,14 @@ impl Watch {
 /// Opens a stream and waits for its first message. A stream that ends earlier is treated as a failed attempt, so that
 /// backoff applies.
 async fn open(client: &Client, request: &v1::WatchRequest) -> Result<Stream, Error> {
-    let method = |channel, request| async move {
+    let method = |channel: Channel, request: Request<v1::WatchRequest>| async move {
         let mut client = WatchClient::new(channel).max_decoding_message_size(limit::EVENT_BYTES_MAX);
         let mut messages = client.watch(request).await?.into_inner();
         let first = messages.message().await?.ok_or_else(ended)?;
-        Ok(Response::new((messages, first)))
+        Ok::<_, Status>(Response::new((messages, first)))
     };
-    let (node, (messages, first)) = client.call_somewhere(request.clone(), method, is_resumable, None).await?;
+    let (node, (messages, first)) =
+        client.call_with(request, &method, Policy { is_retryable: is_resumable, ..Policy::UNARY }).await?;
     Ok(Stream { node, messages, first: Some(first) })
 }
 
@@ -107,13 +112,13 @@ impl Stream {
         }
         match timeout(silence_max, self.messages.message()).await {
             Ok(message) => message?.ok_or_else(ended),
-            Err(_) => Err(Status::unavailable(format!("`{}` sent nothing for {silence_max:?}", self.node))),
+            Err(_) => Err(Status::unavailable(format!("`{}` sent nothing for {silence_max:?}", self.node.label))),
         }
     }
 }
 
-/// Returns whether resuming the watch, possibly on another node, may succeed.
-fn is_resumable(status: &Status) -> bool {
+/// Returns whether resuming a stream, possibly on another node, may succeed.
+pub(crate) fn is_resumable(status: &Status) -> bool {
     let reason = Error::answered(status).reason().to_owned();
     // A connection that breaks mid-stream is reported as `Internal` without a reason.
     let is_broken = status.code() == Code::Internal && reason.is_empty();

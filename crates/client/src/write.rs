@@ -14,9 +14,10 @@ impl Client {
     /// Like [`Client::call`], for a write.
     pub(crate) async fn write<M, R, F, Fut>(&self, message: M, method: F) -> Result<R, Error>
     where
-        M: Clone,
-        F: Fn(Channel, Request<M>) -> Fut,
-        Fut: Future<Output = Result<Response<R>, Status>>,
+        M: Clone + Send + Sync,
+        R: Send,
+        F: Fn(Channel, Request<M>) -> Fut + Send + Sync,
+        Fut: Future<Output = Result<Response<R>, Status>> + Send,
     {
         // An attempt is counted when it starts, so that one abandoned at its deadline stays counted.
         let (uncertain, method) = (&AtomicUsize::new(0), &method);
