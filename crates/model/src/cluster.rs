@@ -62,10 +62,24 @@ impl FromStr for ClusterId {
     fn from_str(text: &str) -> Result<Self, NameError> {
         let malformed =
             || NameError::Malformed { kind: "cluster id", value: text.to_owned(), expected: "32 hexadecimal digits" };
-        if text.len() != 32 {
+        if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return Err(malformed());
         }
         let value = u128::from_str_radix(text, 16).map_err(|_| malformed())?;
         Ok(Self(value.to_be_bytes()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Fingerprint;
+
+    #[test]
+    fn hexadecimal_ids_take_no_sign() {
+        assert!("0a".repeat(16).parse::<ClusterId>().is_ok());
+        assert!(format!("+{}", "a".repeat(31)).parse::<ClusterId>().is_err());
+        assert!("0a".repeat(32).parse::<Fingerprint>().is_ok());
+        assert!("+a".repeat(32).parse::<Fingerprint>().is_err());
     }
 }

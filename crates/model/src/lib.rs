@@ -5,6 +5,7 @@
 //! constructors). The crate uses no clocks, disks, threads or transport.
 
 pub mod limit;
+pub mod parse;
 
 mod access_request;
 mod access_review;

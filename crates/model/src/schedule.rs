@@ -8,7 +8,7 @@ use chrono::{DateTime, NaiveDateTime};
 use croner::Cron;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::Timestamp;
+use crate::{Timestamp, parse};
 
 /// The maximum length of a window, in milliseconds (7 days).
 const OPEN_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1_000;
@@ -65,6 +65,8 @@ impl FromStr for Schedule {
     type Err = ScheduleError;
 
     fn from_str(text: &str) -> Result<Self, ScheduleError> {
+        let respelled = respell(text);
+        let text = respelled.as_str();
         let malformed = |problem: &str| ScheduleError::Malformed { text: text.to_owned(), problem: problem.to_owned() };
         let (fields, open) = text.rsplit_once('/').ok_or_else(|| malformed("it does not say how long it lasts"))?;
         let open = humantime::parse_duration(open).map_err(|_| malformed("it does not end with a duration"))?;
@@ -81,6 +83,17 @@ impl FromStr for Schedule {
         }
         Ok(Self { text: text.to_owned(), begins: Box::new(begins), open_ms })
     }
+}
+
+/// Rewrites spellings such as `mon-fri/PT8H` to the one that is stored, which nodes of every version read. Text that is valid as it
+/// stands is unchanged.
+fn respell(text: &str) -> String {
+    let Some((fields, open)) = text.rsplit_once('/') else { return text.to_owned() };
+    let open = match (humantime::parse_duration(open), parse::duration(open)) {
+        (Err(_), Ok(open)) => humantime::format_duration(open).to_string().replace(' ', ""),
+        _ => open.to_owned(),
+    };
+    format!("{}/{open}", parse::cron_fields(fields))
 }
 
 /// Returns whether `word` is `*`, a number, or the name of a month or day.
@@ -129,6 +142,16 @@ mod tests {
         }
         assert_eq!(open_until("*/15 * * * */5m", "2026-12-18T10:19:59Z").as_deref(), Some("2026-12-18T10:20:00Z"));
         assert_eq!(open_until("0 0 29 2 */1d", "2026-12-18T10:00:00Z"), None);
+    }
+
+    #[test]
+    fn other_spellings_are_stored_in_the_released_one() {
+        let stored = |text: &str| text.parse::<Schedule>().unwrap().to_string();
+        for text in ["0 9 * * mon-fri/8h", "0 9 * * Monday\u{2013}Friday/8H", "0\t9 * * MON-FRI/PT8H"] {
+            assert_eq!(stored(text), "0 9 * * MON-FRI/8h");
+        }
+        assert_eq!(stored("0 9 1 jan,Sept */1H30m"), "0 9 1 JAN,SEP */1h30m");
+        assert_eq!(stored("0  9 * * SUN/90 minutes"), "0  9 * * SUN/90 minutes");
     }
 
     #[test]

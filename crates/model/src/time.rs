@@ -5,9 +5,9 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::NameError;
+use crate::{NameError, parse};
 
-/// A point in time, in milliseconds since 1970-01-01 UTC. Prints and parses as RFC 3339.
+/// A point in time, in milliseconds since 1970-01-01 UTC. Prints as RFC 3339, and parses as [`parse::time()`] does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Timestamp(pub i64);
 
@@ -91,14 +91,11 @@ impl FromStr for Timestamp {
     type Err = NameError;
 
     fn from_str(text: &str) -> Result<Self, NameError> {
-        let malformed = || NameError::Malformed {
-            kind: "time",
-            value: text.to_owned(),
-            expected: "RFC 3339 with a zone, for example `2026-12-01T09:00:00Z`",
-        };
-        let time: jiff::Timestamp = text.parse().map_err(|_| malformed())?;
-        let time = Self(time.as_millisecond());
-        if (Self::MIN..=Self::MAX).contains(&time) { Ok(time) } else { Err(malformed()) }
+        parse::time(text, parse::TimeDefaults::default()).map(Self::from).or_else(|error| {
+            // Released versions accept a few rarer forms of ISO 8601, such as years with a sign.
+            let time = text.parse::<jiff::Timestamp>().ok().map(|time| Self(time.as_millisecond()));
+            time.filter(|time| (Self::MIN..=Self::MAX).contains(time)).ok_or(error)
+        })
     }
 }
 
@@ -112,7 +109,7 @@ mod tests {
             assert_eq!(text.parse::<Timestamp>().unwrap().to_string(), text);
         }
         assert_eq!("2026-12-01T10:00:00+01:00".parse::<Timestamp>().unwrap().to_string(), "2026-12-01T09:00:00Z");
-        for bad in ["", "tomorrow", "2026-12-01", "2026-12-01T09:00:00", "-000001-12-01T09:00:00Z"] {
+        for bad in ["", "tomorrow", "2026-12-01T09:00:00", "-000001-12-01T09:00:00Z"] {
             assert!(bad.parse::<Timestamp>().is_err(), "{bad}");
         }
     }

@@ -66,7 +66,7 @@ impl FromStr for Fingerprint {
     fn from_str(text: &str) -> Result<Self, NameError> {
         let malformed =
             || NameError::Malformed { kind: "fingerprint", value: text.to_owned(), expected: "64 hexadecimal digits" };
-        if text.len() != 64 || !text.is_ascii() {
+        if text.len() != 64 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return Err(malformed());
         }
         let mut bytes = [0; 32];

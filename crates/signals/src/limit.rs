@@ -75,7 +75,7 @@ impl FromStr for Limit {
         let read = || {
             let (count, within) = text.split_once('/')?;
             let count = count.parse().ok().filter(|count| (1..=COUNT_MAX).contains(count))?;
-            let within = humantime::parse_duration(within).ok()?;
+            let within = portcullis_model::parse::duration(within).ok()?;
             (within >= Duration::from_secs(1) && within <= WITHIN_MAX).then(|| Self::new(count, within))
         };
         read().ok_or_else(|| LimitError(text.to_owned()))

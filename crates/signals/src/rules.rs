@@ -93,7 +93,7 @@ impl Rules {
                 let is_days = |time: &Duration| {
                     time.as_secs() > 0 && *time == Duration::from_secs(time.as_secs() / DAY_S * DAY_S)
                 };
-                let long = |value| humantime::parse_duration(value).ok().filter(is_days);
+                let long = |value| portcullis_model::parse::duration(value).ok().filter(is_days);
                 let after = value.map(|value| long(value).ok_or_else(|| RuleError::Duration(rule, value.to_owned())));
                 self.dormant = after.transpose()?;
             }

@@ -231,16 +231,15 @@ impl TryFrom<Written> for Issuer {
         if let Some(groups) = groups.as_ref().filter(|groups| groups.object.places().collect::<Vec<_>>() != [""]) {
             return Err(IssuersError::Groups { issuer, object: groups.object.clone() });
         }
-        // In both ages, `M` would be read as months.
-        let max_age = max_age.map(|text| match humantime::parse_duration(&text) {
-            Ok(age) if !age.is_zero() && !text.contains('M') => Ok(age),
+        let max_age = max_age.map(|text| match portcullis_model::parse::duration(&text) {
+            Ok(age) if !age.is_zero() => Ok(age),
             Ok(_) | Err(_) => Err(IssuersError::MaxAge { issuer: issuer.clone(), max_age: text }),
         });
         let max_age = max_age.transpose()?;
         let jwks_max_age = match jwks_max_age {
             None => Duration::MAX,
-            Some(text) => match humantime::parse_duration(&text) {
-                Ok(age) if age >= JWKS_MAX_AGE_MIN && !text.contains('M') => age,
+            Some(text) => match portcullis_model::parse::duration(&text) {
+                Ok(age) if age >= JWKS_MAX_AGE_MIN => age,
                 Ok(_) | Err(_) => return Err(IssuersError::JwksMaxAge { issuer, max_age: text }),
             },
         };

@@ -55,7 +55,7 @@ impl Cursor {
     /// Parses the output of [`Cursor::to_text`] for the same query.
     pub fn parse(text: &str, tenant: &TenantId, sought: &LookupQuery) -> Result<Self, CursorError> {
         let malformed = || CursorError::Malformed(text.to_owned());
-        if !text.is_ascii() || !text.len().is_multiple_of(2) {
+        if !text.bytes().all(|byte| byte.is_ascii_hexdigit()) || !text.len().is_multiple_of(2) {
             return Err(malformed());
         }
         let bytes = (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16));
