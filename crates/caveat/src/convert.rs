@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use portcullis_model as model;
 
+use crate::edition::Edition;
 use crate::error::{Error, shortened};
 use crate::moment::Moment;
 use crate::span::Span;
@@ -18,8 +19,13 @@ use crate::value::{Key, Value};
 const EXACT_END: i64 = 9_007_199_254_740_992;
 
 /// Converts a context value to the type of a parameter.
-pub(crate) fn convert(parameter: &Arc<str>, expected: &Type, given: &model::Value) -> Result<Value, Box<Error>> {
-    match read(expected, given) {
+pub(crate) fn convert(
+    edition: Edition,
+    parameter: &Arc<str>,
+    expected: &Type,
+    given: &model::Value,
+) -> Result<Value, Box<Error>> {
+    match read(edition, expected, given) {
         Ok(value) => Ok(value),
         Err(ConversionError::Nesting(error)) => Err(error),
         Err(ConversionError::Type { given, form }) => {
@@ -37,7 +43,7 @@ enum ConversionError {
     Nesting(Box<Error>),
 }
 
-fn read(expected: &Type, given: &model::Value) -> Result<Value, ConversionError> {
+fn read(edition: Edition, expected: &Type, given: &model::Value) -> Result<Value, ConversionError> {
     let value = match (expected, given) {
         (Type::Any, given) => Some(any(given)?),
         (Type::Bool, model::Value::Bool(value)) => Some(Value::Bool(*value)),
@@ -48,14 +54,15 @@ fn read(expected: &Type, given: &model::Value) -> Result<Value, ConversionError>
         (Type::Bytes, model::Value::Text(text)) => {
             STANDARD.decode(text.as_bytes()).ok().map(|bytes| Value::Bytes(bytes.into()))
         }
-        (Type::Duration, model::Value::Text(text)) => Span::parse(text).map(Value::Duration),
-        (Type::Timestamp, model::Value::Text(text)) => Moment::parse(text).map(Value::Timestamp),
+        (Type::Duration, model::Value::Text(text)) => duration(edition, text).map(Value::Duration),
+        (Type::Timestamp, model::Value::Text(text)) => timestamp(edition, text).map(Value::Timestamp),
         (Type::IpAddress, model::Value::Text(text)) => text.parse().ok().map(Value::Address),
         (Type::List(element), model::Value::List(items)) => {
-            let items: Result<Vec<Value>, ConversionError> = items.iter().map(|item| read(element, item)).collect();
+            let items: Result<Vec<Value>, ConversionError> =
+                items.iter().map(|item| read(edition, element, item)).collect();
             Some(Value::list(items?).map_err(ConversionError::Nesting)?)
         }
-        (Type::Map(element), model::Value::Map(fields)) => Some(map(fields, |value| read(element, value))?),
+        (Type::Map(element), model::Value::Map(fields)) => Some(map(fields, |value| read(edition, element, value))?),
         (
             Type::Bool
             | Type::String
@@ -69,6 +76,23 @@ fn read(expected: &Type, given: &model::Value) -> Result<Value, ConversionError>
         ) => None,
     };
     value.ok_or_else(|| ConversionError::Type { given: shown(given), form: expected.form() })
+}
+
+/// Parses CEL's form of a duration or, after version 8, any form that a flag takes.
+fn duration(edition: Edition, text: &str) -> Option<Span> {
+    Span::parse(text).or_else(|| {
+        let duration = model::parse::duration(text).ok().filter(|_| edition > Edition::V8)?;
+        i64::try_from(duration.as_nanos()).ok().map(Span::new)
+    })
+}
+
+/// Parses CEL's form of a timestamp or, after version 8, any absolute time that a flag takes.
+fn timestamp(edition: Edition, text: &str) -> Option<Moment> {
+    Moment::parse(text).or_else(|| {
+        let time = model::parse::time(text, model::parse::TimeDefaults::default());
+        let time = time.ok().filter(|_| edition > Edition::V8)?;
+        Moment::from_seconds(time.seconds)?.plus(Span::new(time.nanos.into()))
+    })
 }
 
 /// Converts a value for a parameter of type `any`. Numbers become doubles where that is exact, as is usual for JSON.
@@ -137,5 +161,29 @@ fn shown(given: &model::Value) -> String {
         model::Value::List(_) => "a list".to_owned(),
         model::Value::Map(_) => "an object".to_owned(),
         simple => simple.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use portcullis_model::Context;
+
+    use crate::{Edition, Type, Verdict, compile_in};
+
+    #[test]
+    fn ordinary_spellings_are_read_from_version_9_on() {
+        let parameters = [("at".to_owned(), Type::Timestamp), ("span".to_owned(), Type::Duration)];
+        let expression = r#"at == timestamp("2026-12-01T00:00:00Z") && span == duration("24h")"#;
+        let program = |version| compile_in(Edition::of(version), &parameters, expression).unwrap();
+        for (at, span) in [("2026-12-01", "24h"), ("2026-12-01 01:00:00 +0100", "24h"), ("2026-12-01T00:00:00Z", "P1D")]
+        {
+            let context: Context = format!(r#"{{"at":"{at}","span":"{span}"}}"#).parse().unwrap();
+            assert_eq!(program(9).evaluate(&context, &Context::default()).ok(), Some(Verdict::Holds), "{context}");
+            assert!(program(8).evaluate(&context, &Context::default()).is_err(), "{context}");
+            assert!(program(9).check_context_in(Edition::V8, &context).is_err(), "{context}");
+        }
+        for relative in ["now", "7d ago"] {
+            assert!(program(9).check_context(&format!(r#"{{"at":"{relative}"}}"#).parse().unwrap()).is_err());
+        }
     }
 }

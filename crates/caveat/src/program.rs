@@ -28,6 +28,7 @@ use crate::value::Value;
 pub struct Program(Arc<Compiled>);
 
 struct Compiled {
+    edition: Edition,
     parameters: Vec<(Arc<str>, Type)>,
     expression: String,
     referenced: Missing,
@@ -77,7 +78,7 @@ pub fn compile_in(edition: Edition, parameters: &[(String, Type)], expression: &
     }
     let most_steps = bound(&node, &parameters, Assumption::WORST).min(most);
     let cost = Cost { assumed_steps: steps, most_steps };
-    Ok(Program(Arc::new(Compiled { parameters, expression: expression.to_owned(), referenced, node, cost })))
+    Ok(Program(Arc::new(Compiled { edition, parameters, expression: expression.to_owned(), referenced, node, cost })))
 }
 
 impl Program {
@@ -103,13 +104,18 @@ impl Program {
 
     /// Validates a context to be stored with a relationship: every field must be a parameter and match its type.
     pub fn check_context(&self, context: &Context) -> Result<(), Error> {
+        self.check_context_in(self.0.edition, context)
+    }
+
+    /// Like [`Program::check_context`], but accepts only the spellings of `edition`, whichever the caveat was compiled in.
+    pub fn check_context_in(&self, edition: Edition, context: &Context) -> Result<(), Error> {
         for (name, value) in context.fields() {
             let Some((parameter, expected)) = self.0.parameters.iter().find(|(parameter, _)| parameter == name) else {
                 let known = self.0.parameters.iter().map(|(parameter, _)| parameter.as_ref());
                 let similar = similar(name, known).map(Arc::from);
                 return Err(Error::UnknownParameter { name: Arc::clone(name), similar });
             };
-            convert(parameter, expected, value).map_err(|error| *error)?;
+            convert(edition, parameter, expected, value).map_err(|error| *error)?;
         }
         Ok(())
     }
@@ -133,7 +139,7 @@ impl Program {
         let mut parameters = Vec::with_capacity(self.0.parameters.len());
         for (name, expected) in &self.0.parameters {
             let given = relationship.fields().get(name).or_else(|| request.fields().get(name));
-            match given.map(|given| convert(name, expected, given)).transpose() {
+            match given.map(|given| convert(self.0.edition, name, expected, given)).transpose() {
                 Ok(value) => parameters.push(value),
                 Err(error) => return (Err(*error), Meter::new()),
             }

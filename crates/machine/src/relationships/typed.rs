@@ -60,7 +60,7 @@ pub(crate) fn check_tuple_in(edition: Edition, schema: &Schema, tuple: &Tuple) -
     }
     let Some(caveat) = &qualifier.caveat else { return Ok(()) };
     let known = schema.caveat(&caveat.name).expect("INVARIANT: a schema allows only caveats that it has");
-    known.program().check_context(&caveat.context).map_err(|error| Refusal::CaveatContext {
+    known.program().check_context_in(edition, &caveat.context).map_err(|error| Refusal::CaveatContext {
         relationship: Box::new(relationship.clone()),
         caveat: caveat.name.clone(),
         problem: error.message(edition),

@@ -2,7 +2,7 @@ use portcullis_model::{TenantId, Tuple, TupleFilter};
 use portcullis_schema::{Relation, Schema, compile_in};
 use serde::{Deserialize, Serialize};
 
-use super::typed::{check_subject, check_tuple};
+use super::typed::{check_subject, check_tuple_in};
 use crate::command::{Context, Decided, Stop};
 use crate::{Effect, Outcome, Refusal, State, StoredSchema, Touch, WriteSet, since};
 
@@ -43,7 +43,7 @@ impl WriteSchema {
         }
         let mut in_the_way = Vec::new();
         for filter in narrowed(old.as_ref(), &schema) {
-            let is_in_the_way = |tuple: &Tuple| check_tuple(&schema, tuple).is_err();
+            let is_in_the_way = |tuple: &Tuple| check_tuple_in(edition, &schema, tuple).is_err();
             let most = NAMED_MAX + 1 - in_the_way.len();
             in_the_way.extend(state.tuples_where(tenant, &filter, most, &is_in_the_way)?);
             if in_the_way.len() > NAMED_MAX {
