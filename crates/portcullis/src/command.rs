@@ -37,14 +37,16 @@ mod witness;
 
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::{Duration, SystemTime};
+use std::sync::OnceLock;
+use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use portcullis_client::{Certificate, Client, Credential, Options, Trust, v1};
-use portcullis_model::{GroupId, Revision, Timestamp, Token};
+use portcullis_model::{GroupId, Revision, Token};
 use portcullis_wire::wire_timestamp;
 
 use crate::args::{Ack, AsOf, Command, Consistency, Global, Mode, Write};
+use crate::values::{self, now};
 
 /// Runs a client command.
 pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<ExitCode> {
@@ -138,12 +140,6 @@ async fn verify_endpoints(client: &Client) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the current time, for evaluating relationship expiry.
-fn now() -> Timestamp {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX)).min(Timestamp::MAX)
-}
-
 /// Creates a client for the given endpoints.
 pub(crate) fn client(endpoints: &[String], global: &Global) -> anyhow::Result<Client> {
     Ok(Client::new(options(endpoints, global)?)?)
@@ -169,11 +165,19 @@ fn credential(global: &Global) -> anyhow::Result<Option<Credential>> {
     Ok(given.map(|text| text.trim().to_owned()).filter(|text| !text.is_empty()).map(Credential::new))
 }
 
-fn read(path: Option<&Path>, flag: &str) -> anyhow::Result<Option<String>> {
-    let read = |path: &Path| {
-        std::fs::read_to_string(path).with_context(|| format!("{flag}: cannot read `{}`", path.display()))
-    };
-    path.map(read).transpose()
+fn read(path: Option<&Path>, flag: &'static str) -> anyhow::Result<Option<String>> {
+    // A command may create several clients, but standard input can be read only once.
+    static STDIN: OnceLock<(&str, String)> = OnceLock::new();
+    let Some(path) = path else { return Ok(None) };
+    if let Some((_, text)) = STDIN.get().filter(|(read_for, _)| *read_for == flag) {
+        return Ok(Some(text.clone()));
+    }
+    let text = portcullis_input::read(path, portcullis_input::SMALL_BYTES_MAX);
+    let text = text.with_context(|| format!("{flag}: cannot read `{}`", path.display()))?;
+    if portcullis_input::is_stdin(path) {
+        STDIN.get_or_init(|| (flag, text.clone()));
+    }
+    Ok(Some(text))
 }
 
 /// Converts the write flags to wire format.
@@ -209,25 +213,28 @@ fn consistency(given: Consistency) -> anyhow::Result<Option<v1::Consistency>> {
 /// Converts `--at` to wire format. `None` reads the current state.
 fn as_of(given: &AsOf) -> anyhow::Result<Option<v1::Consistency>> {
     use v1::consistency::Mode as Wire;
-    let Some(at) = &given.at else { return Ok(None) };
-    let mode = match at.parse::<Timestamp>() {
-        Ok(time) => Wire::AtExactTime(wire_timestamp(time)),
-        Err(_) => Wire::AtExact(token(at).map_err(|_| not_a_moment(at))?.to_string()),
+    let Some(at) = given.at.as_ref().filter(|at| !at.eq_ignore_ascii_case("now")) else { return Ok(None) };
+    let mode = match token(at) {
+        Ok(token) => Wire::AtExact(token.to_string()),
+        Err(_) => Wire::AtExactTime(wire_timestamp(values::time(at).map_err(|cause| not_a_moment(at, &cause))?)),
     };
     Ok(Some(v1::Consistency { mode: Some(mode) }))
 }
 
-fn not_a_moment(given: &str) -> anyhow::Error {
+fn not_a_moment(given: &str, cause: &str) -> anyhow::Error {
     anyhow!(
         "`{given}` is not a point in history: use a revision, a consistency token from an earlier response, \
-         or a time with a zone, such as `2026-12-01T09:00:00Z`"
+         or a time; {cause}"
     )
 }
 
 /// Parses a revision number or a consistency token.
 fn token(given: &str) -> anyhow::Result<Token> {
     Ok(match given.parse::<u64>() {
-        Ok(revision) => Token { group: GroupId::FIRST, revision: Revision(revision) },
+        Ok(revision) => {
+            values::warn_of_unix_time(revision, "a revision");
+            Token { group: GroupId::FIRST, revision: Revision(revision) }
+        }
         Err(_) => given.parse()?,
     })
 }

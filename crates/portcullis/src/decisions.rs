@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use portcullis_decisions::{Access, Log, Options, Retention, folder};
+use portcullis_decisions::{Access, Log, Options, Policy, Retention, folder};
 use portcullis_node::{Config, Node, Origin};
 
 use crate::settings::Settings;
@@ -18,6 +18,17 @@ const OFF: &str = "off";
 
 /// Returns the log's options, or `None` if it is disabled.
 pub(crate) fn options(settings: &Settings, config: &Config) -> anyhow::Result<Option<Options>> {
+    let (days, mib) = (settings.decision_log_days.value, settings.decision_log_mib.value);
+    Ok(policy(settings)?.map(|policy| Options {
+        folder: config.data_dir.join(folder::NAME),
+        node: config.id,
+        policy,
+        keep: Retention { age: Duration::from_secs(days.saturating_mul(DAY_S)), bytes: mib.saturating_mul(MIB) },
+    }))
+}
+
+/// Checks the log's settings. Returns what it records, or `None` if it is disabled.
+pub(crate) fn policy(settings: &Settings) -> anyhow::Result<Option<Policy>> {
     let (rules, days) = (&settings.decision_log.value, settings.decision_log_days.value);
     let mib = settings.decision_log_mib.value;
     if rules == OFF {
@@ -29,12 +40,7 @@ pub(crate) fn options(settings: &Settings, config: &Config) -> anyhow::Result<Op
     if mib < MIB_MIN {
         bail!("decision-log-mib: `{mib}` is too small: use at least {MIB_MIN}, or `--decision-log off`");
     }
-    Ok(Some(Options {
-        folder: config.data_dir.join(folder::NAME),
-        node: config.id,
-        policy: rules.parse().context("decision-log")?,
-        keep: Retention { age: Duration::from_secs(days.saturating_mul(DAY_S)), bytes: mib.saturating_mul(MIB) },
-    }))
+    Ok(Some(rules.parse().context("decision-log")?))
 }
 
 /// Starts the log of a node.

@@ -80,7 +80,7 @@ struct Ready<'a> {
 
 pub(crate) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<ExitCode> {
     match &flags.command {
-        None => run_cluster(flags).await?,
+        None => run_cluster(global.output, flags).await?,
         Some(Command::Partition { nodes }) => change_links(global, nodes).await?,
         Some(Command::Heal) => change_links(global, &[]).await?,
     }
@@ -111,7 +111,7 @@ async fn change_links(global: &Global, isolated: &[u64]) -> anyhow::Result<()> {
 }
 
 /// Runs the cluster until Ctrl-C.
-async fn run_cluster(flags: &Flags) -> anyhow::Result<()> {
+async fn run_cluster(output: Output, flags: &Flags) -> anyhow::Result<()> {
     let plan = plan(flags)?;
     hardening::confine_files();
     let mut terminate = signal(SignalKind::terminate())?;
@@ -125,7 +125,7 @@ async fn run_cluster(flags: &Flags) -> anyhow::Result<()> {
     };
     let mut cluster = Cluster::new(plan, folder);
     let ended = tokio::select! {
-        ended = start_and_watch(&mut cluster, flags) => ended,
+        ended = start_and_watch(&mut cluster, output, flags) => ended,
         _ = terminate.recv() => Ok(()),
         _ = interrupt.recv() => Ok(()),
     };
@@ -162,12 +162,20 @@ pub(crate) fn node_count(requested: Option<u16>, regions: &[Region]) -> anyhow::
 }
 
 /// Starts the nodes, prints their addresses, and reports those that exit. Returns only on an error.
-async fn start_and_watch(cluster: &mut Cluster, flags: &Flags) -> anyhow::Result<()> {
+async fn start_and_watch(cluster: &mut Cluster, output: Output, flags: &Flags) -> anyhow::Result<()> {
     cluster.start().await?;
     let ready = Ready { nodes: cluster.running().collect() };
-    announce(&ready);
-    if let Some(secured) = cluster.secured() {
-        secured.announce();
+    if output == Output::Json {
+        let mut document = serde_json::to_value(&ready)?;
+        if let Some(secured) = cluster.secured() {
+            secured.describe(&mut document);
+        }
+        output::line(document);
+    } else {
+        announce(&ready);
+        if let Some(secured) = cluster.secured() {
+            secured.announce();
+        }
     }
     if let Some(file) = &flags.ready_file {
         write_atomically(file, &serde_json::to_string(&ready)?)?;

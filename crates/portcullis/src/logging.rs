@@ -53,7 +53,7 @@ pub(crate) fn start(level: &str) -> anyhow::Result<()> {
 }
 
 /// Refuses an unknown level, which the filter would take for a module name, and then log nothing else. `module=level` is accepted.
-fn check_level(level: &str) -> anyhow::Result<()> {
+pub(crate) fn check_level(level: &str) -> anyhow::Result<()> {
     let is_level =
         |directive: &str| directive.rsplit('=').next().is_some_and(|last| last.trim().parse::<LevelFilter>().is_ok());
     anyhow::ensure!(

@@ -18,6 +18,7 @@ mod secret;
 mod serve;
 mod settings;
 mod unused_flags;
+mod values;
 mod version;
 
 use std::process::ExitCode;

@@ -58,7 +58,7 @@ pub(crate) async fn get(settings: &Settings, config: &Config) -> anyhow::Result<
         [] => {
             let cluster = ClusterId(rand::random());
             let own = settings.authority_file.value.as_deref().map(|path| {
-                std::fs::read_to_string(path)
+                portcullis_input::read(path, portcullis_input::SMALL_BYTES_MAX)
                     .with_context(|| format!("authority-file: cannot read `{}`", path.display()))
             });
             let own = own.transpose()?;
@@ -76,7 +76,7 @@ pub(crate) async fn get(settings: &Settings, config: &Config) -> anyhow::Result<
 /// Warns if `authority-file` does not hold an authority that the node already trusts. Only a first start reads that file.
 fn warn_of_other_authority(path: &Path, papers: &NodeCredentials) {
     let compact = |pem: &str| pem.split_whitespace().collect::<String>();
-    let given = compact(&std::fs::read_to_string(path).unwrap_or_default());
+    let given = compact(&portcullis_input::read(path, portcullis_input::SMALL_BYTES_MAX).unwrap_or_default());
     if !papers.authorities.iter().any(|authority| given.contains(&compact(&portcullis_pki::pem(authority)))) {
         tracing::warn!(
             file = %path.display(),
@@ -98,7 +98,8 @@ async fn join(token_file: Option<&Path>, config: &Config, endpoints: &[String]) 
              `--join-token-file FILE`"
         )
     })?;
-    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read `{}`", path.display()))?;
+    let text = portcullis_input::read(path, portcullis_input::SMALL_BYTES_MAX)
+        .with_context(|| format!("cannot read `{}`", path.display()))?;
     let secret: JoinSecret = text.trim().parse().with_context(|| format!("`{}`", path.display()))?;
     let applicant = PendingKey::of(&config.data_dir)?;
     let trust = Some(Trust::Fingerprint(secret.authority()));

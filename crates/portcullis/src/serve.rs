@@ -49,7 +49,7 @@ pub(crate) async fn run(flags: Flags, clients: &Handle, long: &Handle) -> anyhow
 }
 
 async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::Result<ExitCode> {
-    confine(&settings)?;
+    confine(&settings).and_then(|()| check(&settings))?;
     warn_of_unused(&settings);
     let (callers, webhooks) = (callers::get(&settings)?, webhooks(&settings)?);
     // This calibrates the CPU clock for up to 0.2 s. A node that had already requested its lease would block writes for
@@ -166,18 +166,12 @@ fn webhooks(settings: &Settings) -> anyhow::Result<Webhooks> {
 }
 
 async fn open_listeners(settings: &Settings) -> anyhow::Result<Listeners> {
-    let insecure = settings.insecure.value;
-    let (client, peer, http) = (settings.listen.value, settings.peer_listen.value, settings.http_listen.value);
-    let lacks = (!settings.tls.value).then_some("has neither TLS nor authentication");
-    check_insecure("client", client, lacks, insecure)?;
-    check_insecure("peer", peer, lacks, insecure)?;
-    check_insecure("http", http, lacks, insecure)?;
-    Ok(Listeners::open(client, peer, http).await?)
+    Ok(Listeners::open(settings.listen.value, settings.peer_listen.value, settings.http_listen.value).await?)
 }
 
-fn config(settings: &Settings, listeners: &Listeners) -> anyhow::Result<Config> {
-    let id = settings.node_id.value.ok_or_else(|| anyhow!("there is no node id: set one with `--node-id N`"))?;
-    if id == 0 {
+/// Refuses invalid values and combinations of settings. `config` calls it too, so it opens no socket and no data folder.
+pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
+    if settings.node_id.value == Some(0) {
         bail!("`0` is not a node id: use one above 0");
     }
     if settings.history_retention_s.value == 0 {
@@ -189,6 +183,19 @@ fn config(settings: &Settings, listeners: &Listeners) -> anyhow::Result<Config> 
     if settings.watcher_patience_s.value == 0 {
         bail!("watcher-patience-s: `0` is not allowed, because no watcher reads a change instantly: use at least 1");
     }
+    logging::check_level(&settings.log_level.value)?;
+    webhooks(settings)?;
+    decisions::policy(settings)?;
+    let insecure = settings.insecure.value;
+    let lacks = (!settings.tls.value).then_some("has neither TLS nor authentication");
+    check_insecure("client", settings.listen.value, lacks, insecure)?;
+    check_insecure("peer", settings.peer_listen.value, lacks, insecure)?;
+    check_insecure("http", settings.http_listen.value, lacks, insecure)?;
+    Ok(())
+}
+
+fn config(settings: &Settings, listeners: &Listeners) -> anyhow::Result<Config> {
+    let id = settings.node_id.value.ok_or_else(|| anyhow!("there is no node id: set one with `--node-id N`"))?;
     let data_dir = settings.data_dir.value.clone();
     let data_dir = data_dir.ok_or_else(|| anyhow!("there is no data folder: set one with `--data-dir DIR`"))?;
     let (client, peer) = listeners.addresses()?;

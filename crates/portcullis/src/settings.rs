@@ -192,6 +192,9 @@ pub(crate) fn print(flags: Flags, output: Output) -> anyhow::Result<ExitCode> {
             }
         }
     }
+    // After printing, so that the source of a refused value is visible.
+    crate::serve::check(&settings)?;
+    crate::callers::check(&settings)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -205,7 +208,8 @@ fn text(value: &Value) -> String {
 }
 
 fn read_file(path: &Path) -> anyhow::Result<Flags> {
-    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read `{}`", path.display()))?;
+    let text = portcullis_input::read(path, portcullis_input::SMALL_BYTES_MAX)
+        .with_context(|| format!("cannot read `{}`", path.display()))?;
     toml::from_str(&text).with_context(|| format!("`{}` is not a valid configuration", path.display()))
 }
 

@@ -69,7 +69,7 @@ fn validate_fails_files_whose_assertions_would_not_be_tested() {
     let expected = |lines: &str| format!("validation:\n  note:a#read: [{lines}]\n");
     for (rest, says) in [
         (expected(r#""[user:* - {user:kim}] is <note:a#reader>""#), None),
-        (expected(r#""[user:*] is <note:a#reader>""#), Some("user:kim is an exception")),
+        (expected(r#""[user:*] is <note:a#reader>""#), Some("+ note:a#read: [user:* - {user:kim}]")),
         (expected(""), Some("[user:*]")),
         ("assertions:\n  assertfalse: []\n".to_owned(), Some("assertfalse")),
         ("assertions:\nassertFalse: []\n".to_owned(), Some("assertFalse")),

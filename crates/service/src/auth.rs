@@ -59,6 +59,13 @@ pub struct Trusted {
     pub client_ca_file: Option<PathBuf>,
 }
 
+impl Trusted {
+    /// Fails as [`Callers::authenticated`] would, without fetching any issuer's keys.
+    pub fn check(&self) -> Result<(), TrustedError> {
+        self.client_ca_file.as_deref().map(authorities).transpose().map(drop)
+    }
+}
+
 /// An invalid authentication configuration. Correct the file.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustedError {
@@ -288,7 +295,9 @@ fn named(headers: &HeaderMap) -> Result<Option<Object>, Error> {
 
 fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, TrustedError> {
     let unreadable = |source| TrustedError::File { path: path.to_owned(), source };
-    let found = CertificateDer::pem_file_iter(path).map_err(unreadable)?;
+    let text = portcullis_input::read_file(path, portcullis_input::SMALL_BYTES_MAX);
+    let text = text.map_err(|error| unreadable(pem::Error::Io(error)))?;
+    let found = CertificateDer::pem_slice_iter(text.as_bytes());
     let found: Vec<_> = found.collect::<Result<_, _>>().map_err(unreadable)?;
     if found.is_empty() { Err(TrustedError::NoAuthority(path.to_owned())) } else { Ok(found) }
 }

@@ -6,8 +6,7 @@
 //!
 //! Calls block, so they must run on a thread that is allowed to block.
 
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -188,11 +187,9 @@ fn get(agent: &ureq::Agent, url: &str) -> Result<Vec<u8>, FetchError> {
     answer.body_mut().with_config().limit(SET_BYTES_MAX as u64).read_to_vec().map_err(failed)
 }
 
-/// Reads up to `most` + 1 bytes, so that the caller can detect an oversized file.
-fn read(path: &Path, most: usize) -> Result<Vec<u8>, FetchError> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(most as u64 + 1).read_to_end(&mut bytes));
-    read.map(|_| bytes).map_err(|source| FetchError::File { path: path.to_owned(), source })
+fn read(path: &Path, bytes_max: usize) -> Result<Vec<u8>, FetchError> {
+    let text = portcullis_input::read_file(path, bytes_max);
+    text.map(String::into_bytes).map_err(|source| FetchError::File { path: path.to_owned(), source })
 }
 
 /// Returns an HTTP client for one URL that inherits no external settings.
@@ -248,7 +245,7 @@ impl Version {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
+    use std::io::{Read, Write};
     use std::net::TcpListener;
     use std::thread;
 

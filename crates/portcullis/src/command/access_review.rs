@@ -1,17 +1,16 @@
 //! `portcullis access-review`.
 
-use std::time::Duration;
-
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use portcullis_client::{Client, v1};
-use portcullis_model::{AccessReviewId, GrantId, Object, RoleId, Subject, Timestamp};
+use portcullis_model::{AccessReviewId, GrantId, Object, RoleId, Subject};
 use portcullis_wire::wire_timestamp;
 
 use super::grants::{self, time, wire_duration};
 use super::write_options;
-use crate::args::{AsOf, Output, Write, duration};
+use crate::args::{AsOf, Output, Write};
 use crate::output;
+use crate::values::{Deadline, deadline};
 
 /// `portcullis access-review`.
 #[derive(Debug, Subcommand)]
@@ -58,8 +57,8 @@ pub(crate) struct Create {
     #[arg(long = "reviewer", value_name = "SUBJECT", required = true)]
     reviewers: Vec<Subject>,
     /// Deadline, as a time or a duration from now.
-    #[arg(long, value_name = "DURATION|TIME", value_parser = due)]
-    due: Due,
+    #[arg(long, value_name = "DURATION|TIME", value_parser = deadline)]
+    due: Deadline,
     /// Outcome for grants that are undecided at the deadline.
     #[arg(long, value_name = "FATE", default_value = "keep")]
     unanswered: Fate,
@@ -104,13 +103,6 @@ pub(crate) struct End {
     id: AccessReviewId,
     #[command(flatten)]
     write: Write,
-}
-
-/// The deadline of an access review.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Due {
-    At(Timestamp),
-    After(Duration),
 }
 
 /// The review outcome for a grant.
@@ -173,8 +165,8 @@ fn create(asked: Create) -> anyhow::Result<v1::CreateAccessReviewRequest> {
         all,
         reviewers: asked.reviewers.iter().map(ToString::to_string).collect(),
         until: Some(match asked.due {
-            Due::At(due) => Until::Due(wire_timestamp(due)),
-            Due::After(duration) => Until::Duration(wire_duration(duration)?),
+            Deadline::At(due) => Until::Due(wire_timestamp(due)),
+            Deadline::After(duration) => Until::Duration(wire_duration(duration)?),
         }),
         unanswered: unanswered.into(),
         options: Some(write_options(asked.write)),
@@ -248,13 +240,6 @@ async fn decide(client: &Client, output: Output, decide: Decide, decision: v1::F
     let answer = client.decide_access_review(request).await?;
     output::one(output, &answer.review.unwrap_or_default(), stands);
     Ok(())
-}
-
-fn due(text: &str) -> Result<Due, String> {
-    if let Ok(time) = text.parse() {
-        return Ok(Due::At(time));
-    }
-    duration(text).map(Due::After).map_err(|error| format!("{error}, or a time such as `2026-12-01T09:00:00Z`"))
 }
 
 /// Formats an access review's status as one line.

@@ -1,8 +1,7 @@
 //! `portcullis audit`.
 
 use std::collections::{HashMap, HashSet};
-use std::fs::File;
-use std::io::{BufReader, BufWriter, Write as _};
+use std::io::{BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -13,14 +12,14 @@ use futures::TryStreamExt;
 use portcullis_audit::export::{self, Verified, VerifyError};
 use portcullis_audit::{Hash, Head, Leaf, Opening, PublicKey, tree};
 use portcullis_client::{Client, v1};
-use portcullis_model::{Object, Timestamp};
+use portcullis_model::Object;
 use portcullis_wire::wire_timestamp;
 use tempfile::NamedTempFile;
 use v1::read_leaves_request::From;
 
 use super::{decisions, token, witness, write_options};
 use crate::args::{Output, Write};
-use crate::output;
+use crate::{output, values};
 
 /// Number of leaves that `tail` prints by default.
 const TAIL: u64 = 10;
@@ -214,19 +213,17 @@ async fn tail(client: &Client, output: Output, since: Option<&str>, follow: bool
 
 /// Parses the starting point of `tail`.
 fn moment(since: &str) -> anyhow::Result<From> {
-    if let Ok(index) = since.parse() {
+    if let Ok(index) = since.parse::<u64>() {
+        values::warn_of_unix_time(index, "a leaf index");
         return Ok(From::Index(index));
     }
-    if let Ok(time) = since.parse::<Timestamp>() {
-        return Ok(From::Time(wire_timestamp(time)));
+    if let Ok(token) = token(since) {
+        return Ok(From::Revision(token.revision.0));
     }
-    let token = token(since).map_err(|_| {
-        anyhow!(
-            "`{since}` is not a leaf index, token or time: use a number, a write's consistency token, or a time \
-         such as `2026-12-01T09:00:00Z`"
-        )
+    let time = values::time(since).map_err(|cause| {
+        anyhow!("`{since}` is not a leaf index, token or time: use a number, a write's consistency token, or a time; {cause}")
     })?;
-    Ok(From::Revision(token.revision.0))
+    Ok(From::Time(wire_timestamp(time)))
 }
 
 /// Formats a leaf for display.
@@ -362,8 +359,8 @@ async fn export(client: &Client, out: &Path, from: u64, to: Option<u64>) -> anyh
 pub(crate) fn verify(output: Output, verify: &Verify) -> anyhow::Result<ExitCode> {
     let Verify { file, keys, previous_head } = verify;
     let earlier = previous_head.as_ref().map(|path| kept_head(path, keys)).transpose()?;
-    let opened = File::open(file).with_context(|| format!("cannot read `{}`", file.display()))?;
-    let found = match export::verify(BufReader::new(opened), keys, earlier) {
+    let opened = portcullis_input::open(file).with_context(|| format!("cannot read `{}`", file.display()))?;
+    let found = match export::verify(opened.with_one_final_newline(), keys, earlier) {
         Err(VerifyError::Unreadable(error)) => {
             return Err(error).with_context(|| format!("cannot read `{}`", file.display()));
         }
@@ -392,7 +389,8 @@ fn kept_head(path: &Path, keys: &[PublicKey]) -> anyhow::Result<Head> {
         let kept = witness::newest(path)?;
         kept.with_context(|| format!("`{}` contains no heads: specify a witness folder", path.display()))?.checkpoint
     } else {
-        std::fs::read_to_string(path).with_context(|| format!("cannot read `{}`", path.display()))?
+        let text = portcullis_input::read(path, portcullis_input::SMALL_BYTES_MAX);
+        format!("{}\n", text.with_context(|| format!("cannot read `{}`", path.display()))?.trim())
     };
     let opened = PublicKey::open_by(keys, &text).with_context(|| format!("--previous-head `{}`", path.display()))?;
     Ok(opened.0)

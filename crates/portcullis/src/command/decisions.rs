@@ -59,7 +59,7 @@ pub(crate) fn run(output: Output, command: &Command) -> anyhow::Result<ExitCode>
         Command::Verify { path } if path.is_dir() => verify_folder(path)?,
         Command::Verify { path } => {
             let mut verifier = Verifier::default();
-            let read = verifier.read(folder::open(path).with_context(|| unreadable(path))?);
+            let read = verifier.read(open(path)?);
             read.and_then(|()| verifier.finish(End::Sealed)).map_err(|flaw| (path.clone(), flaw))
         }
     };
@@ -100,6 +100,16 @@ fn verify_folder(folder: &Path) -> anyhow::Result<Found> {
         }
     }
     Ok(verifier.finish(End::Open).map_err(|flaw| (folder.to_owned(), flaw)))
+}
+
+/// Opens an export or a segment, or standard input.
+pub(super) fn open(path: &Path) -> anyhow::Result<impl std::io::BufRead + use<>> {
+    let opened = if path.is_file() && !portcullis_input::is_stdin(path) {
+        folder::open(path).map(|file| portcullis_input::Decoder::new(Box::new(file) as Box<dyn std::io::Read>))
+    } else {
+        portcullis_input::open(path)
+    };
+    Ok(opened.with_context(|| unreadable(path))?.with_one_final_newline())
 }
 
 /// Lists the segments, given a node's data folder or its `decisions` subfolder.

@@ -1,8 +1,5 @@
 //! `portcullis external`: external subjects and their contract end dates.
 
-use std::str::FromStr;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
 use clap::Subcommand;
 use portcullis_client::{Client, v1};
 use portcullis_model::{Object, Timestamp};
@@ -10,8 +7,9 @@ use portcullis_wire::wire_timestamp;
 
 use super::grants::time;
 use super::write_options;
-use crate::args::{AsOf, Output, Write, duration};
+use crate::args::{AsOf, Output, Write};
 use crate::output;
+use crate::values::{Deadline, deadline, now};
 
 /// `portcullis external`.
 #[derive(Debug, Subcommand)]
@@ -24,8 +22,8 @@ pub(crate) enum Command {
         #[arg(long, value_name = "SUBJECT")]
         sponsor: Object,
         /// End of the contract, as a time or a duration from now.
-        #[arg(long, value_name = "TIME|DURATION")]
-        until: End,
+        #[arg(long, value_name = "TIME|DURATION", value_parser = end)]
+        until: Timestamp,
         #[command(flatten)]
         write: Write,
     },
@@ -46,8 +44,8 @@ pub(crate) enum Command {
         /// External subject.
         subject: Object,
         /// New end of the contract, as a time or a duration from now.
-        #[arg(long, value_name = "TIME|DURATION")]
-        until: End,
+        #[arg(long, value_name = "TIME|DURATION", value_parser = end)]
+        until: Timestamp,
         /// New sponsor.
         #[arg(long, value_name = "SUBJECT")]
         sponsor: Option<Object>,
@@ -63,38 +61,12 @@ pub(crate) enum Command {
     },
 }
 
-/// The end of a contract, as given on the command line.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum End {
-    At(Timestamp),
-    In(Duration),
-}
-
-impl FromStr for End {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        if let Ok(time) = text.parse() {
-            return Ok(Self::At(time));
-        }
-        let problem = |_| {
-            format!("`{text}` is neither a time nor a duration: use a value such as `2027-01-31T00:00:00Z` or `30d`")
-        };
-        duration(text).map(Self::In).map_err(problem)
-    }
-}
-
-impl End {
-    /// Resolves the end to a timestamp, using the local clock.
-    fn time(self) -> anyhow::Result<Timestamp> {
-        Ok(match self {
-            Self::At(time) => time,
-            Self::In(duration) => {
-                let end = SystemTime::now().duration_since(UNIX_EPOCH)?.saturating_add(duration);
-                Timestamp(i64::try_from(end.as_millis())?)
-            }
-        })
-    }
+/// Parses the end of a contract. A duration counts from the current time, by the local clock.
+fn end(text: &str) -> Result<Timestamp, String> {
+    Ok(match deadline(text)? {
+        Deadline::At(time) => time,
+        Deadline::After(duration) => now().plus_ms(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)),
+    })
 }
 
 /// Runs the command.
@@ -106,7 +78,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 tenant,
                 subject: subject.to_string(),
                 sponsor: sponsor.to_string(),
-                until: Some(wire_timestamp(until.time()?)),
+                until: Some(wire_timestamp(until)),
                 options: Some(write_options(write)),
             };
             let answer = client.create_external_subject(request).await?;
@@ -139,7 +111,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 tenant,
                 subject: subject.to_string(),
                 sponsor: sponsor.map(|sponsor| sponsor.to_string()).unwrap_or_default(),
-                until: Some(wire_timestamp(until.time()?)),
+                until: Some(wire_timestamp(until)),
                 options: Some(write_options(write)),
             };
             let answer = client.update_external_subject(request).await?;

@@ -56,7 +56,7 @@ pub(crate) struct Create {
     #[arg(long = "for", value_name = "DURATION", value_parser = duration, conflicts_with = "until")]
     duration: Option<Duration>,
     /// Expiry time.
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", value_parser = crate::values::time)]
     until: Option<Timestamp>,
     #[command(flatten)]
     write: Write,
@@ -140,6 +140,7 @@ pub(crate) enum NotBefore {
         /// Subject of the certificates and tokens.
         subject: Object,
         /// Earliest accepted issue time; by default the current time.
+        #[arg(value_parser = crate::values::time)]
         time: Option<Timestamp>,
         #[command(flatten)]
         write: Write,

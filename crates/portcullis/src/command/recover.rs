@@ -39,7 +39,8 @@ pub(crate) fn run(recover: &Recover) -> anyhow::Result<()> {
             ApiKey::generate(random)
         }
         Some(path) => {
-            let text = std::fs::read_to_string(path).with_context(|| format!("cannot read `{}`", path.display()))?;
+            let text = portcullis_input::read(path, portcullis_input::SMALL_BYTES_MAX)
+                .with_context(|| format!("cannot read `{}`", path.display()))?;
             ApiKey::parse(text.trim()).with_context(|| path.display().to_string())?
         }
     };

@@ -12,7 +12,7 @@ use anyhow::{Context as _, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
 use portcullis_client::{Client, Error, Kind as ErrorKind, Options, v1};
 use portcullis_decisions::replay::{Compared, Moment, Replayed};
-use portcullis_decisions::{Answer, End, Kind, Recorded, Verifier, folder};
+use portcullis_decisions::{Answer, End, Kind, Recorded, Verifier};
 use portcullis_model::{GroupId, Revision, Token};
 use portcullis_wire::{timestamp, wire_timestamp};
 use serde_json::json;
@@ -94,7 +94,7 @@ pub(super) async fn run(global: &Global, path: &Path) -> anyhow::Result<ExitCode
             }
         }
     } else {
-        let lines = folder::open(path).with_context(|| unreadable(path))?;
+        let lines = super::decisions::open(path)?;
         flaw = replay.segment(&mut verifier, lines, &mut tally).await?;
     }
     let flaw = flaw.or_else(|| verifier.finish(end).err());

@@ -76,7 +76,7 @@ pub(crate) struct Create {
     #[arg(long = "for", value_name = "DURATION", value_parser = duration)]
     duration: Option<Duration>,
     /// Start time.
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", value_parser = crate::values::time)]
     from: Option<Timestamp>,
     /// Ticket reference.
     #[arg(long)]

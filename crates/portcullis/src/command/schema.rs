@@ -166,7 +166,5 @@ fn sendable(file: &Path) -> anyhow::Result<String> {
 
 /// Reads a file, or standard input.
 pub(super) fn read(file: &Path) -> anyhow::Result<String> {
-    let text =
-        if file == Path::new("-") { std::io::read_to_string(std::io::stdin()) } else { std::fs::read_to_string(file) };
-    text.with_context(|| format!("cannot read `{}`", file.display()))
+    portcullis_input::read(file, 16 * TEXT_BYTES_MAX).with_context(|| format!("cannot read `{}`", file.display()))
 }

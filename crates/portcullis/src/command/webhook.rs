@@ -164,7 +164,7 @@ async fn create(client: &Client, output: Output, create: Create) -> anyhow::Resu
 
 /// Rejects an empty file, which would unexpectedly cause a secret to be generated.
 fn read_secret(path: &Path) -> anyhow::Result<String> {
-    let text = std::fs::read_to_string(path);
+    let text = portcullis_input::read(path, portcullis_input::SMALL_BYTES_MAX);
     let text = text.with_context(|| format!("--secret-file: cannot read `{}`", path.display()))?;
     match text.trim() {
         "" => bail!("--secret-file: `{}` is empty: omit the flag to generate a secret", path.display()),

@@ -25,8 +25,8 @@ pub(crate) struct Who {
     /// Subject type to filter by: `user`, or `group#member` for usersets. By default, objects of every type.
     #[arg(long = "type", value_name = "TYPE")]
     subject_type: Option<String>,
-    /// Caveat context, such as `{"ip": "10.0.0.1"}`.
-    #[arg(long, value_name = "JSON")]
+    /// Caveat context, such as `{"ip": "10.0.0.1"}`, or `@FILE`.
+    #[arg(long, value_name = "JSON", value_parser = crate::values::json)]
     context: Option<String>,
 }
 
@@ -35,7 +35,10 @@ pub(crate) async fn run(client: &Client, output: Output, who: Who) -> anyhow::Re
     let [permission, resource] = &who.could[..] else { unreachable!("INVARIANT: clap takes two values") };
     let (permission, resource): (PermissionName, Object) = (permission.parse()?, resource.parse()?);
     let (first, last) = match &who.between[..] {
-        [first, last] => (moment(first)?, if last == "now" { None } else { moment(last)? }),
+        [first, _] if first.eq_ignore_ascii_case("now") => {
+            anyhow::bail!("--between: only the second bound can be `now`")
+        }
+        [first, last] => (moment(first)?, moment(last)?),
         _ => (None, super::as_of(&who.as_of)?),
     };
     let is_span = first.is_some();

@@ -63,6 +63,12 @@ impl Secured {
         Ok(flags)
     }
 
+    /// Adds the files that a caller needs to a JSON object.
+    pub(super) fn describe(&self, document: &mut serde_json::Value) {
+        document["caFile"] = self.authorities.display().to_string().into();
+        document["apiKeyFile"] = self.api_key.display().to_string().into();
+    }
+
     /// Prints how to authenticate.
     pub(super) fn announce(&self) {
         println!("Nodes and callers are authenticated. To call as {ADMIN}:");
