@@ -42,6 +42,7 @@ pub use calls::{Messages, STREAM_TIMEOUT};
 pub use client::{Client, Options, OptionsError};
 pub use credential::{Certificate, Credential};
 pub use error::{Error, Kind};
+pub use portcullis_model::{ObjectKey, escape_id};
 pub use portcullis_wire::v1;
 pub use tls::{TlsError, Trust};
 pub use watch::Watch;

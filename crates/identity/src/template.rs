@@ -6,7 +6,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use portcullis_model::{NameError, Object, ObjectKey, TypeName};
+use portcullis_model::{NameError, Object, ObjectKey, TypeName, escape_id};
 use serde::Deserialize;
 
 use crate::Sanitized;
@@ -97,8 +97,8 @@ pub enum FillError {
     },
     /// The result is not a valid object ID.
     #[error(
-        "`{object}` is not a valid object: an id is at most 1024 letters, digits and `/ _ | - = + . @ :`; map \
-     another name"
+        "`{object}` is not a valid object: an id has at most 1024 bytes after escaping, and the fixed text of a \
+     template must be valid in an id; map another name"
     )]
     NoObject {
         /// The invalid result.
@@ -115,7 +115,7 @@ impl Template {
         })
     }
 
-    /// Substitutes values for the placeholders and returns the object.
+    /// Substitutes the escaped values for the placeholders and returns the object.
     pub fn fill<'v>(&self, value: impl Fn(&str) -> Option<&'v str>) -> Result<Object, FillError> {
         let mut key = String::new();
         for (nth, piece) in self.pieces.iter().enumerate() {
@@ -126,6 +126,7 @@ impl Template {
                     if value.is_empty() {
                         return Err(FillError::Empty { place: name.clone() });
                     }
+                    let value = &*escape_id(value);
                     if let (Some(Piece::Literal(separator)), true) = (self.pieces.get(nth + 1), self.goes_on(nth + 1)) {
                         separated(name, value, separator)?;
                     }
@@ -251,9 +252,11 @@ mod tests {
             ("user:{a}.x", "a.x", "", Ok("user:a.x.x")),
             ("user:{a}", "", "", Err("`a` is empty")),
             ("user:{c}", "", "", Err("`c` is missing")),
-            ("user:{a}", "*", "", Err("`user:*` is not a valid object")),
-            ("user:{a}", "alice#member", "", Err("`user:alice#member` is not a valid object")),
-            ("user:{a}", "al\nice", "", Err("`user:al\\nice` is not a valid object")),
+            ("user:{a}", "*", "", Ok("user:%2A")),
+            ("user:{a}", "alice#member", "", Ok("user:alice%23member")),
+            ("user:{a}", "al\nice", "", Ok("user:al%0Aice")),
+            ("user:{a}%20{b}", "x y", "z", Err("`a` is `x%20y`, which contains the separator `%20`")),
+            ("user:x {a}", "y", "", Err("`user:x y` is not a valid object")),
         ] {
             match (filled(template, a, b), expected) {
                 (Ok(object), Ok(expected)) => assert_eq!(object, expected),
@@ -266,8 +269,8 @@ mod tests {
     proptest! {
         #[test]
         fn different_values_map_to_different_objects(
-            one in ("[-a./]{1,4}", "[-a./]{1,4}"),
-            two in ("[-a./]{1,4}", "[-a./]{1,4}"),
+            one in ("[-a./ %20]{1,4}", "[-a./ %20]{1,4}"),
+            two in ("[-a./ %20]{1,4}", "[-a./ %20]{1,4}"),
             template in prop::sample::select(vec!["user:{a}/{b}", "user:{a}--{b}", "user:a{a}-a-{b}-a", "user:{b}a{a}"]),
         ) {
             let (first, second) = (filled(template, &one.0, &one.1), filled(template, &two.0, &two.1));

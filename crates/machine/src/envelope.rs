@@ -47,6 +47,8 @@ pub mod since {
     pub const HOLDINGS: u32 = 8;
     /// Refusals are stored without their diagnostic text.
     pub const UNSTORED_DIAGNOSTICS: u32 = 9;
+    /// Object IDs may contain escapes such as `%20`.
+    pub const ESCAPED_IDS: u32 = 9;
     /// The cluster has a preference for the region of its leader.
     pub const LEADER_PREFERENCE: u32 = 9;
     /// The time of the log can be set back, by [`ResetTime`](crate::command::ResetTime).

@@ -14,9 +14,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_content::{Data, Deserializer, Number, Serializer, Value};
 
+use crate::since;
+
 /// The fields of objects and filters that hold a type and, below, an id.
 const TYPES: [&str; 2] = ["object_type", "resource_type"];
-const KEYS: [&str; 4] = ["key", "resource_key", "resource_prefix", "which"];
+pub(crate) const KEYS: [&str; 4] = ["key", "resource_key", "resource_prefix", "which"];
 /// Free-text fields.
 const TEXTS: [&str; 2] = ["reason", "ticket"];
 /// Fields with caller metadata and identity provider claims.
@@ -35,13 +37,15 @@ pub struct Erasure {
     stand_in: Object,
     /// The subject and the pseudonym as strings.
     texts: (String, String),
+    /// Whether IDs may contain escapes.
+    has_escapes: bool,
 }
 
 impl Erasure {
-    /// Creates an erasure that replaces `subject` with `stand_in`.
-    pub fn new(subject: Object, stand_in: Object) -> Self {
+    /// Creates an erasure that replaces `subject` with `stand_in`, by the rules of the active cluster `version`.
+    pub fn new(subject: Object, stand_in: Object, version: u32) -> Self {
         let texts = (subject.to_string(), stand_in.to_string());
-        Self { subject, stand_in, texts }
+        Self { subject, stand_in, texts, has_escapes: version >= since::ESCAPED_IDS }
     }
 
     /// Returns the erased subject.
@@ -105,7 +109,10 @@ impl Erasure {
         let is_of_type = |last: char| last.is_ascii_alphanumeric() || "_/".contains(last);
         let continues = |next: char| next.is_ascii_alphanumeric() || "/_|-=+@".contains(next);
         // A dot after the name may end a sentence, or be part of a longer name.
-        let goes_on = |behind: &str| behind.trim_start_matches(['.', ':']).starts_with(continues);
+        let goes_on = |behind: &str| {
+            let next = behind.trim_start_matches(['.', ':']);
+            next.starts_with(continues) || (self.has_escapes && starts_with_escape(next))
+        };
         let (mut renamed, mut rest, mut found) = (String::new(), text, false);
         while let Some(at) = rest.find(name.as_str()) {
             let (before, behind) = (&rest[..at], &rest[at + name.len()..]);
@@ -119,8 +126,12 @@ impl Erasure {
     }
 }
 
+fn starts_with_escape(text: &str) -> bool {
+    matches!(text.as_bytes(), [b'%', high, low, ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit())
+}
+
 /// Returns the string inside any options and newtypes.
-fn text_of<'a, 'b>(value: &'a mut Value<'b>) -> Option<&'a mut Cow<'b, str>> {
+pub(crate) fn text_of<'a, 'b>(value: &'a mut Value<'b>) -> Option<&'a mut Cow<'b, str>> {
     match value {
         Value::String(text) => Some(text),
         Value::Option(Some(inner)) => text_of(inner),
@@ -147,7 +158,7 @@ fn clear_identifying_fields(value: &mut Value<'_>) {
 }
 
 /// Visits each direct child of a value, with its field name if it has one.
-fn each(value: &mut Value<'_>, show: &mut dyn FnMut(&str, &mut Value<'_>)) {
+pub(crate) fn each(value: &mut Value<'_>, show: &mut dyn FnMut(&str, &mut Value<'_>)) {
     match value {
         Value::Seq(values) | Value::Tuple(values) => values.iter_mut().for_each(|value| show("", value)),
         Value::Map(entries) => entries.iter_mut().for_each(|(key, value)| {
@@ -183,7 +194,16 @@ mod tests {
     fn erasure(subject: &str) -> Erasure {
         let subject: Object = subject.parse().unwrap();
         let stand_in = Object { key: ObjectKey::stand_in(&[0xab; 20]), ..subject.clone() };
-        Erasure::new(subject, stand_in)
+        Erasure::new(subject, stand_in, crate::VERSION_SUPPORTED)
+    }
+
+    #[test]
+    fn an_escape_continues_a_name_from_its_version_on() {
+        let (new, text) = (erasure("user:o"), "user:o%27brien".to_owned());
+        assert_eq!(new.of(&text), None);
+        let old = Erasure::new(new.subject().clone(), new.stand_in().clone(), since::ESCAPED_IDS - 1);
+        assert_eq!(old.of(&text), Some(format!("{}%27brien", old.stand_in())));
+        assert_eq!(erasure(&text).of(&text), Some(old.stand_in().to_string()));
     }
 
     #[test]

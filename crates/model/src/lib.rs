@@ -13,6 +13,7 @@ mod actor;
 mod alert;
 mod cluster;
 mod entitlement;
+mod escape;
 mod external;
 mod filter;
 mod grant;
@@ -47,6 +48,7 @@ pub use cluster::{ClusterId, GroupId, Member, NodeId, Region};
 pub use entitlement::{
     Alternative, Entitlement, EntitlementId, Justification, Narrowed, Policy, Span, Step, StepError,
 };
+pub use escape::escape_id;
 pub use external::External;
 pub use filter::{Prefix, SubjectFilter, TupleFilter, Which};
 pub use grant::{Grant, GrantFilter, GrantId, GrantState};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::limit;
+use crate::{escape, limit};
 
 /// An error from parsing a name. Nothing was changed; correct the value and retry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -92,7 +92,11 @@ fn is_slug(value: &str) -> bool {
 }
 
 fn is_object_key(value: &str) -> bool {
-    value.bytes().all(|b| b.is_ascii_alphanumeric() || b"/_|-=+.@:".contains(&b)) || is_stand_in(value)
+    is_label(value) || escape::unescaped(value).is_some()
+}
+
+fn is_label(value: &str) -> bool {
+    value.bytes().all(escape::is_plain) || is_stand_in(value)
 }
 
 /// Returns whether `value` is a pseudonym: `~` followed by 40 hexadecimal digits.
@@ -239,7 +243,7 @@ name! {
     ObjectKey,
     Grammar {
         kind: "object id",
-        expected: "letters, digits and `/ _ | - = + . @ :`",
+        expected: "letters, digits and `/ _ | - = + . @ :`, with other characters escaped as by `portcullis id escape`",
         bytes_max: limit::ID_BYTES_MAX,
         matches: is_object_key,
     }
@@ -382,7 +386,7 @@ name! {
         kind: "label",
         expected: "letters, digits and `/ _ | - = + . @ :`",
         bytes_max: limit::ROLE_BYTES_MAX,
-        matches: is_object_key,
+        matches: is_label,
     }
 }
 

@@ -233,6 +233,9 @@ pub(crate) enum Command {
     NotBefore(key::NotBefore),
     /// Print the caller's identity: its subject, authentication method and permissions on the tenant.
     Whoami,
+    /// Convert between names, such as an identity provider's, and object ids.
+    #[command(subcommand)]
+    Id(crate::command::id::Command),
 }
 
 /// `portcullis grant`.

@@ -11,6 +11,7 @@ mod expected;
 pub(crate) mod external;
 pub(crate) mod grants;
 pub(crate) mod held;
+pub(crate) mod id;
 mod import;
 mod join_token;
 pub(crate) mod key;
@@ -64,6 +65,7 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         Command::Audit(audit::Command::Decisions(command)) => return decisions::run(output, &command),
         Command::Audit(audit::Command::Replay { decisions }) => return replay::run(global, &decisions).await,
         Command::Audit(audit::Command::Witness(flags)) => return witness::run(global, flags).await,
+        Command::Id(command) => return id::run(output, command).map(|()| ExitCode::SUCCESS),
         Command::Validate { files } => return validate::run(output, &files, now()),
         command => command,
     };
@@ -116,6 +118,7 @@ async fn run_with(client: Client, global: &Global, command: Command) -> anyhow::
         Command::Whoami => key::who_am_i(&client, output).await?,
         Command::Demo(_)
         | Command::Dev(_)
+        | Command::Id(_)
         | Command::Man { .. }
         | Command::Serve(_)
         | Command::Config(_)

@@ -14,7 +14,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Model", &["role", "schema", "validate"]),
     ("Request access", &["request", "review", "renew", "keepalive", "relinquish", "consume"]),
     ("Govern", &["entitlement", "sod", "external", "risk", "access-review", "report", "audit", "webhook"]),
-    ("Authenticate", &["key", "not-before", "whoami"]),
+    ("Authenticate", &["key", "not-before", "whoami", "id"]),
     ("Operate", &["serve", "config", "cluster", "tenant", "bench"]),
     ("Other", &["completion", "man", "version"]),
 ];

@@ -261,8 +261,8 @@ mod tests {
             (names("", "alice@example.org", &["*.build.example.org"]), "user:alice@example.org"),
             (names("spiffe://other.org/ns/shop/sa/web", "admin", &[]), "no certificate rule matches `spiffe://other"),
             (names("spiffe://example.org/ns/a/b/sa/c", "admin", &[]), "no certificate rule matches"),
-            (names("", "Alice Smith", &[]), "the certificate's name `Alice Smith` does not map to a valid subject"),
-            (names("", "*", &[]), "the certificate's name `*` does not map to a valid subject"),
+            (names("", "Alice Smith", &[]), "user:Alice%20Smith"),
+            (names("", "*", &[]), "user:%2A"),
             (names("", "", &[]), "no certificate rule matches a certificate without a name"),
         ] {
             match rules.identify(&names) {

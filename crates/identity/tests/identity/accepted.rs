@@ -140,3 +140,19 @@ fn an_unverified_email_address_cannot_be_a_subject() {
         assert!(taken || identity.unwrap_err().contains("`email_verified` is not true"));
     }
 }
+
+#[test]
+fn any_name_maps_to_one_object() {
+    for (sub, expected) in [
+        (r#""o'brien@x.org""#, "user:o%27brien@x.org"),
+        (r#""*""#, "user:%2A"),
+        (r#""x#member""#, "user:x%23member"),
+        (r#""a%3Ab""#, "user:a%253Ab"),
+    ] {
+        let token = Draft::good().claim("sub", sub).claim("groups", r#"["Domain Users", "CORP\\ops"]"#).token();
+        let identity = verified(&verifier(), &token, &NOW).unwrap();
+        assert_eq!(identity.subject.to_string(), expected);
+        let groups: Vec<_> = identity.groups.iter().map(|group| group.key.unescape()).collect();
+        assert!(groups[0].ends_with("Domain Users") && groups[1].ends_with(r"CORP\ops"), "{groups:?}");
+    }
+}

@@ -169,14 +169,6 @@ fn invalid_claims_are_rejected() {
         ("sub a number", with("sub", "7"), "the claim `sub` of the token is not a text"),
         ("sub null", with("sub", "null"), "the claim `sub` of the token is not a text"),
         ("sub empty", with("sub", r#""""#), "the token has no valid subject: `sub` is empty"),
-        ("sub everybody", with("sub", r#""*""#), "the token has no valid subject: `user:*` is not a valid object"),
-        (
-            "sub the members",
-            with("sub", r#""x#member""#),
-            "the token has no valid subject: `user:x#member` is not a valid object",
-        ),
-        ("sub with a blank", with("sub", r#""al ice""#), "the token has no valid subject: `user:al ice`"),
-        ("sub with a NUL", with("sub", r#""alice\u0000""#), r"the token has no valid subject: `user:alice\u{0}`"),
         (
             "sub too long",
             with("sub", &format!("\"{}\"", "x".repeat(1_025))),
@@ -188,7 +180,6 @@ fn invalid_claims_are_rejected() {
         ("auth_time a text", with("auth_time", r#""1000""#), "the claim `auth_time` of the token is not a number"),
         ("groups a number", with("groups", "7"), "the claim `groups` of the token is not a string or a list"),
         ("a group without a name", with("groups", r#"["a", ""]"#), "the token has an invalid group name: "),
-        ("a group that is all", with("groups", r#"["*"]"#), "the token has an invalid group name: rename the group"),
         ("groups elsewhere", with("_claim_names", r#"{"groups": "x"}"#), "the groups are not in the token"),
     ]);
 }

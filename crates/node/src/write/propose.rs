@@ -151,6 +151,10 @@ impl Node {
         if draft.ack == Ack::Quorum && draft.action.adds() != Adds::Only {
             return Err(WriteError::AckTooEarly);
         }
+        // The leader checks this too, but an older leader could not decode the request.
+        if let (Some(_), Some(version)) = (self.cluster(), self.active_version()) {
+            draft.check_ids(version).map_err(WriteError::Failed)?;
+        }
         self.charge(&draft.tenant, Load::Write(draft.action.adds()))?;
         if self.faults.has(Fault::FilterByTaker) {
             draft.action = self.by_ids(&draft.tenant, draft.action);
@@ -279,6 +283,9 @@ impl Node {
                 "it needs version {needed}, and the active version of the cluster is {version}: upgrade every \
                  node"
             ));
+        }
+        if let Err(problem) = draft.check_ids(version) {
+            return Answer::Failed(problem);
         }
         let ack = draft.ack;
         let envelope = draft.stamp(version, clock, self.entropy.bytes(), self.entropy.bytes());

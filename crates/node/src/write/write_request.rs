@@ -258,6 +258,18 @@ impl WriteRequest {
         of_action.max(of_metadata).max(of_preconditions).max(of_actor)
     }
 
+    /// Refuses a write with an escaped ID while the cluster may have nodes that cannot decode it.
+    pub(crate) fn check_ids(&self, version: u32) -> Result<(), String> {
+        let needed = since::ESCAPED_IDS;
+        let escaped = (version < needed).then(|| portcullis_machine::escaped_id(self)).flatten();
+        escaped.map_or(Ok(()), |id| {
+            Err(format!(
+                "the escaped id `{id}` needs version {needed}, and the active version of the cluster is {version}: \
+                 upgrade every node"
+            ))
+        })
+    }
+
     /// Hashes the request for idempotency. Excludes the idempotency key and the caller, which identify the record.
     fn digest(&self) -> [u8; 32] {
         if matches!(self.action, Action::RaiseAlert(_)) {

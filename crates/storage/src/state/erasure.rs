@@ -111,7 +111,13 @@ impl Reads {
         let salt = self.get(&SALT, Global, subject)?;
         let commitment = salt.map(|salt| portcullis_audit::commit(&salt, &subject.to_string()));
         let key = ObjectKey::stand_in(&commitment.unwrap_or_default());
-        Ok(Erasure::new(subject.clone(), Object { object_type: subject.object_type.clone(), key }))
+        self.erasure_with(subject, Object { object_type: subject.object_type.clone(), key })
+    }
+
+    /// Builds an erasure by the rules of the active cluster version.
+    pub(super) fn erasure_with(&self, subject: &Object, pseudonym: Object) -> Result<Erasure, StoreError> {
+        let version = self.get(&super::tables::cluster::VERSION, Global, ())?;
+        Ok(Erasure::new(subject.clone(), pseudonym, version.unwrap_or(1)))
     }
 
     /// Decides what an erasure does to a row.

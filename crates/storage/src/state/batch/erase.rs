@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 
 use portcullis_machine::command::EraseSubject;
-use portcullis_machine::erasure::Erasure;
 use portcullis_machine::{Change, Command, Effect};
 use portcullis_model::{Object, TenantId};
 
@@ -24,7 +23,7 @@ impl Batch<'_> {
         for effect in &change.effects {
             if let Effect::EraseSubject { subject, .. } = effect {
                 let stand_in = self.stand_in(subject, change.salt)?;
-                self.erasure = Some(Erasure::new(subject.clone(), stand_in));
+                self.erasure = Some(self.reads.erasure_with(subject, stand_in)?);
             }
         }
         Ok(())
