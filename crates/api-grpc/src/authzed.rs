@@ -34,9 +34,6 @@ use tonic::{Response, Status};
 use crate::convert::{self, Respond};
 use crate::status;
 
-/// Prefix of the `authorization` metadata value.
-const BEARER: &str = "Bearer ";
-
 /// The SpiceDB-compatible services of one node.
 #[derive(Clone)]
 struct Front {
@@ -74,9 +71,7 @@ impl Front {
     fn tenant<T>(&self, request: &Request<T>) -> Result<TenantId, Error> {
         let headers = &request.headers;
         if let Some(key) = &self.key {
-            let given = headers.get("authorization").and_then(|value| value.to_str().ok());
-            let given = given.and_then(|given| given.strip_prefix(BEARER));
-            let given = given.ok_or_else(|| {
+            let given = portcullis_service::bearer(headers).ok_or_else(|| {
                 Error::without_reason(Code::Unauthenticated, "missing preshared key: send it as a bearer token")
             })?;
             if !is_same(given.as_bytes(), key.as_bytes()) {

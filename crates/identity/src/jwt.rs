@@ -13,28 +13,32 @@
 //! 8. Validity period, allowing for the clock's error bound.
 //! 9. The subject's not-before time, which invalidates tokens issued earlier.
 //!
-//! Only a [`JwksRefresher`] fetches keys, and only from the configured location. An unknown key triggers a refresh at most
+//! Only a [`JwksRefresher`] fetches keys, and only from the configured or discovered location. An unknown key triggers a refresh at most
 //! once every 30 seconds.
 
 mod algorithm;
 mod cache;
 mod claims;
+mod discovery;
 mod error;
 mod fetch;
 mod issuers;
 mod json;
 mod jwks;
+mod key_source;
 mod keys;
 mod schedule;
 mod token;
 mod verifier;
 
 pub use algorithm::Algorithm;
+pub use discovery::DiscoveryError;
 pub use error::{Error, Kind};
 pub use fetch::{FetchError, JwksRefresher, TIME_LIMIT};
-pub use issuers::{Issuer, Issuers, IssuersError, KeySource};
+pub use issuers::{Issuer, Issuers, IssuersError};
 pub use json::JsonError;
 pub use jwks::{KEYS_MAX, KeyName, KeySet, RSA_BITS_MAX, RSA_BITS_MIN, SET_BYTES_MAX, SetError};
+pub use key_source::{KeySource, ProxyUrl, Remote};
 pub use keys::{Keys, Refetch};
 pub use token::{Part, TOKEN_BYTES_MAX};
 pub use verifier::{CACHED_TOKENS, Trusted, Verifier};

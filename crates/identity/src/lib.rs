@@ -14,8 +14,8 @@
 //! # Design rules
 //!
 //! * **Fail closed.** A certificate or token that two programs could interpret differently is rejected: a duplicate
-//!   name, a second URI, unexpected padding. So is one that may have expired, or may not be valid yet, within the
-//!   clock's error bound. A group that cannot be mapped rejects the whole token, because skipping it could allow access
+//!   name, a second URI, unexpected padding. So is one that may have expired, within the clock's error bound.
+//!   A group that cannot be mapped rejects the whole token, because skipping it could allow access
 //!   that is denied to its members.
 //! * **Callers cannot choose another caller's name.** A [`template::Template`] has a fixed type and never maps two
 //!   callers to the same subject. A subject is a single object, never a wildcard or a userset.

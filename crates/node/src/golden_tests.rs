@@ -254,7 +254,9 @@ fn alarm_after(previous: Option<&Alarm>) -> Option<Alarm> {
         Some(Alarm::TenantsSpilled { .. }) => Alarm::CertificateEnds { hours: -300 },
         Some(Alarm::CertificateEnds { .. }) => Alarm::TimeUnconfirmed { by_ms: 2 },
         Some(Alarm::TimeUnconfirmed { .. }) => Alarm::TimeAhead { by_ms: 2 },
-        Some(Alarm::TimeAhead { .. }) => return None,
+        Some(Alarm::TimeAhead { .. }) => Alarm::JwksStale { issuer: "a".to_owned(), minutes: 300 },
+        Some(Alarm::JwksStale { .. }) => Alarm::JwksUnavailable { issuer: "a".to_owned() },
+        Some(Alarm::JwksUnavailable { .. }) => return None,
     })
 }
 

@@ -45,6 +45,7 @@ pub use read::view::{Freshness, Served, ServedBy, ViewError};
 pub use start::{Dependencies, StartError};
 pub use tasks::erasure::{Erasing, ErasureError};
 pub use tasks::health::{Alarm, LowDisk};
+pub use tasks::issuer_alarms::IssuerAlarms;
 pub use tasks::replication::{ReplicationAlarm, ReplicationReport};
 pub use tasks::webhooks::{Confirmation, WebhookStatus};
 pub use time::{TimeFinding, TimeReport};

@@ -3,6 +3,7 @@
 pub(crate) mod compare;
 pub(crate) mod erasure;
 pub(crate) mod health;
+pub(crate) mod issuer_alarms;
 pub(crate) mod placement;
 pub(crate) mod replication;
 pub(crate) mod retention;

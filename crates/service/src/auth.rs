@@ -8,21 +8,21 @@
 mod cache;
 mod escalation;
 pub(crate) mod hide_existence;
+mod jwks_refresh;
 pub(crate) mod required_permissions;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use http::HeaderMap;
 use portcullis_identity::api_key::{self, ApiKey};
 use portcullis_identity::certificate::{Names, Rules};
-use portcullis_identity::jwt::{CACHED_TOKENS, Issuers, JwksRefresher, Verifier};
+use portcullis_identity::jwt::{CACHED_TOKENS, Issuers, Verifier};
 use portcullis_identity::limiter::{FailureLimits, Limiter};
 use portcullis_identity::{Identity, Method};
-use portcullis_model::{Clock, Object, Right, Subject, TenantId, Timestamp, Verified};
-use portcullis_node::{Admission, Credential, Node, RightsError, TypeErased};
+use portcullis_model::{Clock, Object, Right, Subject, TenantId, Verified};
+use portcullis_node::{Admission, Credential, IssuerAlarms, Node, RightsError, TypeErased};
 use portcullis_transport::ConnectionInfo;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::{self, PemObject};
@@ -39,13 +39,9 @@ pub(crate) const AS: &str = "portcullis-as";
 pub(crate) const AUTHORIZATION: &str = "authorization";
 /// The identity of a caller that does not name itself.
 const DEFAULT: &str = "user:admin";
-/// Prefix of the `authorization` metadata value.
-const BEARER: &str = "Bearer ";
 /// The error message for a caller without a credential.
 const NO_CREDENTIAL: &str = "no credential was presented: send an API key or a token as a bearer token, or connect with a client \
  certificate; on the command line, pass a key file with `--api-key-file`";
-/// How often to check whether an issuer's JWKS is due for a refresh.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The authentication configuration: TOML with the tables `issuers` and `certificates` and the key `client-ca-file`.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -90,6 +86,7 @@ struct Authentication {
     authorities: Vec<CertificateDer<'static>>,
     certificates: Rules,
     tokens: Verifier,
+    alarms: IssuerAlarms,
     failures: Mutex<Limiter>,
     begun: Instant,
 }
@@ -110,23 +107,31 @@ impl Callers {
         Self(None)
     }
 
-    /// Requires callers to authenticate. A dedicated thread refreshes the issuers' keys until this value is dropped.
+    /// Requires callers to authenticate. Dedicated threads refresh the issuers' keys until this value is dropped.
     pub fn authenticated(trusted: &Trusted) -> Result<Self, TrustedError> {
         let authorities = trusted.client_ca_file.as_deref().map(authorities).transpose()?;
         let authentication = Arc::new(Authentication {
             authorities: authorities.unwrap_or_default(),
             certificates: trusted.certificates.clone(),
             tokens: Verifier::new(&trusted.issuers, CACHED_TOKENS),
+            alarms: IssuerAlarms::default(),
             failures: Mutex::new(Limiter::new(FailureLimits::default())),
             begun: Instant::now(),
         });
-        keep_keys(&authentication);
+        jwks_refresh::start(&authentication);
         Ok(Self(Some(authentication)))
     }
 
     /// Returns the certificate authorities that sign client certificates.
     pub fn authorities(&self) -> &[CertificateDer<'static>] {
         self.0.as_ref().map_or(&[], |authentication| &authentication.authorities)
+    }
+
+    /// Makes the node report the alarms about issuers' keys.
+    pub(crate) fn report_alarms_to(&self, node: &Node) {
+        if let Some(authentication) = &self.0 {
+            node.set_issuer_alarms(authentication.alarms.clone());
+        }
     }
 
     /// Returns whether authentication is enabled.
@@ -263,9 +268,10 @@ impl Authentication {
     }
 }
 
-/// Returns the call's bearer credential: an API key or a token.
-fn bearer(headers: &HeaderMap) -> Option<&str> {
-    headers.get(AUTHORIZATION)?.to_str().ok()?.strip_prefix(BEARER)
+/// Returns the call's bearer credential. The scheme is case-insensitive (RFC 9110, section 11.1).
+pub fn bearer(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, credential) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| credential.trim_start_matches(' '))
 }
 
 fn proven(identity: &Identity) -> Credential {
@@ -308,52 +314,21 @@ fn told(error: &dyn std::error::Error) -> String {
     sources.fold(error.to_string(), |told, source| format!("{told}: {source}"))
 }
 
-/// Starts the thread that refreshes the issuers' keys. Fetching blocks, so it needs a dedicated thread.
-fn keep_keys(authentication: &Arc<Authentication>) {
-    let mut keepers = Vec::new();
-    for trusted in authentication.tokens.trusted() {
-        match JwksRefresher::new(trusted.clone()) {
-            Ok(keeper) => keepers.push(keeper),
-            Err(problem) => {
-                tracing::error!(issuer = %trusted.issuer.issuer, why = told(&problem), "tokens from this issuer will be rejected");
-            }
-        }
-    }
-    if keepers.is_empty() {
-        return;
-    }
-    let (authentication, begun) = (Arc::downgrade(authentication), std::time::Instant::now());
-    let keep = move || {
-        while authentication.strong_count() > 0 {
-            for keeper in &mut keepers {
-                refresh(keeper, begun.elapsed());
-            }
-            std::thread::sleep(LOOK_EVERY);
-        }
-    };
-    if let Err(problem) = std::thread::Builder::new().name("issuers".to_owned()).spawn(keep) {
-        tracing::error!(%problem, "cannot start the thread that fetches issuer keys");
-    }
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// Fetches an issuer's keys if that is due, and logs what an operator has to correct.
-fn refresh(keeper: &mut JwksRefresher, elapsed: std::time::Duration) {
-    let Some(fetched) = keeper.step(elapsed, now()) else { return };
-    let issuer = &keeper.trusted().issuer.issuer;
-    match fetched {
-        Ok(_) => {
-            keeper.defects().iter().for_each(|why| tracing::warn!(%issuer, %why, "skipping an unusable issuer key"));
+    #[test]
+    fn the_bearer_scheme_has_any_case() {
+        for (value, expected) in [
+            ("Bearer aB", Some("aB")),
+            ("bearer aB", Some("aB")),
+            ("BEARER  aB", Some("aB")),
+            ("Basic aB", None),
+            ("Bearerab", None),
+        ] {
+            let headers = HeaderMap::from_iter([(http::header::AUTHORIZATION, http::HeaderValue::from_static(value))]);
+            assert_eq!(bearer(&headers), expected, "{value}");
         }
-        Err(problem) if keeper.is_stale(elapsed) => tracing::error!(
-            %issuer,
-            why = told(&problem),
-            "JWKS_STALE: keys that the issuer has withdrawn stay trusted until a fetch succeeds, or up to `jwks-max-age` if that is set"
-        ),
-        Err(problem) => tracing::warn!(%issuer, why = told(&problem), "failed to fetch issuer keys"),
     }
-}
-
-fn now() -> Timestamp {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }

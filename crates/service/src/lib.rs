@@ -45,7 +45,7 @@ use portcullis_node::Node;
 use portcullis_pki::tls::Credentials;
 
 pub use auth::required_permissions::{RequiresPermissions, TENANT_HEADER};
-pub use auth::{Callers, Trusted, TrustedError};
+pub use auth::{Callers, Trusted, TrustedError, bearer};
 pub use call::{Call, asked_deadline, node_freshness};
 pub use check::Basis;
 pub use check::denials::{Denials, Denied};
@@ -95,6 +95,7 @@ impl Service {
     /// Creates the services of `node`.
     pub fn new(node: &Arc<Node>, dependencies: Dependencies) -> Self {
         let Dependencies { callers, credentials, decisions, denials, post, stopped } = dependencies;
+        callers.report_alarms_to(node);
         Self { node: Arc::clone(node).into(), callers, credentials, decisions, denials, post, stopped }
     }
 }

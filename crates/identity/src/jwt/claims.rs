@@ -10,6 +10,9 @@ use super::issuers::{Groups, Issuer};
 use super::json::Members;
 use crate::{Identity, Method, Sanitized};
 
+/// How far an issuer's clock may be ahead of this node's, in milliseconds. Expiry has no leeway.
+const LEEWAY_MS: u64 = 5_000;
+
 /// The claims of a token with a valid signature.
 pub(super) struct Claims<'c> {
     issuer: &'c Issuer,
@@ -40,17 +43,17 @@ impl Lifetime {
         Self { issued_at: None, not_before: None, expires }
     }
 
-    /// Checks that the token is valid throughout the clock's error interval.
+    /// Checks that the token has certainly not expired, and is not certainly from the future.
     pub(super) fn check(&self, clock: &Clock) -> Result<(), Error> {
-        let (earliest, latest) = (clock.earliest(), clock.latest());
+        let latest = clock.latest();
         if latest >= self.expires {
             return Err(Error::Expired { expires: self.expires, latest });
         }
-        if let Some(not_before) = self.not_before.filter(|not_before| earliest < *not_before) {
-            return Err(Error::NotYet { not_before, earliest });
+        let is_future = |time: &Timestamp| *time > latest.plus_ms(LEEWAY_MS);
+        if let Some(not_before) = self.not_before.filter(is_future) {
+            return Err(Error::NotYet { not_before, latest });
         }
-        // `iat` does not restrict use; it only must not be certainly in the future.
-        match self.issued_at.filter(|issued_at| *issued_at > latest) {
+        match self.issued_at.filter(is_future) {
             Some(issued_at) => Err(Error::Future { issued_at, latest }),
             None => Ok(()),
         }
@@ -117,12 +120,21 @@ impl<'c> Claims<'c> {
         let template = &self.issuer.subject;
         for claim in template.places() {
             // If users can enter any address, an unverified one would let them impersonate its owner.
-            if claim == "email" && self.members.get("email_verified") != Some(&Value::Bool(true)) {
+            if claim == "email" && !self.is_email_verified() {
                 return Err(Error::EmailNotVerified);
             }
             self.text(claim)?;
         }
         template.fill(|claim| self.text(claim).ok().flatten()).map_err(Error::Subject)
+    }
+
+    /// Entra has no `email_verified`. Its `xms_edov`, a boolean or a string, says that the domain's owner is verified.
+    fn is_email_verified(&self) -> bool {
+        match (self.members.get("email_verified"), self.members.get("xms_edov")) {
+            (Some(verified), _) => *verified == Value::Bool(true),
+            (None, Some(Value::Text(verified))) => matches!(&**verified, "1" | "true"),
+            (None, verified) => verified == Some(&Value::Bool(true)),
+        }
     }
 
     fn groups(&self) -> Result<Vec<Object>, Error> {

@@ -155,16 +155,16 @@ pub enum Error {
         /// The upper bound of the current time.
         latest: Timestamp,
     },
-    /// The token is not valid yet, or may not be.
+    /// The token is not valid yet.
     #[error(
-        "the token is valid from {not_before}, and it may be only {earliest}: wait, and check the clocks of \
+        "the token is valid from {not_before}, and it is {latest} at most: wait, and check the clocks of \
          the node and the issuer"
     )]
     NotYet {
         /// The start of the validity period.
         not_before: Timestamp,
-        /// The lower bound of the current time.
-        earliest: Timestamp,
+        /// The upper bound of the current time.
+        latest: Timestamp,
     },
     /// The token's issue time is in the future.
     #[error(
@@ -186,7 +186,7 @@ pub enum Error {
     /// The subject's email address is not verified.
     #[error(
         "the subject is derived from the claim `email`, and `email_verified` is not true: verify the address \
-         at the issuer"
+         at the issuer or, with Entra, add the optional claim `xms_edov`"
     )]
     EmailNotVerified,
     /// The claims do not map to a valid subject.

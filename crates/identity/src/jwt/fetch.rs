@@ -1,7 +1,7 @@
 //! Fetches issuers' keys (JWKS). This is the only I/O in the crate.
 //!
-//! Keys come only from the configured location: redirects are not followed, no proxy is used, and tokens have no
-//! influence on the request. Responses are limited in time and size. After a failed fetch the last good keys stay in
+//! Keys come only from the configured location or the one that the issuer's discovery document names: redirects are not
+//! followed, only a configured proxy is used, and tokens have no influence on the request. Responses are limited in time and size. After a failed fetch the last good keys stay in
 //! use until they are older than the issuer's `jwks-max-age`.
 //!
 //! Calls block, so they must run on a thread that is allowed to block.
@@ -14,12 +14,14 @@ use std::time::{Duration, SystemTime};
 use portcullis_model::Timestamp;
 use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig};
 
-use super::issuers::KeySource;
+use super::discovery::{self, DiscoveryError};
 use super::jwks::{KeySet, SET_BYTES_MAX, SetError};
+use super::key_source::{KeySource, Remote, is_plain};
 use super::schedule::Schedule;
+use super::token::TOKEN_BYTES_MAX;
 use super::verifier::Trusted;
 
-/// The timeout for a fetch, from name resolution to the last byte.
+/// The timeout for a request, from name resolution to the last byte.
 pub const TIME_LIMIT: Duration = Duration::from_secs(5);
 
 /// The maximum size of a CA file in bytes.
@@ -38,7 +40,7 @@ pub struct JwksRefresher {
 
 #[derive(Debug)]
 enum Source {
-    Url { agent: ureq::Agent, url: String },
+    Url { agent: ureq::Agent, remote: Box<Remote> },
     File { path: PathBuf, seen: Option<Version> },
 }
 
@@ -63,8 +65,12 @@ pub enum FetchError {
     },
     /// The response has an unexpected status.
     #[error(
-        "the keys at `{url}` cannot be fetched: the response has status {status}; give their final URL, as \
-         redirects are not followed"
+        "the keys at `{url}` cannot be fetched: the response has status {status}; {}",
+        if matches!(.status, 401 | 403) {
+            "give a token that the server accepts in `jwks-bearer-file`"
+        } else {
+            "give their final URL, as redirects are not followed"
+        }
     )]
     Status {
         /// The URL.
@@ -72,6 +78,23 @@ pub enum FetchError {
         /// The HTTP status.
         status: u16,
     },
+    /// The discovery document is not usable.
+    #[error("the discovery document at `{url}` is invalid")]
+    Discovery {
+        /// The URL.
+        url: String,
+        /// The cause.
+        source: DiscoveryError,
+    },
+    /// The bearer file does not contain a token.
+    #[error("`{}` contains no bearer token: give one line of printable ASCII without spaces", path.display())]
+    Bearer {
+        /// The file.
+        path: PathBuf,
+    },
+    /// The proxy URL is not usable.
+    #[error("`jwks-proxy` is invalid: give `http://HOST:PORT`, optionally with a percent-encoded `USER:PASSWORD@`")]
+    Proxy,
     /// A file cannot be read.
     #[error("`{}` cannot be read", path.display())]
     File {
@@ -103,10 +126,7 @@ impl JwksRefresher {
     /// Creates a refresher and loads its CA certificates. It does not fetch keys yet.
     pub fn new(trusted: Trusted) -> Result<Self, FetchError> {
         let source = match &trusted.issuer.keys {
-            KeySource::Url { url, ca_file } => {
-                let is_plain = url.scheme_str() == Some("http");
-                Source::Url { agent: agent(is_plain, ca_file.as_deref(), TIME_LIMIT)?, url: url.to_string() }
-            }
+            KeySource::Remote(remote) => Source::Url { agent: agent(remote, TIME_LIMIT)?, remote: remote.clone() },
             KeySource::File(path) => Source::File { path: path.clone(), seen: None },
         };
         Ok(Self { trusted, source, schedule: Schedule::default(), fetched_at: None, defects: Vec::new() })
@@ -127,7 +147,13 @@ impl JwksRefresher {
         self.age(elapsed) > (self.trusted.issuer.jwks_max_age / 2).min(Duration::from_hours(1)) + TIME_LIMIT
     }
 
-    fn age(&self, elapsed: Duration) -> Duration {
+    /// Returns whether the issuer has no keys, because none were ever fetched or they exceeded their maximum age.
+    pub fn has_no_keys(&self, elapsed: Duration) -> bool {
+        self.fetched_at.is_none() || self.age(elapsed) > self.trusted.issuer.jwks_max_age
+    }
+
+    /// Returns the time since the last successful fetch, or zero if there was none.
+    pub fn age(&self, elapsed: Duration) -> Duration {
         self.fetched_at.map_or(Duration::ZERO, |at| elapsed.saturating_sub(at))
     }
 
@@ -141,7 +167,7 @@ impl JwksRefresher {
         if !self.schedule.is_due(elapsed, wanted) && !self.source.has_changed() {
             return None;
         }
-        let fetched = self.source.fetch();
+        let fetched = self.source.fetch(&self.trusted.issuer.issuer);
         match &fetched {
             Ok(_) => self.schedule.succeeded(elapsed),
             Err(_) => self.schedule.failed(elapsed),
@@ -163,9 +189,9 @@ impl Source {
         }
     }
 
-    fn fetch(&mut self) -> Result<(KeySet, Vec<SetError>), FetchError> {
+    fn fetch(&mut self, issuer: &str) -> Result<(KeySet, Vec<SetError>), FetchError> {
         let (place, bytes) = match self {
-            Self::Url { agent, url } => (url.clone(), get(agent, url)?),
+            Self::Url { agent, remote } => download(agent, remote, issuer)?,
             Self::File { path, seen } => {
                 // Record the version before reading, so that a concurrent change is detected next time.
                 *seen = Version::of(path).ok();
@@ -176,10 +202,37 @@ impl Source {
     }
 }
 
-fn get(agent: &ureq::Agent, url: &str) -> Result<Vec<u8>, FetchError> {
+/// Returns the URL of the keys and its content. Discovery is repeated every time, because an issuer may move its keys.
+fn download(agent: &ureq::Agent, remote: &Remote, issuer: &str) -> Result<(String, Vec<u8>), FetchError> {
+    let bearer = remote.bearer_file.as_deref().map(bearer).transpose()?;
+    let mut url = remote.url.to_string();
+    if remote.is_discovery {
+        let document = get(agent, &url, bearer.as_deref())?;
+        let found = discovery::jwks_url(&document, issuer, &remote.url);
+        url = found.map_err(|source| FetchError::Discovery { url, source })?.to_string();
+    }
+    let keys = get(agent, &url, bearer.as_deref())?;
+    Ok((url, keys))
+}
+
+/// Reads a bearer token. It is read for every fetch, because Kubernetes replaces the file as the token expires.
+fn bearer(path: &Path) -> Result<String, FetchError> {
+    let bytes = read(path, TOKEN_BYTES_MAX)?;
+    let text = String::from_utf8_lossy(&bytes);
+    let token = text.trim_start_matches('\u{feff}').trim();
+    if token.is_empty() || bytes.len() > TOKEN_BYTES_MAX || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(FetchError::Bearer { path: path.to_owned() });
+    }
+    Ok(token.to_owned())
+}
+
+fn get(agent: &ureq::Agent, url: &str, bearer: Option<&str>) -> Result<Vec<u8>, FetchError> {
     let failed = |source| FetchError::Url { url: url.to_owned(), source: Box::new(source) };
-    let mut answer =
-        agent.get(url).header("accept", "application/jwk-set+json, application/json").call().map_err(failed)?;
+    let mut request = agent.get(url).header("accept", "application/jwk-set+json, application/json");
+    if let Some(token) = bearer {
+        request = request.header("authorization", format!("Bearer {token}"));
+    }
+    let mut answer = request.call().map_err(failed)?;
     let status = answer.status().as_u16();
     if status != 200 {
         return Err(FetchError::Status { url: url.to_owned(), status });
@@ -192,13 +245,17 @@ fn read(path: &Path, bytes_max: usize) -> Result<Vec<u8>, FetchError> {
     text.map(String::into_bytes).map_err(|source| FetchError::File { path: path.to_owned(), source })
 }
 
-/// Returns an HTTP client for one URL that inherits no external settings.
-fn agent(is_plain: bool, ca_file: Option<&Path>, time_limit: Duration) -> Result<ureq::Agent, FetchError> {
-    let authorities = match (is_plain, ca_file) {
-        (true, _) => Vec::new(),
-        (false, Some(path)) => authorities(path)?,
-        (false, None) => system_authorities()?,
+/// Returns an HTTP client for one issuer that inherits no external settings.
+fn agent(remote: &Remote, time_limit: Duration) -> Result<ureq::Agent, FetchError> {
+    let is_plain = is_plain(&remote.url);
+    let authorities = match &remote.ca_file {
+        // A discovery document on loopback may name an `https` URL.
+        _ if is_plain && !remote.is_discovery => Vec::new(),
+        Some(path) => authorities(path)?,
+        None if is_plain => system_authorities().unwrap_or_default(),
+        None => system_authorities()?,
     };
+    let proxy = remote.proxy.as_ref().map(|url| ureq::Proxy::new(&url.0)).transpose().map_err(|_| FetchError::Proxy)?;
     let tls = TlsConfig::builder().root_certs(RootCerts::Specific(authorities.into())).build();
     let config = ureq::Agent::config_builder()
         .https_only(!is_plain)
@@ -206,8 +263,8 @@ fn agent(is_plain: bool, ca_file: Option<&Path>, time_limit: Duration) -> Result
         .max_redirects(0)
         .max_redirects_will_error(false)
         .http_status_as_error(false)
-        // Otherwise a proxy would be taken from the environment.
-        .proxy(None)
+        // `None` also disables the proxy of the environment.
+        .proxy(proxy)
         .max_idle_connections(0)
         .user_agent("portcullis")
         .tls_config(tls);
@@ -301,8 +358,15 @@ mod tests {
                 let _ = stream.read_to_end(&mut asked);
                 asked
             });
-            let agent = agent(true, None, Duration::from_millis(200)).unwrap();
-            match get(&agent, &url) {
+            let remote = Remote {
+                url: url.parse().unwrap(),
+                is_discovery: false,
+                ca_file: None,
+                proxy: None,
+                bearer_file: None,
+            };
+            let agent = agent(&remote, Duration::from_millis(200)).unwrap();
+            match get(&agent, &url, None) {
                 Err(FetchError::Url { source, .. }) => assert!(matches!(*source, ureq::Error::Timeout(_)), "{source}"),
                 other => panic!("{other:?}"),
             }

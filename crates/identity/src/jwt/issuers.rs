@@ -1,20 +1,22 @@
 //! The configuration of trusted token issuers.
 
-use core::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Uri;
 use serde::Deserialize;
 
 use super::algorithm::Algorithm;
+use super::key_source::KeySource;
 use crate::template::Template;
 
 /// The maximum number of issuers, and of audiences, algorithms and context claims per issuer.
 const ENTRIES_MAX: usize = 64;
 /// The maximum length of an issuer or JWKS URL in bytes.
-const URL_BYTES_MAX: usize = 2_048;
+pub(super) const URL_BYTES_MAX: usize = 2_048;
+/// The only issuer whose name is not a URL.
+pub(super) const GOOGLE: &str = "accounts.google.com";
+pub(super) const GOOGLE_URL: &str = "https://accounts.google.com";
 
 /// Two fetch intervals, so that keys do not expire between successful fetches.
 const JWKS_MAX_AGE_MIN: Duration = Duration::from_mins(10);
@@ -26,8 +28,10 @@ const JWKS_MAX_AGE_MIN: Duration = Duration::from_mins(10);
 /// issuer = "https://login.example.org"        # exactly the `iss` of its tokens
 /// audiences = ["portcullis"]                  # one of them is in `aud`
 /// algorithms = ["RS256", "ES256"]             # RS256/384/512, PS256/384/512, ES256, ES384, EdDSA
-/// jwks-url = "https://login.example.org/keys" # or jwks-file = "/etc/portcullis/keys.json"
+/// jwks-url = "https://login.example.org/keys" # or jwks-file, or discovery-url; discovered from `issuer` by default
 /// jwks-ca-file = "/etc/portcullis/ca.pem"     # in place of the authorities of the system
+/// jwks-proxy = "http://proxy.example.org:3128"
+/// jwks-bearer-file = "/var/run/token"         # read for every fetch
 /// jwks-max-age = "24h"                        # how long keys stay trusted while they cannot be fetched; no limit by default
 /// subject = "user:{sub}"                      # claims in braces; the type is fixed
 /// groups = { claim = "groups", object = "group:{}" }
@@ -54,20 +58,6 @@ pub struct Issuer {
     pub(super) jwks_max_age: Duration,
 }
 
-/// The source of an issuer's keys.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KeySource {
-    /// A JWKS URL.
-    Url {
-        /// The URL. The scheme is `https`, or `http` for a loopback host.
-        url: Uri,
-        /// A PEM file of CA certificates for verifying the server. The default is the system trust store.
-        ca_file: Option<PathBuf>,
-    },
-    /// A JWKS file.
-    File(PathBuf),
-}
-
 /// The claim that lists the subject's groups, and the template that maps them to objects.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -79,13 +69,16 @@ pub(super) struct Groups {
 /// An issuer as written in the configuration.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-struct Written {
-    issuer: String,
+pub(super) struct Written {
+    pub(super) issuer: String,
     audiences: Vec<String>,
     algorithms: Vec<Algorithm>,
-    jwks_url: Option<String>,
-    jwks_ca_file: Option<PathBuf>,
-    jwks_file: Option<PathBuf>,
+    pub(super) discovery_url: Option<String>,
+    pub(super) jwks_url: Option<String>,
+    pub(super) jwks_ca_file: Option<PathBuf>,
+    pub(super) jwks_proxy: Option<String>,
+    pub(super) jwks_bearer_file: Option<PathBuf>,
+    pub(super) jwks_file: Option<PathBuf>,
     jwks_max_age: Option<String>,
     subject: Template,
     groups: Option<Groups>,
@@ -129,21 +122,44 @@ pub enum IssuersError {
         /// The number of items.
         count: usize,
     },
-    /// The issuer has no key source, or two.
-    #[error("the issuer `{issuer}` must have one of `jwks-url` (optionally with `jwks-ca-file`) and `jwks-file`")]
+    /// The issuer has conflicting settings for its keys.
+    #[error(
+        "the issuer `{issuer}` may have only one of `discovery-url`, `jwks-url` and `jwks-file`, and `jwks-file` \
+         takes no `jwks-ca-file`, `jwks-proxy` or `jwks-bearer-file`"
+    )]
     Source {
         /// The issuer.
         issuer: String,
     },
-    /// The JWKS URL is invalid.
+    /// The proxy URL is invalid.
     #[error(
-        "the issuer `{issuer}` has `jwks-url` `{url}`: give an `https` URL, or an `http` URL on loopback, \
+        "the issuer `{issuer}` has `jwks-proxy` `{url}`: give `http://HOST:PORT`, optionally with `USER:PASSWORD@`"
+    )]
+    Proxy {
+        /// The issuer.
+        issuer: String,
+        /// The URL, without credentials.
+        url: String,
+    },
+    /// Keys would pass through a proxy without TLS.
+    #[error(
+        "the issuer `{issuer}` has an `http` URL, whose keys a proxy could replace: remove `jwks-proxy`, or use `https`"
+    )]
+    PlainProxied {
+        /// The issuer.
+        issuer: String,
+    },
+    /// The URL of the keys or of the discovery document is invalid.
+    #[error(
+        "the issuer `{issuer}` has `{setting}` `{url}`: give an `https` URL, or an `http` URL on loopback, \
          without credentials"
     )]
     Url {
         /// The issuer.
         issuer: String,
-        /// The URL.
+        /// The name of the setting.
+        setting: &'static str,
+        /// The URL, without credentials.
         url: String,
     },
     /// The subject template would map all callers to one subject.
@@ -207,14 +223,15 @@ impl TryFrom<Written> for Issuer {
     type Error = IssuersError;
 
     fn try_from(written: Written) -> Result<Self, IssuersError> {
-        let keys = written.keys()?;
-        let Written { issuer, audiences, algorithms, subject, groups, context, max_age, jwks_max_age, .. } = written;
+        let issuer = written.issuer.clone();
         let address = issuer.strip_prefix("https://").or_else(|| issuer.strip_prefix("http://"));
         let is_address =
             address.is_some_and(|rest| !rest.is_empty() && rest.bytes().all(|byte| byte.is_ascii_graphic()));
-        if !is_address || issuer.len() > URL_BYTES_MAX {
+        if !(is_address || issuer == GOOGLE) || issuer.len() > URL_BYTES_MAX {
             return Err(IssuersError::Issuer { issuer });
         }
+        let keys = KeySource::new(&written)?;
+        let Written { audiences, algorithms, subject, groups, context, max_age, jwks_max_age, .. } = written;
         let lists = [
             ("audiences", audiences.len(), 1, audiences.iter().any(String::is_empty)),
             ("algorithms", algorithms.len(), 1, false),
@@ -247,32 +264,13 @@ impl TryFrom<Written> for Issuer {
     }
 }
 
-impl Written {
-    fn keys(&self) -> Result<KeySource, IssuersError> {
-        let issuer = || self.issuer.clone();
-        match (&self.jwks_url, &self.jwks_file, &self.jwks_ca_file) {
-            (Some(text), None, ca_file) => {
-                let url = text.parse().ok().filter(|url| text.len() <= URL_BYTES_MAX && may_be_fetched(url));
-                // The text before `@` may contain a password.
-                let shown = || text.rsplit_once('@').map_or_else(|| text.clone(), |(_, rest)| format!("…@{rest}"));
-                let url = url.ok_or_else(|| IssuersError::Url { issuer: issuer(), url: shown() })?;
-                Ok(KeySource::Url { url, ca_file: ca_file.clone() })
-            }
-            (None, Some(file), None) => Ok(KeySource::File(file.clone())),
-            _ => Err(IssuersError::Source { issuer: issuer() }),
-        }
+/// Returns the other spelling of an issuer that has two. Google's tokens have either.
+pub(super) fn alias(issuer: &str) -> Option<&'static str> {
+    match issuer {
+        GOOGLE => Some(GOOGLE_URL),
+        GOOGLE_URL => Some(GOOGLE),
+        _ => None,
     }
-}
-
-/// Returns whether a URL is safe to fetch keys from. Keys sent over a network in plaintext could be replaced.
-fn may_be_fetched(url: &Uri) -> bool {
-    let (Some(scheme), Some(authority)) = (url.scheme_str(), url.authority()) else { return false };
-    if authority.as_str().contains('@') || authority.host().is_empty() {
-        return false;
-    }
-    let host = authority.host().trim_start_matches('[').trim_end_matches(']');
-    let is_local = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
-    scheme == "https" || (scheme == "http" && is_local)
 }
 
 #[cfg(test)]
@@ -306,6 +304,8 @@ mod tests {
     fn issuers_are_read() {
         for changes in [
             &[][..],
+            &[("jwks-url", ""), ("issuer", r#""accounts.google.com""#)],
+            &[("jwks-proxy", r#""http://a:b@proxy:3128""#), ("jwks-bearer-file", r#""/token""#)],
             &[("jwks-url", ""), ("jwks-file", r#""/etc/keys.json""#)],
             &[("jwks-url", r#""http://127.0.0.1:8080/keys""#)],
             &[("jwks-url", r#""http://[::1]/keys""#), ("jwks-ca-file", r#""/etc/ca.pem""#)],
@@ -329,8 +329,9 @@ mod tests {
             (("algorithms", r#"["none"]"#), "unknown variant `none`"),
             (("algorithms", r#"["HS256"]"#), "unknown variant `HS256`"),
             (("algorithms", r#"["rs256"]"#), "unknown variant `rs256`"),
-            (("jwks-url", ""), "must have one of `jwks-url`"),
-            (("jwks-file", r#""/etc/keys.json""#), "must have one of `jwks-url`"),
+            (("discovery-url", r#""https://example.org/a""#), "may have only one of"),
+            (("jwks-proxy", r#""socks5://a:b@example.org""#), "`jwks-proxy` `…@example.org`"),
+            (("jwks-file", r#""/etc/keys.json""#), "may have only one of"),
             (("jwks-url", r#""http://login.example.org/keys""#), "`jwks-url` `http://login.example.org/keys`"),
             (("jwks-url", r#""http://127.0.0.1.example.org/keys""#), "`jwks-url` `http://127"),
             (("jwks-url", r#""http://localhost@example.org/keys""#), "`jwks-url` `…@example.org/keys`"),
@@ -350,6 +351,10 @@ mod tests {
             let refused = read(&[(key, value)]).unwrap_err();
             assert!(refused.contains(expected), "{key} = {value}: {refused}");
         }
+        let plain = read(&[("jwks-url", r#""http://localhost/keys""#), ("jwks-proxy", r#""http://proxy:3128""#)]);
+        assert!(plain.unwrap_err().contains("a proxy could replace"));
+        let undiscoverable = read(&[("jwks-url", ""), ("issuer", r#""http://login.example.org""#)]);
+        assert!(undiscoverable.unwrap_err().contains("has `issuer` `http://login.example.org/.well-known/"));
         let lines: Vec<String> = GOOD.iter().map(|(key, value)| format!("{key} = {value}")).collect();
         let one = format!("[[issuers]]\n{}\n", lines.join("\n"));
         let refused = toml::from_str::<File>(&one.repeat(2)).unwrap_err().to_string();

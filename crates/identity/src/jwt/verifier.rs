@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 use super::cache::{Cache, TokenDigest, Verified};
 use super::claims::{self, Claims};
 use super::error::Error;
-use super::issuers::{Issuer, Issuers};
+use super::issuers::{self, Issuer, Issuers};
 use super::jwks::Key;
 use super::keys::{Keys, Snapshot};
 use super::token::{TOKEN_BYTES_MAX, Unverified};
@@ -86,7 +86,8 @@ impl Verifier {
         let unverified = Unverified::parse(token)?;
         // The claim is not trusted yet; it only selects the keys to try.
         let claimed = claims::issuer(&unverified.claims)?;
-        let found = self.trusted.iter().enumerate().find(|(_, trusted)| *trusted.issuer.issuer == *claimed);
+        let find = |name: &str| self.trusted.iter().enumerate().find(|(_, trusted)| *trusted.issuer.issuer == *name);
+        let found = find(claimed).or_else(|| find(issuers::alias(claimed)?));
         let (place, trusted) = found.ok_or_else(|| Error::Issuer { given: Sanitized::new(claimed) })?;
         let generation = trusted.verify_signature(&unverified, clock)?;
         let claims = Claims::new(&trusted.issuer, &unverified.claims);

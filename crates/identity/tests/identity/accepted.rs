@@ -139,6 +139,11 @@ fn an_unverified_email_address_cannot_be_a_subject() {
         assert_eq!(identity.is_ok(), taken, "{is_verified}");
         assert!(taken || identity.unwrap_err().contains("`email_verified` is not true"));
     }
+    for (edov, taken) in [("true", true), (r#""1""#, true), (r#""true""#, true), ("false", false), (r#""0""#, false)] {
+        let entra = draft.clone().claim("xms_edov", edov);
+        assert_eq!(verified(&verifier, &entra.token(), &NOW).is_ok(), taken, "{edov}");
+        assert!(verified(&verifier, &entra.claim("email_verified", "false").token(), &NOW).is_err());
+    }
 }
 
 #[test]
@@ -154,5 +159,23 @@ fn any_name_maps_to_one_object() {
         assert_eq!(identity.subject.to_string(), expected);
         let groups: Vec<_> = identity.groups.iter().map(|group| group.key.unescape()).collect();
         assert!(groups[0].ends_with("Domain Users") && groups[1].ends_with(r"CORP\ops"), "{groups:?}");
+    }
+}
+
+#[test]
+fn google_has_two_names() {
+    let names = ["accounts.google.com", "https://accounts.google.com"];
+    for configured in names {
+        let verifier = verifier_of(
+            &format!(
+                "[[issuers]]\nissuer = \"{configured}\"\naudiences = [\"portcullis\"]\nalgorithms = [\"EdDSA\"]\nsubject = \"user:{{sub}}\""
+            ),
+            100,
+        );
+        give(&verifier, 0, &keys::set(&[("ed", &ED25519[0])]));
+        let is_taken =
+            |iss: &str| verified(&verifier, &Draft::good().claim("iss", &format!("{iss:?}")).token(), &NOW).is_ok();
+        assert_eq!(names.map(is_taken), [true, true]);
+        assert!(!is_taken("http://accounts.google.com"));
     }
 }

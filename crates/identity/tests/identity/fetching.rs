@@ -210,3 +210,47 @@ fn a_server_needs_a_certificate_from_a_configured_authority() {
         assert!(refused.contains(expected), "{refused}");
     }
 }
+
+#[test]
+fn keys_are_discovered_through_a_proxy_with_the_current_bearer_token() {
+    let (proxy, port) = listener();
+    let document = r#"{"issuer": "https://one.example.org", "jwks_uri": "http://localhost:2/keys"}"#;
+    let bodies = [document.to_owned(), keys::set(&[("ed", &ED25519[0])]), document.replace("one.", "two.")];
+    // The proxy plays the server too, so nothing connects to the ports in the URLs.
+    let requests = thread::spawn(move || {
+        bodies.map(|body| {
+            let (mut stream, mut seen) = (proxy.accept().unwrap().0, Vec::new());
+            for reply in ["HTTP/1.1 200 OK\r\n\r\n".to_owned(), answer("200 OK", "", &body)] {
+                let start = seen.len();
+                while !seen[start..].ends_with(b"\r\n\r\n") {
+                    let mut byte = [0];
+                    stream.read_exact(&mut byte).unwrap();
+                    seen.push(byte[0]);
+                }
+                stream.write_all(reply.as_bytes()).unwrap();
+            }
+            String::from_utf8(seen).unwrap()
+        })
+    });
+    let token = tempfile::NamedTempFile::new().unwrap();
+    let verifier = verifier(&format!(
+        "discovery-url = 'http://localhost:1/document'\njwks-proxy = 'http://127.0.0.1:{port}'\njwks-bearer-file = '{}'",
+        token.path().display()
+    ));
+    let mut keeper = keeper(&verifier);
+    assert!(step(&mut keeper, 0).contains("contains no bearer token"));
+    assert!(keeper.has_no_keys(Duration::ZERO));
+    fs::write(token.path(), "first\n").unwrap();
+    assert_eq!(step(&mut keeper, 1), "other");
+    assert!(verified(&verifier, &Draft::good().token(), &NOW).is_ok());
+    fs::write(token.path(), "second").unwrap();
+    assert!(step(&mut keeper, 301).contains("it describes the issuer `https://two.example.org`"));
+    let expected = [(1, "document", "first"), (2, "keys", "first"), (1, "document", "second")];
+    for (request, (port, path, token)) in requests.join().unwrap().iter().zip(expected) {
+        assert!(request.starts_with(&format!("CONNECT localhost:{port} ")), "{request}");
+        assert!(
+            request.contains(&format!("GET /{path} ")) && request.contains(&format!("Bearer {token}\r")),
+            "{request}"
+        );
+    }
+}

@@ -1,11 +1,11 @@
-//! A token is valid only if it is valid throughout the clock's error interval.
+//! A token's validity period, given the clock's error interval.
 
 use portcullis_model::{Clock, Timestamp};
 
 use crate::fixture::{Draft, NOW, verified, verifier};
 
 #[test]
-fn a_token_must_be_valid_throughout_the_clock_error_interval() {
+fn the_start_has_leeway_and_the_expiry_has_none() {
     for (claim, value, reading, error_ms, expected) in [
         ("exp", "2000", 1_999_999, 0, ""),
         ("exp", "2000", 2_000_000, 0, "the token expired"),
@@ -14,16 +14,16 @@ fn a_token_must_be_valid_throughout_the_clock_error_interval() {
         ("exp", "2000.5", 2_000_499, 0, ""),
         ("exp", "2000.5", 2_000_500, 0, "the token expired"),
         ("exp", "0", 1_500_000, 0, "the token expired"),
-        ("nbf", "1000", 1_000_000, 0, ""),
-        ("nbf", "1000", 999_999, 0, "the token is valid from"),
-        ("nbf", "1000", 1_000_250, 250, ""),
-        ("nbf", "1000", 1_000_249, 250, "the token is valid from"),
-        ("nbf", "1000.0005", 1_000_000, 0, "the token is valid from"),
-        // `iat` does not restrict use; it only must not be certainly in the future.
-        ("iat", "1600", 1_600_000, 0, ""),
-        ("iat", "1600", 1_599_999, 0, "the token was issued at"),
-        ("iat", "1600", 1_599_750, 250, ""),
-        ("iat", "1600", 1_599_749, 250, "the token was issued at"),
+        ("nbf", "1600", 1_600_000, 250, ""),
+        ("nbf", "1600", 1_595_000, 0, ""),
+        ("nbf", "1600", 1_594_999, 0, "the token is valid from"),
+        ("nbf", "1600", 1_594_750, 250, ""),
+        ("nbf", "1600", 1_594_749, 250, "the token is valid from"),
+        ("nbf", "1600.0005", 1_595_000, 0, "the token is valid from"),
+        ("iat", "1600", 1_595_000, 0, ""),
+        ("iat", "1600", 1_594_999, 0, "the token was issued at"),
+        ("iat", "1600", 1_594_750, 250, ""),
+        ("iat", "1600", 1_594_749, 250, "the token was issued at"),
     ] {
         let (verifier, token) = (verifier(), Draft::good().claim(claim, value).token());
         let clock = Clock { reading: Timestamp(reading), error_ms };

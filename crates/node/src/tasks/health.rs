@@ -5,7 +5,7 @@
 //! the confirmed time and transfers leadership.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use crate::admin::recovery;
 use crate::config::ClockSync;
 use crate::node::Node;
+use crate::tasks::issuer_alarms::IssuerAlarms;
 
 /// Interval between health checks.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -101,6 +102,26 @@ pub enum Alarm {
         /// The difference.
         by_ms: i64,
     },
+    /// An issuer's keys are still trusted although they cannot be refreshed.
+    #[error(
+        "JWKS_STALE: the keys of `{issuer}` were last fetched {minutes} minutes ago, so keys that it has withdrawn \
+         are still trusted: see the node's log for the cause"
+    )]
+    JwksStale {
+        /// The issuer.
+        issuer: String,
+        /// The age of the keys.
+        minutes: u64,
+    },
+    /// An issuer's keys were never fetched, or have exceeded their maximum age.
+    #[error(
+        "JWKS_UNAVAILABLE: the keys of `{issuer}` cannot be fetched, so its tokens are refused: see the node's log \
+         for the cause"
+    )]
+    JwksUnavailable {
+        /// The issuer.
+        issuer: String,
+    },
 }
 
 /// A member whose disk is nearly full.
@@ -120,6 +141,7 @@ pub(crate) struct Health {
     seen: Mutex<Seen>,
     /// When the node's certificate expires, if it has one.
     certificate_ends: Mutex<Option<Timestamp>>,
+    issuers: OnceLock<IssuerAlarms>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -173,6 +195,11 @@ impl Node {
         *self.health.certificate_ends.lock().expect("INVARIANT: nothing panics while holding it") = Some(ends);
     }
 
+    /// Adds the issuers' alarms to this node's. Only the first call has an effect: all listeners share their issuers.
+    pub fn set_issuer_alarms(&self, alarms: IssuerAlarms) {
+        self.health.issuers.get_or_init(|| alarms);
+    }
+
     /// Returns this node's active alarms.
     pub fn alarms(&self) -> Vec<Alarm> {
         let (seen, reserve_bytes) = (self.health.seen(), self.config.disk_reserve_bytes);
@@ -190,6 +217,7 @@ impl Node {
         .into_iter()
         .flatten()
         .chain(self.time_alarms())
+        .chain(self.health.issuers.get().into_iter().flat_map(IssuerAlarms::raised))
         .collect()
     }
 
