@@ -162,7 +162,9 @@ fn webhooks(settings: &Settings) -> anyhow::Result<Webhooks> {
     if settings.webhook_attempts.value == 0 {
         bail!("webhook-attempts: `0` is not allowed, because every event gets a delivery attempt: use at least 1");
     }
-    Ok(Webhooks::new(Allowed::new(ranges.context("webhook-allow")?), settings.webhook_attempts.value))
+    let proxy = settings.webhook_proxy.value.as_ref().map(|url| url.reveal().parse::<portcullis_webhook::Proxy>());
+    let proxy = proxy.transpose().context("webhook-proxy")?;
+    Ok(Webhooks::new(Allowed::new(ranges.context("webhook-allow")?), proxy, settings.webhook_attempts.value))
 }
 
 async fn open_listeners(settings: &Settings) -> anyhow::Result<Listeners> {

@@ -124,6 +124,9 @@ settings! {
     /// Network that webhooks may be delivered to, even without TLS and even if it is local, link-local or otherwise
     /// forbidden; repeatable. Use the same value on all nodes.
     webhook_allow(value_name = "CIDR"): Vec<String> => Vec<String> = list;
+    /// HTTP proxy for webhook deliveries, as `http://HOST:PORT` with an optional `USER:PASSWORD@`. It must allow
+    /// `CONNECT` to IP addresses.
+    webhook_proxy(value_name = "URL"): Secret => Option<Secret> = Ok;
     /// Maximum delivery attempts per webhook event. The leader's value applies.
     webhook_attempts(value_name = "COUNT"): u32 => u32 = or(limit::WEBHOOK_ATTEMPTS);
     /// Decisions that this node logs: `off`, `elevated` (those based on requested access, and denials by locks), or

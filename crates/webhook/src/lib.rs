@@ -11,9 +11,11 @@
 
 mod address;
 mod outbox;
+mod proxy;
 mod secret;
 pub mod send;
 
 pub use address::{Allowed, Forbidden, Range, RangeError};
 pub use outbox::{Next, Outbox, Progress, Settled, Waiting};
+pub use proxy::{Proxy, ProxyError};
 pub use secret::{Secret, SecretError};

@@ -1,8 +1,8 @@
 //! Sends one event over HTTP. This is the only I/O in the crate.
 //!
 //! The host name is resolved, the address is checked, and that same address is connected to, which defeats DNS
-//! rebinding. Redirects are not followed, no proxy is used, and only the response status is read. One timeout covers
-//! the whole exchange.
+//! rebinding. A configured proxy only tunnels to that address. Redirects are not followed, and only the response
+//! status is read. One timeout covers the whole exchange.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -17,12 +17,13 @@ use hyper_util::rt::TokioIo;
 use portcullis_model::WebhookUrl;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsConnector;
 
-use crate::{Allowed, Forbidden, Secret};
+use crate::proxy::host_and_port;
+use crate::{Allowed, Forbidden, Proxy, Secret};
 
 /// The timeout for a delivery, from name resolution to the response status.
 pub const TIME_LIMIT: Duration = Duration::from_secs(10);
@@ -30,6 +31,8 @@ pub const TIME_LIMIT: Duration = Duration::from_secs(10);
 const CONNECT_LIMIT: Duration = Duration::from_secs(4);
 /// The maximum number of concurrent DNS lookups. Each occupies a thread while it runs.
 const LOOKUPS_MAX: usize = 128;
+/// The maximum size of a proxy's response to `CONNECT`.
+const PROXY_RESPONSE_BYTES_MAX: usize = 8 * 1_024;
 /// The content type of event bodies: `CloudEvents` in JSON.
 const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/cloudevents+json");
 
@@ -50,6 +53,7 @@ pub struct Sender(Arc<SenderInner>);
 
 struct SenderInner {
     allowed: Allowed,
+    proxy: Option<Proxy>,
     tls: OnceLock<TlsConnector>,
     lookups: Arc<Semaphore>,
 }
@@ -58,7 +62,7 @@ struct SenderInner {
 #[derive(Debug, thiserror::Error)]
 pub enum SendError {
     /// The URL has no usable host.
-    #[error("the URL has no host that can be connected to: correct it")]
+    #[error("the URL has no host and port that can be connected to: correct it")]
     Url,
     /// The address is forbidden.
     #[error(transparent)]
@@ -69,6 +73,12 @@ pub enum SendError {
     /// The connection failed.
     #[error("the host cannot be connected to: {}", .0.kind())]
     Unreachable(io::Error),
+    /// The proxy is unreachable, or its response is invalid.
+    #[error("the connection to the proxy failed: {}", .0.kind())]
+    Proxy(io::Error),
+    /// The proxy did not open a tunnel.
+    #[error("the proxy refused the tunnel with status {}", .0.as_u16())]
+    ProxyStatus(StatusCode),
     /// The TLS handshake failed.
     #[error("the host does not prove who it is: {0}")]
     Tls(io::Error),
@@ -98,16 +108,18 @@ impl Endpoint {
     fn of(url: &WebhookUrl) -> Option<Self> {
         let uri: Uri = url.as_str().parse().ok()?;
         let is_plain = uri.scheme_str() == Some("http");
-        let port = uri.port_u16().unwrap_or(if is_plain { 80 } else { 443 });
-        let host = uri.host()?.trim_start_matches('[').trim_end_matches(']').to_owned();
+        let (host, port) = host_and_port(&uri)?;
         Some(Self { host, port, is_plain, uri })
     }
 
     /// Starts a POST request with an origin-form target.
     fn request(&self, content_type: HeaderValue) -> Option<request::Builder> {
+        // Unlike `path_and_query`, `path` returns `/` for a URL that has only a query.
+        let path = self.uri.path();
+        let target = self.uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
         let request = Request::builder()
             .method(Method::POST)
-            .uri(self.uri.path_and_query().map_or("/", http::uri::PathAndQuery::as_str))
+            .uri(target)
             .header(header::HOST, self.uri.authority()?.as_str())
             .header(header::CONTENT_TYPE, content_type)
             .header(header::USER_AGENT, HeaderValue::from_static("portcullis"))
@@ -131,8 +143,13 @@ impl Endpoint {
 impl Sender {
     /// Creates a sender that may also connect to the otherwise forbidden addresses in `allowed`.
     pub fn new(allowed: Allowed) -> Self {
+        Self::with_proxy(allowed, None)
+    }
+
+    /// Like [`Sender::new`], but connects through `proxy` if there is one.
+    pub fn with_proxy(allowed: Allowed, proxy: Option<Proxy>) -> Self {
         let lookups = Arc::new(Semaphore::new(LOOKUPS_MAX));
-        Self(Arc::new(SenderInner { allowed, tls: OnceLock::new(), lookups }))
+        Self(Arc::new(SenderInner { allowed, proxy, tls: OnceLock::new(), lookups }))
     }
 
     /// Rejects a URL to which no event could ever be sent, as far as can be determined without resolving its host.
@@ -179,26 +196,39 @@ impl Sender {
     /// Connects to the first address that is allowed and reachable.
     async fn connect(&self, endpoint: &Endpoint) -> Result<TcpStream, SendError> {
         let mut failed = SendError::Unresolved;
-        for address in self.addresses(endpoint).await? {
+        for address in self.addresses(&endpoint.host, endpoint.port).await? {
             if let Err(forbidden) = self.0.allowed.judge(address.ip(), endpoint.is_plain) {
                 failed = forbidden.into();
                 continue;
             }
-            match tokio::time::timeout(CONNECT_LIMIT, TcpStream::connect(address)).await {
+            match tokio::time::timeout(CONNECT_LIMIT, self.open(address)).await {
                 Ok(Ok(stream)) => return Ok(stream),
-                Ok(Err(error)) => failed = SendError::Unreachable(error),
+                Ok(Err(error)) => failed = error,
                 Err(_) => failed = SendError::Unreachable(io::ErrorKind::TimedOut.into()),
             }
         }
         Err(failed)
     }
 
-    async fn addresses(&self, endpoint: &Endpoint) -> Result<Vec<SocketAddr>, SendError> {
-        if let Ok(address) = endpoint.host.parse::<IpAddr>() {
-            return Ok(vec![SocketAddr::new(address, endpoint.port)]);
+    /// Connects to an address that has been checked, directly or through the proxy.
+    async fn open(&self, address: SocketAddr) -> Result<TcpStream, SendError> {
+        let Some(proxy) = &self.0.proxy else {
+            return TcpStream::connect(address).await.map_err(SendError::Unreachable);
+        };
+        // The operator chose the proxy, so its own address is not restricted.
+        let found = self.addresses(&proxy.host, proxy.port).await;
+        let found = found.map_err(|_| SendError::Proxy(io::ErrorKind::NotFound.into()))?;
+        let mut stream = TcpStream::connect(found.as_slice()).await.map_err(SendError::Proxy)?;
+        let status = tunnel(&mut stream, &proxy.tunnel_request(address)).await.map_err(SendError::Proxy)?;
+        if status.is_success() { Ok(stream) } else { Err(SendError::ProxyStatus(status)) }
+    }
+
+    async fn addresses(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, SendError> {
+        if let Ok(address) = host.parse::<IpAddr>() {
+            return Ok(vec![SocketAddr::new(address, port)]);
         }
         let place = Arc::clone(&self.0.lookups).acquire_owned().await;
-        let name = (endpoint.host.clone(), endpoint.port);
+        let name = (host.to_owned(), port);
         // A system lookup continues after its delivery has timed out, so it holds its permit until it finishes.
         let found = tokio::spawn(async move {
             let found = lookup_host(name).await.map(Iterator::collect);
@@ -207,6 +237,20 @@ impl Sender {
         });
         found.await.ok().and_then(Result::ok).ok_or(SendError::Unresolved)
     }
+}
+
+/// Sends a `CONNECT` request and returns the status. It reads single bytes, because what follows belongs to the tunnel.
+async fn tunnel(stream: &mut TcpStream, request: &str) -> io::Result<StatusCode> {
+    stream.write_all(request.as_bytes()).await?;
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") {
+        if head.len() == PROXY_RESPONSE_BYTES_MAX {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        head.push(stream.read_u8().await?);
+    }
+    let code = head.strip_prefix(b"HTTP/1.").and_then(|rest| rest.get(2..5));
+    code.and_then(|code| StatusCode::from_bytes(code).ok()).ok_or_else(|| io::ErrorKind::InvalidData.into())
 }
 
 /// Sends a request over a dedicated connection and returns the response status.

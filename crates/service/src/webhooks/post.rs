@@ -33,15 +33,15 @@ pub struct Webhooks {
 
 impl Webhooks {
     /// Additionally permits the `allowed` destinations, and gives up on an event after `attempts_max` attempts (at
-    /// least one).
-    pub fn new(allowed: Allowed, attempts_max: u32) -> Self {
-        Self { sender: Sender::new(allowed), attempts_max }
+    /// least one). Connections go through `proxy` if there is one.
+    pub fn new(allowed: Allowed, proxy: Option<portcullis_webhook::Proxy>, attempts_max: u32) -> Self {
+        Self { sender: Sender::with_proxy(allowed, proxy), attempts_max }
     }
 }
 
 impl Default for Webhooks {
     fn default() -> Self {
-        Self::new(Allowed::default(), limit::WEBHOOK_ATTEMPTS)
+        Self::new(Allowed::default(), None, limit::WEBHOOK_ATTEMPTS)
     }
 }
 

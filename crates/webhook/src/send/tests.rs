@@ -1,6 +1,5 @@
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
@@ -120,6 +119,7 @@ fn undeliverable_urls_are_rejected_up_front() {
         ("http://192.0.2.7/hook", false, false),
         // The resolved address is checked at connection time.
         ("http://example.org/hook", false, true),
+        ("https://example.org:99999/", false, false),
         ("https://exa{mple/", false, false),
     ] {
         let url: WebhookUrl = url.parse().unwrap();
@@ -162,4 +162,48 @@ async fn the_server_certificate_is_verified() {
     let _ = knowing.0.tls.set(trusting(roots));
     knowing.send(&url, message(), &secret()).await.unwrap();
     assert!(served.await.unwrap().starts_with("POST / HTTP/1.1\r\n"));
+}
+
+#[tokio::test]
+async fn a_url_with_a_query_needs_no_path() {
+    let (url, asked) = endpoint(TAKEN).await;
+    let url = url.as_str().replace("/hook", "").parse().unwrap();
+    sender(&["127.0.0.0/8"]).send(&url, message(), &secret()).await.unwrap();
+    assert!(asked.await.unwrap().starts_with("POST /?a=b HTTP/1.1\r\n"));
+}
+
+#[tokio::test]
+async fn a_proxy_tunnels_only_to_checked_addresses() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let proxy: Proxy = format!("http://ann:p%40ss@127.0.0.1:{port}").parse().unwrap();
+    // The proxy plays the endpoint too.
+    let served = tokio::spawn(async move {
+        let mut seen = Vec::new();
+        for status in [407, 200] {
+            let (mut stream, mut head) = (listener.accept().await.unwrap().0, Vec::new());
+            while !head.ends_with(b"\r\n\r\n") {
+                head.push(stream.read_u8().await.unwrap());
+            }
+            stream.write_all(format!("HTTP/1.0 {status} x\r\n\r\n").as_bytes()).await.unwrap();
+            seen.push(String::from_utf8(head).unwrap());
+            if status == 200 {
+                seen.push(serve(stream, TAKEN).await);
+            }
+        }
+        seen
+    });
+    let url = format!("http://localhost:{port}/hook").parse().unwrap();
+    let strict = Sender::with_proxy(Allowed::default(), Some(proxy.clone()));
+    let refused = strict.send(&url, message(), &secret()).await.unwrap_err();
+    assert!(matches!(refused, SendError::Forbidden(_)), "{refused:?}");
+    let sender = Sender::with_proxy(Allowed::new(["127.0.0.1/32".parse().unwrap()]), Some(proxy));
+    let literal = format!("http://127.0.0.1:{port}/hook").parse().unwrap();
+    let refused = sender.send(&literal, message(), &secret()).await.unwrap_err();
+    assert_eq!(refused.to_string(), "the proxy refused the tunnel with status 407");
+    sender.send(&url, message(), &secret()).await.unwrap();
+    let seen = served.await.unwrap();
+    assert!(seen[1].starts_with(&format!("CONNECT 127.0.0.1:{port} HTTP/1.1\r\n")), "{seen:?}");
+    assert!(seen[1].contains("\r\nproxy-authorization: Basic YW5uOnBAc3M=\r\n"), "{seen:?}");
+    assert!(seen[2].contains(&format!("\r\nhost: localhost:{port}\r\n")) && !seen[2].contains("proxy-"), "{seen:?}");
 }
