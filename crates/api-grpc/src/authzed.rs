@@ -1,7 +1,7 @@
 //! `authzed.api.v1`, the SpiceDB-compatible API.
 //!
 //! Calls are served by the same service functions as those of `portcullis.v1`, for the tenant in the `portcullis-tenant`
-//! metadata or else the default tenant. `docs/spicedb.md` lists the differences from SpiceDB.
+//! metadata, or else the API key's default tenant, or else `default`. `docs/spicedb.md` lists the differences from SpiceDB.
 
 mod bulk;
 mod check;
@@ -56,13 +56,15 @@ pub(crate) fn add_to(routes: Routes, service: &Service, key: Option<&str>) -> Ro
 impl Front {
     /// Verifies the preshared key and returns the call and its tenant.
     async fn call<T: RequiresPermissions>(&self, request: tonic::Request<T>) -> Result<(Call<T>, TenantId), Status> {
-        let request = convert::request(request);
+        let mut request = convert::request(request);
+        self.service.fill_tenant_header(&mut request).await.map_err(status::of)?;
         let tenant = self.tenant(&request).map_err(status::of)?;
         Ok((Call::new(&self.service, request).await.map_err(status::of)?, tenant))
     }
 
     /// Like `call`, for streaming methods.
-    async fn streamed<T: RequiresPermissions>(&self, request: Request<T>) -> Result<(Call<T>, TenantId), Status> {
+    async fn streamed<T: RequiresPermissions>(&self, mut request: Request<T>) -> Result<(Call<T>, TenantId), Status> {
+        self.service.fill_tenant_header(&mut request).await.map_err(status::of)?;
         let tenant = self.tenant(&request).map_err(status::of)?;
         Ok((Call::streamed(&self.service, request).await.map_err(status::of)?, tenant))
     }

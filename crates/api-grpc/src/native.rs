@@ -102,6 +102,7 @@ services! {
     }
     credentials_server::{Credentials, CredentialsServer} {
         fn create_api_key(v1::CreateApiKeyRequest) -> v1::CreateApiKeyResponse;
+        fn create_tenant_api_key(v1::CreateTenantApiKeyRequest) -> v1::CreateApiKeyResponse;
         fn list_api_keys(v1::ListApiKeysRequest) -> v1::ListApiKeysResponse;
         fn rotate_api_key(v1::RotateApiKeyRequest) -> v1::RotateApiKeyResponse;
         fn revoke_api_key(v1::RevokeApiKeyRequest) -> v1::RevokeApiKeyResponse;

@@ -520,6 +520,10 @@ impl Client {
         create_api_key: CredentialsClient, CreateApiKeyRequest => CreateApiKeyResponse, write
     );
     method!(
+        /// Like [`Client::create_api_key`], for a key whose calls go to a given tenant when they name none.
+        create_tenant_api_key: CredentialsClient, CreateTenantApiKeyRequest => CreateApiKeyResponse, write
+    );
+    method!(
         /// Lists valid API keys.
         list_api_keys: CredentialsClient, ListApiKeysRequest => ListApiKeysResponse, call
     );

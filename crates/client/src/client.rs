@@ -26,7 +26,7 @@ use crate::tls::{TlsError, Trust};
 pub struct Options {
     /// The node addresses, each as `host:port`. At least one is required. Each address of a DNS name is a node.
     pub endpoints: Vec<String>,
-    /// The tenant for calls that name none. Empty means `default`.
+    /// The tenant for calls that name none. Empty means the API key's default tenant, or else `default`.
     pub tenant: String,
     /// The subject that calls act on behalf of. On a listener without authentication, calls run as this subject.
     pub run_as: Option<Subject>,

@@ -47,6 +47,8 @@ pub mod since {
     pub const HOLDINGS: u32 = 8;
     /// Refusals are stored without their diagnostic text.
     pub const UNSTORED_DIAGNOSTICS: u32 = 9;
+    /// Every node honours the default tenant of an API key.
+    pub const KEY_DEFAULT_TENANT: u32 = 9;
     /// Object IDs may contain escapes such as `%20`.
     pub const ESCAPED_IDS: u32 = 9;
     /// The cluster has a preference for the region of its leader.

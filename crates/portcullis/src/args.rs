@@ -41,7 +41,7 @@ pub(crate) struct Global {
         default_value = "127.0.0.1:8620"
     )]
     pub endpoint: Vec<String>,
-    /// Tenant to operate on.
+    /// Tenant to operate on. If it is not given, the API key's default tenant takes the place of `default`.
     #[arg(long, global = true, env = "PORTCULLIS_TENANT", value_name = "TENANT", default_value = "default")]
     pub tenant: String,
     /// Output format.

@@ -44,7 +44,7 @@ fn main() -> ExitCode {
         return ExitCode::from(output::FAILED);
     }
     let parsed = help::command().try_get_matches().and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
-    let (cli, matches) = match parsed {
+    let (mut cli, matches) = match parsed {
         Ok(parsed) => parsed,
         Err(error) => {
             let asked_for = !error.use_stderr();
@@ -53,6 +53,10 @@ fn main() -> ExitCode {
             return if asked_for { ExitCode::SUCCESS } else { ExitCode::from(output::FAILED) };
         }
     };
+    // The node chooses the tenant of a call that names none, because an API key may have its own default.
+    if matches.value_source("tenant") == Some(clap::parser::ValueSource::DefaultValue) {
+        cli.global.tenant.clear();
+    }
     match unused_flags::refuse(&matches).and_then(|()| run(cli)) {
         Ok(code) => code,
         Err(error) => {

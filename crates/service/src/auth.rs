@@ -6,6 +6,7 @@
 //! identity is trusted.
 
 mod cache;
+pub(crate) mod default_tenant;
 mod escalation;
 pub(crate) mod hide_existence;
 mod jwks_refresh;

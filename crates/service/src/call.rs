@@ -43,8 +43,11 @@ pub struct Call<T> {
 
 impl<T: RequiresPermissions> Call<T> {
     /// Authenticates and authorizes a request. Without a `grpc-timeout`, the default check deadline applies.
-    pub async fn new(service: &Service, request: Request<T>) -> Result<Self, Error> {
+    pub async fn new(service: &Service, mut request: Request<T>) -> Result<Self, Error> {
         let deadline = deadline(&request);
+        if let Some(tenant) = request.message.tenant_field() {
+            service.fill_tenant(tenant, &request.headers, request.connection.as_ref(), deadline).await?;
+        }
         let needed = || required_permissions::needed(&request);
         let admission =
             service.admit(&request, needed, deadline).await.map_err(|error| hinted(&service.node, error))?;
@@ -306,7 +309,7 @@ fn until_error<M>(
 }
 
 /// Returns the deadline for processing a request.
-fn deadline<T>(request: &Request<T>) -> Instant {
+pub(crate) fn deadline<T>(request: &Request<T>) -> Instant {
     let timeout = timeout(request.headers.get(TIMEOUT_HEADER).and_then(|value| value.to_str().ok()));
     Instant::now() + working_time(timeout)
 }
@@ -317,7 +320,7 @@ pub fn asked_deadline<T>(request: &Request<T>) -> Option<Instant> {
     Instant::now().checked_add(working_time(timeout))
 }
 
-fn hinted(node: &Node, error: Error) -> Error {
+pub(crate) fn hinted(node: &Node, error: Error) -> Error {
     if error.details().code == Code::Unavailable {
         error.with(|details| details.leader = node.leader_address())
     } else {

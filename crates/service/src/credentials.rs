@@ -5,15 +5,17 @@
 //! therefore listed, expired and revoked like any other grant, on all nodes at once.
 
 use portcullis_identity::api_key::{ApiKey, OBJECT_TYPE, RANDOM_BYTES};
-use portcullis_machine::command::{End, SetNotBefore};
-use portcullis_machine::{Outcome, Precondition, Target};
+use portcullis_machine::command::{CreateGrant, End, SetNotBefore};
+use portcullis_machine::elevation::{Elevation, GrantLabelled};
+use portcullis_machine::{Outcome, Precondition, Target, since};
 use portcullis_model::{
     BuiltInRole, Grant, GrantFilter, GrantId, KeyId, Object, Right, RoleId, Subject, TenantId, limit,
 };
-use portcullis_node::{Action, Credential, Freshness, Written};
+use portcullis_node::{Action, Credential, Freshness, WriteError, Written};
 use portcullis_wire::{self as wire, v1};
 use v1::create_api_key_request::Until;
 
+use crate::auth::default_tenant;
 use crate::call::{Call, position};
 use crate::{Code, Error, Request, Service, error, paging};
 
@@ -28,21 +30,26 @@ impl Service {
         &self,
         request: Request<v1::CreateApiKeyRequest>,
     ) -> Result<v1::CreateApiKeyResponse, Error> {
-        let call = Call::new(self, request).await?;
-        let message = &call.message;
-        let subject: Object = wire::field("subject", &message.subject).map_err(error::field)?;
-        let role: Option<RoleId> = wire::optional("role", &message.role).map_err(error::field)?;
-        let end = match &message.until {
-            None => End::Never,
-            Some(Until::End(end)) => End::At(wire::timestamp("end", end).map_err(error::field)?),
-            Some(Until::Duration(duration)) => {
-                End::After(wire::duration_ms("duration", duration).map_err(error::field)?)
-            }
-        };
-        let key = ApiKey::generate(call.node.secret::<RANDOM_BYTES>());
-        let bounds = (role.unwrap_or_else(|| BuiltInRole::Admin.id()), end);
-        let made = make(&call, &key, 1, subject, bounds, message.options.as_ref()).await?;
-        Ok(v1::CreateApiKeyResponse { key: key.reveal(), api_key: Some(made.0), position: Some(made.1) })
+        let (call, message) = Call::new(self, request).await?.split();
+        create(&call, &message, None).await
+    }
+
+    pub async fn create_tenant_api_key(
+        &self,
+        request: Request<v1::CreateTenantApiKeyRequest>,
+    ) -> Result<v1::CreateApiKeyResponse, Error> {
+        let (call, message) = Call::new(self, request).await?.split();
+        let tenant: TenantId = wire::field("default_tenant", &message.default_tenant).map_err(error::field)?;
+        let key = message.key.ok_or_else(|| error::invalid("key", "a value is required"))?;
+        let source = call.source(None).await?;
+        call.require_tenant(&source, &tenant).await?;
+        // An older node would send the key's calls to `default`.
+        let needed = since::KEY_DEFAULT_TENANT;
+        if call.node.active_version().is_none_or(|version| version < needed) {
+            let problem = format!("a default tenant needs cluster version {needed}: upgrade every node");
+            return Err(error::write(&WriteError::Failed(problem)));
+        }
+        create(&call, &key, Some(tenant)).await
     }
 
     pub async fn list_api_keys(
@@ -58,12 +65,14 @@ impl Service {
         let read = call.node.grants(&source, &TenantId::system(), (&filter, true), after.as_deref(), most);
         let read = read.map_err(|problem| error::view(&problem))?;
         let uses = call.node.key_uses().await;
-        let with_last_use = |key: v1::ApiKey| {
-            let last = key.id.parse().ok().and_then(|id: KeyId| uses.get(&id).copied());
-            v1::ApiKey { last_used_at: last.map(wire::wire_timestamp), ..key }
-        };
+        let mut api_keys: Vec<v1::ApiKey> = read.found.items.iter().filter_map(shown).collect();
+        for key in &mut api_keys {
+            let Ok(id) = key.id.parse::<KeyId>() else { continue };
+            key.last_used_at = uses.get(&id).copied().map(wire::wire_timestamp);
+            key.default_tenant = default_tenant::of_key(&call.node, &source, id)?.map(String::from).unwrap_or_default();
+        }
         Ok(v1::ListApiKeysResponse {
-            api_keys: read.found.items.iter().filter_map(shown).map(with_last_use).collect(),
+            api_keys,
             next_page_token: paging::token(&call, "api-keys", read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         })
@@ -87,7 +96,8 @@ impl Service {
         let key = ApiKey::new(id, call.node.secret());
         let (nth, end) = (secrets.len() + 1, last.window.end.map_or(End::Never, End::At));
         let options = call.message.options.clone();
-        let bounds = (last.role.clone(), end);
+        let source = call.source(None).await?;
+        let bounds = (last.role.clone(), end, default_tenant::of_key(&call.node, &source, id)?);
         let made = make(&call, &key, nth, last.scope.clone(), bounds, options.as_ref()).await?;
         Ok(v1::RotateApiKeyResponse { key: key.reveal(), api_key: Some(made.0), position: Some(made.1) })
     }
@@ -178,10 +188,29 @@ async fn is_own<T>(call: &Call<T>, id: KeyId, secrets: &[Grant]) -> Result<bool,
     }
 }
 
+/// Creates a key with its first secret.
+async fn create(
+    call: &Call<()>,
+    message: &v1::CreateApiKeyRequest,
+    default_tenant: Option<TenantId>,
+) -> Result<v1::CreateApiKeyResponse, Error> {
+    let subject: Object = wire::field("subject", &message.subject).map_err(error::field)?;
+    let role: Option<RoleId> = wire::optional("role", &message.role).map_err(error::field)?;
+    let end = match &message.until {
+        None => End::Never,
+        Some(Until::End(end)) => End::At(wire::timestamp("end", end).map_err(error::field)?),
+        Some(Until::Duration(duration)) => End::After(wire::duration_ms("duration", duration).map_err(error::field)?),
+    };
+    let key = ApiKey::generate(call.node.secret::<RANDOM_BYTES>());
+    let bounds = (role.unwrap_or_else(|| BuiltInRole::Admin.id()), end, default_tenant);
+    let made = make(call, &key, 1, subject, bounds, message.options.as_ref()).await?;
+    Ok(v1::CreateApiKeyResponse { key: key.reveal(), api_key: Some(made.0), position: Some(made.1) })
+}
+
 /// Creates the first administrator's API key and returns it, including the secret.
 pub(crate) async fn first<T>(call: &Call<T>, admin: Object) -> Result<String, Error> {
     let key = ApiKey::generate(call.node.secret::<RANDOM_BYTES>());
-    make(call, &key, 1, admin, (BuiltInRole::Admin.id(), End::Never), None).await?;
+    make(call, &key, 1, admin, (BuiltInRole::Admin.id(), End::Never, None), None).await?;
     Ok(key.reveal())
 }
 
@@ -191,20 +220,22 @@ async fn make<T>(
     key: &ApiKey,
     nth: usize,
     subject: Object,
-    (role, end): (RoleId, End),
+    (role, end, default_tenant): (RoleId, End, Option<TenantId>),
     options: Option<&v1::WriteOptions>,
 ) -> Result<(v1::ApiKey, v1::Position), Error> {
-    let action = Action::CreateGrant {
-        id: Some(grant_id(key.id(), nth)),
-        subject: Subject::Object(key.object()),
-        role,
-        scope: subject,
-        start: None,
-        end,
+    let (id, scope, subject) = (grant_id(key.id(), nth), subject, Subject::Object(key.object()));
+    let action = match &default_tenant {
+        None => Action::CreateGrant { id: Some(id), subject, role, scope, start: None, end },
+        Some(tenant) => {
+            let grant = CreateGrant { id, subject, role, scope, start: None, end };
+            let tagged = GrantLabelled { grant, session: None, tags: [default_tenant::tag(tenant)?].into() };
+            Action::Elevate { step: Box::new(Elevation::Grant(Box::new(tagged))), is_named: true }
+        }
     };
     let written = write(call, Vec::new(), action, options).await?;
     let Outcome::Grant(grant) = &written.outcome else { return Err(error::unexpected(&written.outcome)) };
     let shown = shown(grant).ok_or_else(|| error::unexpected(&written.outcome))?;
+    let shown = v1::ApiKey { default_tenant: default_tenant.map(String::from).unwrap_or_default(), ..shown };
     Ok((shown, position(&call.node, &written)))
 }
 
@@ -238,7 +269,7 @@ async fn secrets<T>(call: &Call<T>, id: KeyId) -> Result<Vec<Grant>, Error> {
 }
 
 /// Returns the id of the grant that stores a key's `nth` secret.
-fn grant_id(id: KeyId, nth: usize) -> GrantId {
+pub(crate) fn grant_id(id: KeyId, nth: usize) -> GrantId {
     GrantId::new(&format!("{OBJECT_TYPE}.{id}.{nth}"))
         .expect("INVARIANT: letters, digits and dots form a valid grant id")
 }
@@ -262,5 +293,6 @@ fn shown(grant: &Grant) -> Option<v1::ApiKey> {
         created_by: Some(wire::wire_actor(&grant.granted_by)),
         reason: grant.reason.as_ref().map(ToString::to_string).unwrap_or_default(),
         last_used_at: None,
+        default_tenant: String::new(),
     })
 }

@@ -22,12 +22,13 @@ impl Service {
         request: Request<Streamed<v1::ImportRelationshipsRequest>>,
     ) -> Result<Stream<v1::ImportRelationshipsResponse>, Error> {
         let deadline = crate::call::asked_deadline(&request);
+        let default = self.default_tenant(&request).await?;
         let (call, messages) = Call::streamed(self, request).await?.split();
         let touch = |v1::ImportRelationshipsRequest { tenant, options, relationships }| {
             let on_conflict = v1::OnConflict::Touch.into();
             v1::LoadRelationshipsRequest { tenant, options, relationships, on_conflict, validate_only: false }
         };
-        bulk::load(call, messages.into_stream().map_ok(touch).boxed(), deadline).await
+        bulk::load(call, messages.into_stream().map_ok(touch).boxed(), default, deadline).await
     }
 
     pub async fn load_relationships(
@@ -35,8 +36,9 @@ impl Service {
         request: Request<Streamed<v1::LoadRelationshipsRequest>>,
     ) -> Result<Stream<v1::ImportRelationshipsResponse>, Error> {
         let deadline = crate::call::asked_deadline(&request);
+        let default = self.default_tenant(&request).await?;
         let (call, messages) = Call::streamed(self, request).await?.split();
-        bulk::load(call, messages.into_stream(), deadline).await
+        bulk::load(call, messages.into_stream(), default, deadline).await
     }
 
     pub async fn export_relationships(

@@ -25,8 +25,8 @@ impl Service {
         &self,
         request: Request<v1::ReportGrantsRequest>,
     ) -> Result<Stream<v1::ReportGrantsResponse>, Error> {
-        let v1::ReportGrantsRequest { tenant, consistency, elevated } = request.message.clone();
-        let then = TenantSnapshot::pin(self, request, &tenant, consistency).await?;
+        let v1::ReportGrantsRequest { consistency, elevated, .. } = request.message.clone();
+        let then = TenantSnapshot::pin(self, request, consistency).await?;
         let caller = then.call.with(());
         let grants = async move {
             let mut grants = then.grants().await?;
@@ -46,8 +46,8 @@ impl Service {
         &self,
         request: Request<v1::ReportUnusedRequest>,
     ) -> Result<Stream<v1::ReportFindingsResponse>, Error> {
-        let v1::ReportUnusedRequest { tenant, period } = request.message.clone();
-        let then = TenantSnapshot::pin(self, request, &tenant, None).await?;
+        let v1::ReportUnusedRequest { period, .. } = request.message.clone();
+        let then = TenantSnapshot::pin(self, request, None).await?;
         let period = period.ok_or_else(|| error::invalid("period", "a value is required"))?;
         let since =
             self.node.wall().reading.minus_ms(wire::duration_ms("period", &period).map_err(error::field)?.get());
@@ -66,8 +66,8 @@ impl Service {
         &self,
         request: Request<v1::ReportOrphansRequest>,
     ) -> Result<Stream<v1::ReportFindingsResponse>, Error> {
-        let v1::ReportOrphansRequest { tenant, consistency } = request.message.clone();
-        let then = TenantSnapshot::pin(self, request, &tenant, consistency).await?;
+        let v1::ReportOrphansRequest { consistency, .. } = request.message.clone();
+        let then = TenantSnapshot::pin(self, request, consistency).await?;
         let caller = then.call.with(());
         Ok(in_parts(&caller, async move { orphans::find(&then).await }, |findings| v1::ReportFindingsResponse {
             findings,
@@ -78,8 +78,8 @@ impl Service {
         &self,
         request: Request<v1::ReportAccessRequest>,
     ) -> Result<Stream<Guarded<v1::ReportAccessResponse>>, Error> {
-        let v1::ReportAccessRequest { tenant, consistency, about } = request.message.clone();
-        let then = TenantSnapshot::pin(self, request, &tenant, consistency).await?;
+        let v1::ReportAccessRequest { consistency, about, .. } = request.message.clone();
+        let then = TenantSnapshot::pin(self, request, consistency).await?;
         match about {
             Some(About::Subject(subject)) => {
                 access::of_subject(then, wire::field("subject", &subject).map_err(error::field)?).await

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use portcullis_client::{Client, v1};
-use portcullis_model::{KeyId, Object, RoleId, Timestamp};
+use portcullis_model::{KeyId, Object, RoleId, TenantId, Timestamp};
 use portcullis_wire::{Duration as WireDuration, wire_timestamp};
 use v1::create_api_key_request::Until;
 
@@ -52,6 +52,9 @@ pub(crate) struct Create {
     /// its subject's permissions.
     #[arg(long, value_name = "ROLE")]
     role: Option<RoleId>,
+    /// Tenant of the key's calls that name none. It neither gives nor limits permissions.
+    #[arg(long, value_name = "TENANT")]
+    default_tenant: Option<TenantId>,
     /// Lifetime of the key.
     #[arg(long = "for", value_name = "DURATION", value_parser = duration, conflicts_with = "until")]
     duration: Option<Duration>,
@@ -77,13 +80,20 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 until,
                 options: Some(write_options(create.write)),
             };
-            let answer = client.create_api_key(request).await?;
+            let answer = match create.default_tenant.map(String::from) {
+                None => client.create_api_key(request).await?,
+                Some(default_tenant) => {
+                    let request = v1::CreateTenantApiKeyRequest { key: Some(request), default_tenant };
+                    client.create_tenant_api_key(request).await?
+                }
+            };
             output::one(output, &answer, |answer| answer.key.clone());
         }
         Command::List { subject } => {
             let subject = subject.as_ref().map(ToString::to_string).unwrap_or_default();
             let keys = list(client, subject).await?;
-            let header = ["ID", "SECRET", "ACTS FOR", "ROLE", "EXPIRES", "CREATED", "BY", "LAST USED"];
+            let header =
+                ["ID", "SECRET", "ACTS FOR", "ROLE", "EXPIRES", "CREATED", "BY", "LAST USED", "DEFAULT TENANT"];
             output::many(output, &keys, &header, row);
         }
         Command::Rotate { id, write } => {
@@ -128,6 +138,7 @@ fn row(key: &v1::ApiKey) -> Vec<String> {
         at(key.created_at.as_ref()),
         key.created_by.as_ref().map(|by| by.caller.clone()).unwrap_or_default(),
         at(key.last_used_at.as_ref()),
+        if key.default_tenant.is_empty() { "-".to_owned() } else { key.default_tenant.clone() },
     ]
 }
 

@@ -4,13 +4,18 @@
 use std::sync::{Mutex, MutexGuard};
 
 use http::{HeaderMap, HeaderValue};
+use portcullis_model::TenantId;
 use portcullis_node::{Admission, CachedAdmission, Node};
 
 use crate::auth::{AS, AUTHORIZATION, RequiredPermissions};
 
 /// The last successful authorization on a connection.
 #[derive(Default)]
-pub(crate) struct AuthCache(Mutex<Option<Last>>);
+pub(crate) struct AuthCache {
+    last: Mutex<Option<Last>>,
+    /// The last API key whose default tenant was looked up, as it was presented, and that tenant. It never changes.
+    default_tenant: Mutex<Option<(HeaderValue, Option<TenantId>)>>,
+}
 
 #[derive(Clone)]
 struct Last {
@@ -56,7 +61,12 @@ impl AuthCache {
         *self.last() = admission.remembered().map(|found| Last { presented, needed, found });
     }
 
+    /// Returns the cached default tenant of an API key.
+    pub(crate) fn default_tenant(&self) -> MutexGuard<'_, Option<(HeaderValue, Option<TenantId>)>> {
+        self.default_tenant.lock().expect("INVARIANT: nothing panics while holding the auth cache")
+    }
+
     fn last(&self) -> MutexGuard<'_, Option<Last>> {
-        self.0.lock().expect("INVARIANT: nothing panics while holding the auth cache")
+        self.last.lock().expect("INVARIANT: nothing panics while holding the auth cache")
     }
 }

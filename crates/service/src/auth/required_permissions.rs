@@ -20,6 +20,9 @@ pub trait RequiresPermissions {
 
     /// Returns the tenant in which the permissions are required; empty for the default tenant.
     fn over<'a>(&'a self, headers: &'a HeaderMap) -> Cow<'a, str>;
+
+    /// Returns the field that names the request's tenant, if it has one that defaults.
+    fn tenant_field(&mut self) -> Option<&mut String>;
 }
 
 /// Returns the permissions that a request requires, and their tenant.
@@ -37,9 +40,11 @@ pub(crate) fn over(rights: &'static [Right], tenant: &TenantId) -> &'static [Rig
     }
 }
 
-/// Implements `RequiresPermissions` for a list of request types and their permissions. `$over` extracts the tenant.
+/// Implements `RequiresPermissions` for a list of request types and their permissions. `$over` extracts the tenant,
+/// and `$field` is `tenant_field`.
 macro_rules! needs {
-    ($over:expr => $($message:ty: [$($right:ident),*];)+) => {$(
+    ($over:expr => $($list:tt)+) => { needs! { $over, |_| None => $($list)+ } };
+    ($over:expr, $field:expr => $($message:ty: [$($right:ident),*];)+) => {$(
         impl RequiresPermissions for $message {
             const RIGHTS: &'static [Right] = &[$(Right::$right),*];
 
@@ -47,11 +52,16 @@ macro_rules! needs {
                 let over: fn(&'a Self, &'a HeaderMap) -> Cow<'a, str> = $over;
                 over(self, headers)
             }
+
+            fn tenant_field(&mut self) -> Option<&mut String> {
+                let field: fn(&mut Self) -> Option<&mut String> = $field;
+                field(self)
+            }
         }
     )+};
 }
 
-needs! { |message, _| Cow::Borrowed(&message.tenant) =>
+needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut message.tenant) =>
     v1::CheckRequest: [Check];
     v1::BatchCheckRequest: [Check];
     v1::LookupPermissionsRequest: [Check];
@@ -143,15 +153,20 @@ needs! { |message, _| Cow::Borrowed(&message.tenant) =>
 
 // Permissions on a tenant are grants in `system`, and a caller with `grant` on that tenant may create them. Granting
 // more than the caller holds requires `escalate`, which is checked later, once the role is known.
-needs! { |message, _| over_scope(&message.tenant, &message.scope) =>
+needs! { |message, _| over_scope(&message.tenant, &message.scope), |message| Some(&mut message.tenant) =>
     v1::CreateGrantRequest: [Grant];
 }
-needs! { |message, _| over_scope(&message.tenant, message.filter.as_ref().map_or("", |filter| &filter.scope)) =>
+needs! { |message, _| over_scope(&message.tenant, message.filter.as_ref().map_or("", |filter| &filter.scope)),
+    |message| Some(&mut message.tenant) =>
     v1::RevokeGrantsByFilterRequest: [Revoke];
 }
 
 needs! { |message, _| Cow::Borrowed(&message.id) =>
     v1::GetTenantRequest: [Read];
+}
+
+needs! { |_, _| Cow::Borrowed(SYSTEM), |message| Some(&mut message.tenant) =>
+    v1::WhoAmIRequest: [];
 }
 
 needs! { |_, _| Cow::Borrowed(SYSTEM) =>
@@ -192,12 +207,12 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::DropAuthorityRequest: [Administer];
 
     v1::CreateApiKeyRequest: [Administer, Escalate];
+    v1::CreateTenantApiKeyRequest: [Administer, Escalate];
     v1::SetNotBeforeRequest: [Administer];
     v1::ListApiKeysRequest: [Read];
     // Any caller may rotate and revoke its own keys. Ownership is checked in the handler.
     v1::RotateApiKeyRequest: [];
     v1::RevokeApiKeyRequest: [];
-    v1::WhoAmIRequest: [];
     // The tenant is in the first message, so the handler authorizes these.
     Streamed<v1::ImportRelationshipsRequest>: [];
     Streamed<v1::LoadRelationshipsRequest>: [];

@@ -161,11 +161,15 @@ fn pieces(updates: &[Update]) -> impl futures::Stream<Item = Result<Vec<Update>,
 pub(crate) async fn load(
     call: Call<()>,
     mut messages: Stream<v1::LoadRelationshipsRequest>,
+    default_tenant: String,
     deadline: Option<Instant>,
 ) -> Result<Stream<v1::ImportRelationshipsResponse>, Error> {
     let Some(mut first) = messages.try_next().await? else {
         return Err(error::invalid("relationships", "at least one relationship is required"));
     };
+    if first.tenant.is_empty() {
+        first.tenant = default_tenant;
+    }
     let tenant = wire::tenant(&first.tenant).map_err(error::field)?;
     let call = call.needing(required_permissions::over(&[Right::Write], &tenant), &tenant).await?;
     let import = Import::new(tenant, first.options.as_ref(), deadline).map_err(error::field)?;

@@ -1,0 +1,103 @@
+//! The default tenant of an API key, for calls that name no tenant.
+//!
+//! It is stored as a tag on the grant of each of the key's secrets, and never changes. It is filled in before the caller
+//! is authenticated, and the call is then authorized as if it had named that tenant.
+
+use http::{HeaderMap, HeaderValue};
+use portcullis_identity::api_key::{self, ApiKey};
+use portcullis_model::{KeyId, Label, TenantId, limit};
+use portcullis_node::{Freshness, Node, Source};
+use portcullis_transport::ConnectionInfo;
+use tokio::time::Instant;
+
+use super::cache::AuthCache;
+use super::required_permissions::TENANT_HEADER;
+use super::{AUTHORIZATION, bearer};
+use crate::call::{self, hinted};
+use crate::credentials::grant_id;
+use crate::{Error, Request, Service, error};
+
+const TAG_PREFIX: &str = "default-tenant:";
+
+impl Service {
+    /// Sets the `portcullis-tenant` metadata to the default tenant of the caller's API key, unless it names a tenant.
+    pub async fn fill_tenant_header<T>(&self, request: &mut Request<T>) -> Result<(), Error> {
+        if request.headers.get(TENANT_HEADER).is_some_and(|tenant| !tenant.is_empty()) {
+            return Ok(());
+        }
+        let tenant = self.default_tenant(request).await?;
+        if !tenant.is_empty() {
+            let value = HeaderValue::try_from(tenant).expect("INVARIANT: a tenant is printable ASCII");
+            request.headers.insert(TENANT_HEADER, value);
+        }
+        Ok(())
+    }
+
+    /// Returns the default tenant of the caller's API key, or an empty string if it has none.
+    pub(crate) async fn default_tenant<T>(&self, request: &Request<T>) -> Result<String, Error> {
+        let mut tenant = String::new();
+        self.fill_tenant(&mut tenant, &request.headers, request.connection.as_ref(), call::deadline(request)).await?;
+        Ok(tenant)
+    }
+
+    /// Replaces an empty `tenant` with the default tenant of the caller's API key, if it has one.
+    pub(crate) async fn fill_tenant(
+        &self,
+        tenant: &mut String,
+        headers: &HeaderMap,
+        connection: Option<&ConnectionInfo>,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        if !tenant.is_empty() || !self.callers.are_authenticated() {
+            return Ok(());
+        }
+        let key = bearer(headers).filter(|credential| credential.starts_with(api_key::PREFIX));
+        let (Some(key), Some(presented)) = (key, headers.get(AUTHORIZATION)) else { return Ok(()) };
+        let cache = connection.map(ConnectionInfo::state::<AuthCache>);
+        let cached = cache.and_then(|cache| {
+            cache.default_tenant().as_ref().filter(|(known, _)| known == presented).map(|(_, found)| found.clone())
+        });
+        let found = if let Some(found) = cached {
+            found
+        } else {
+            // Authentication refuses a malformed or unknown key.
+            let Ok(id) = ApiKey::parse(key).map(|key| key.id()) else { return Ok(()) };
+            let Some(source) = Box::pin(source_with_key(&self.node, id, deadline)).await? else { return Ok(()) };
+            let found = of_key(&self.node, &source, id)?;
+            if let Some(cache) = cache {
+                *cache.default_tenant() = Some((presented.clone(), found.clone()));
+            }
+            found
+        };
+        tenant.push_str(found.as_ref().map_or("", TenantId::as_str));
+        Ok(())
+    }
+}
+
+/// Returns the tag that stores a default tenant.
+pub(crate) fn tag(tenant: &TenantId) -> Result<Label, Error> {
+    Label::new(&format!("{TAG_PREFIX}{tenant}")).map_err(|_| {
+        let max = limit::ROLE_BYTES_MAX - TAG_PREFIX.len();
+        error::invalid("default_tenant", &format!("`{tenant}` is too long: a default tenant has at most {max} bytes"))
+    })
+}
+
+/// Returns the default tenant of a key.
+pub(crate) fn of_key(node: &Node, source: &Source, id: KeyId) -> Result<Option<TenantId>, Error> {
+    let terms = node.terms(source, &TenantId::system(), &grant_id(id, 1)).map_err(|problem| error::view(&problem))?;
+    let tags = terms.found.map(|terms| terms.tags).unwrap_or_default();
+    Ok(tags.iter().find_map(|tag| tag.as_str().strip_prefix(TAG_PREFIX)?.parse().ok()))
+}
+
+/// Returns a state that contains the key, or `None` if the key does not exist. Any such state has the right default
+/// tenant, so only the absence of the key has to be confirmed by a fresh read.
+async fn source_with_key(node: &Node, id: KeyId, deadline: Instant) -> Result<Option<Source>, Error> {
+    for freshness in [Freshness::MinimizeLatency, Freshness::Linearizable] {
+        let source = node.source(freshness, deadline).await.map_err(|problem| hinted(node, error::view(&problem)))?;
+        let first = node.grant(&source, &TenantId::system(), &grant_id(id, 1));
+        if first.map_err(|problem| error::view(&problem))?.found.is_some() {
+            return Ok(Some(source));
+        }
+    }
+    Ok(None)
+}
