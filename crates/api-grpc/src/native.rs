@@ -140,6 +140,13 @@ services! {
         fn list_locks(v1::ListLocksRequest) -> v1::ListLocksResponse;
         fn delete_lock(v1::DeleteLockRequest) -> v1::DeleteLockResponse;
     }
+    offboarding_server::{Offboarding, OffboardingServer} {
+        fn offboard_subject(v1::OffboardSubjectRequest) -> v1::OffboardSubjectResponse;
+        fn deactivate_subject(v1::DeactivateSubjectRequest) -> v1::DeactivateSubjectResponse;
+        fn reactivate_subject(v1::ReactivateSubjectRequest) -> v1::ReactivateSubjectResponse;
+        fn get_deactivation(v1::GetDeactivationRequest) -> v1::GetDeactivationResponse;
+        fn list_deactivations(v1::ListDeactivationsRequest) -> v1::ListDeactivationsResponse;
+    }
     relationships_server::{Relationships, RelationshipsServer} {
         type ImportRelationshipsStream = ImportRelationshipsResponse;
         type LoadRelationshipsStream = ImportRelationshipsResponse;

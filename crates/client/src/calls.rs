@@ -20,6 +20,7 @@ use portcullis_wire::v1::entitlements_client::EntitlementsClient;
 use portcullis_wire::v1::external_subjects_client::ExternalSubjectsClient;
 use portcullis_wire::v1::grants_client::GrantsClient;
 use portcullis_wire::v1::locks_client::LocksClient;
+use portcullis_wire::v1::offboarding_client::OffboardingClient;
 use portcullis_wire::v1::relationships_client::RelationshipsClient;
 use portcullis_wire::v1::reports_client::ReportsClient;
 use portcullis_wire::v1::risk_scores_client::RiskScoresClient;
@@ -393,6 +394,27 @@ impl Client {
     method!(
         /// Deletes a lock before it expires.
         delete_lock: LocksClient, DeleteLockRequest => DeleteLockResponse, write, tenant, key
+    );
+    method!(
+        /// Deactivates a subject and ends its grants, relationships, requests, approvals and rights. Call it again while the
+        /// response has `more`.
+        offboard_subject: OffboardingClient, OffboardSubjectRequest => OffboardSubjectResponse, write, tenant, key
+    );
+    method!(
+        /// Deactivates a subject. After the call returns, no node returns ALLOW for it in the tenant.
+        deactivate_subject: OffboardingClient, DeactivateSubjectRequest => DeactivateSubjectResponse, write, tenant, key
+    );
+    method!(
+        /// Lifts a subject's deactivation.
+        reactivate_subject: OffboardingClient, ReactivateSubjectRequest => ReactivateSubjectResponse, write, tenant, key
+    );
+    method!(
+        /// Returns a subject's deactivation.
+        get_deactivation: OffboardingClient, GetDeactivationRequest => GetDeactivationResponse, call, tenant
+    );
+    method!(
+        /// Lists deactivations.
+        list_deactivations: OffboardingClient, ListDeactivationsRequest => ListDeactivationsResponse, call, tenant
     );
     method!(
         /// Sets a subject's risk score. After the call returns, no node uses the previous score.

@@ -94,6 +94,7 @@ pub fn explain<'a, S: Snapshot>(
         }
     };
     steps.splice(0..0, told_of_locks);
+    steps.splice(0..0, describe_deactivation(query.subject, &joined.deactivated()));
     let value = joined.apply_locks(value, locked);
     let outcome = joined.outcome(&value)?;
     let outcome = Outcome { grant: path.as_ref().map(|path| path.grant.clone()), ..outcome };
@@ -106,7 +107,7 @@ pub fn explain<'a, S: Snapshot>(
 /// order of lock ID.
 fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S) -> Result<(Value, Vec<String>), Error> {
     let mut scratch = Scratch::default();
-    let (mut locked, mut told) = (Value::NO, Vec::new());
+    let (mut locked, mut told) = (joined.deactivated(), Vec::new());
     let mut found = Vec::new();
     joined.subject_locks(&mut scratch, Order::ByName, |row, covers| {
         found.push((row, covers));
@@ -135,6 +136,11 @@ fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S) -> Result
         locked = locked.or(covers.clone());
     }
     Ok((locked, told.into_iter().flat_map(|(_, _, steps)| steps).collect()))
+}
+
+fn describe_deactivation(subject: &portcullis_model::Subject, deactivated: &Value) -> Option<String> {
+    let state = if deactivated.is_yes() { "is deactivated" } else { "has a pending change to its deactivation" };
+    (!deactivated.is_no()).then(|| format!("{subject} {state}"))
 }
 
 fn describe_lock<S: Snapshot>(snapshot: &S, row: &LockRow, covers: &Value) -> String {

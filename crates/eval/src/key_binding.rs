@@ -25,10 +25,11 @@ pub struct KeyBinding {
 
 /// Returns the owner of `key` and whether the key may be used for `purpose`, or `None` if the key has no grant.
 pub fn deputy<S: Snapshot>(snapshot: &S, key: &Object, purpose: &Permission, clock: Clock) -> Option<KeyBinding> {
+    let deactivated = snapshot.deactivated(key);
     let key = NodeKey::object(snapshot.object(key)?);
     // Each key has one grant. If there were more, the first by scope name would apply.
     let row = snapshot.grants_of(key).min_by_key(|row| snapshot.name(NodeKey::object(row.scope)))?;
-    let locked = snapshot.locks([key, key]).fold(Bounds::NO, |locked, row| locked.or(row.certainty));
+    let locked = snapshot.locks([key, key]).fold(deactivated, |locked, row| locked.or(row.certainty));
     Some(KeyBinding {
         of: snapshot.name(NodeKey::object(row.scope)).parse().ok()?,
         counts: row.certainty.and(before(row.end, Some(clock))).without(locked),

@@ -32,6 +32,8 @@ pub enum Fact {
     Schema(Schema),
     /// A lock.
     Lock(Box<Lock>),
+    /// A deactivated subject.
+    Deactivation(Object),
     /// The risk score of a subject.
     Risk(Risk),
 }
@@ -49,6 +51,7 @@ pub struct Memory {
     grants: Vec<GrantRow>,
     grant_ids: Vec<GrantId>,
     locks: Vec<(LockRow, Arc<Lock>)>,
+    deactivations: BTreeMap<Object, Bounds>,
     risks: BTreeMap<Object, Scored>,
     role_ids: Vec<RoleId>,
     roles: BTreeMap<RoleId, (Arc<Role>, Bounds)>,
@@ -114,6 +117,7 @@ impl Default for Memory {
             grants: Vec::new(),
             grant_ids: Vec::new(),
             locks: Vec::new(),
+            deactivations: BTreeMap::new(),
             risks: BTreeMap::new(),
             role_ids: Vec::new(),
             roles: BTreeMap::new(),
@@ -141,6 +145,9 @@ impl Memory {
             Fact::Grant(_) => {}
             Fact::Tuple(tuple) => self.add_tuple(tuple, certainty),
             Fact::Schema(schema) => self.program = Some(Program::new(schema, &mut self.names)),
+            Fact::Deactivation(subject) => {
+                self.deactivations.insert(subject.clone(), certainty);
+            }
             Fact::Lock(lock) => {
                 let target = self.node(lock.target.as_subject());
                 let row = LockRow { target, handle: LockHandle(number(self.locks.len())), certainty };
@@ -313,7 +320,15 @@ impl Snapshot for Memory {
     }
 
     fn has_locks(&self) -> bool {
-        !self.locks.is_empty()
+        !self.locks.is_empty() || !self.deactivations.is_empty()
+    }
+
+    fn deactivated(&self, subject: &Object) -> Bounds {
+        self.deactivations.get(subject).copied().unwrap_or(Bounds::NO)
+    }
+
+    fn deactivations(&self) -> impl Iterator<Item = &Object> {
+        self.deactivations.keys()
     }
 
     fn locks(&self, [first, last]: [NodeKey; 2]) -> impl Iterator<Item = LockRow> {

@@ -180,6 +180,7 @@ impl<S: Snapshot> ScriptState<S> {
                 let grant = grant([id, subject, role, scope], end, state)?;
                 self.facts.push(Fact::Grant(Box::new(grant)));
             }
+            ["deactivate", subject] => self.facts.push(Fact::Deactivation(subject.parse()?)),
             ["lock", id, target, words @ ..] => self.facts.push(Fact::Lock(Box::new(lock(id, target, words)?))),
             ["risk", subject, score] => {
                 let score = score.parse::<u32>().map_err(|_| LineError::Unclear)?;

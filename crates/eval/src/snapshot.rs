@@ -185,8 +185,12 @@ pub trait Snapshot {
     fn grants_of_count(&self, subject: NodeKey) -> usize;
     /// Returns the distinct types and relations of the usersets that have grants. Used only by lookups.
     fn granted_usersets(&self) -> Vec<(TypeKey, RelationKey)>;
-    /// Returns whether the tenant may have any locks.
+    /// Returns whether the tenant may have any locks or deactivations.
     fn has_locks(&self) -> bool;
+    /// Returns whether a subject is deactivated.
+    fn deactivated(&self, subject: &Object) -> Bounds;
+    /// Returns the subjects that may be deactivated, in arbitrary order and possibly repeated. Used only by lookups.
+    fn deactivations(&self) -> impl Iterator<Item = &Object>;
     /// Returns the risk score of a subject, or `None` if none was set.
     fn risk(&self, subject: &Object) -> Option<Scored>;
     /// Returns the locks on the nodes in an inclusive key range, in arbitrary order.

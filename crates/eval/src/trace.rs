@@ -70,7 +70,8 @@ pub enum StepKind {
     Permission,
     /// A grant that connects the subject to the resource.
     Grant(GrantId),
-    /// A lock that covers the subject or the resource. The ID is `None` while its creation is pending.
+    /// A lock that covers the subject or the resource. The ID is `None` while its creation is pending, and for a
+    /// deactivation.
     Lock(Option<LockId>),
 }
 
@@ -144,12 +145,27 @@ pub fn trace<'a, S: Snapshot>(
         step.answer = step_answer(&value);
     }
     if !value.is_no() && snapshot.has_locks() {
+        step.steps.extend(deactivation(query.subject, &joined.deactivated()));
         let locked = locks(&mut joined, snapshot, &mut step.steps)?;
         value = joined.apply_locks(value, locked);
         step.answer = step_answer(&value);
     }
     let outcome = Outcome { grant: grant.filter(|_| value.is_yes()), ..joined.outcome(&value)? };
     Ok(Traced { outcome, step, truncated })
+}
+
+/// Returns the step for a subject that may be deactivated.
+fn deactivation(subject: &portcullis_model::Subject, deactivated: &Value) -> Option<Step> {
+    (!deactivated.is_no()).then(|| Step {
+        object: subject.to_string().into(),
+        name: "deactivation".into(),
+        kind: StepKind::Lock(None),
+        answer: step_answer(&Value::YES.without(deactivated.clone())),
+        caveats: Vec::new(),
+        expires: None,
+        repeated: false,
+        steps: Vec::new(),
+    })
 }
 
 /// Adds a step for each lock that covers the subject or the resource, stopping after one that certainly does. Returns
@@ -163,7 +179,7 @@ fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S, steps: &m
     joined.subject_locks(&mut scratch, Order::AsStored, &mut visit)?;
     joined.resource_locks(&mut scratch, Order::AsStored, &mut visit)?;
     found.sort_by(|(one, ..), (other, ..)| one.cmp(other));
-    let mut locked = Value::NO;
+    let mut locked = joined.deactivated();
     for (id, target, covers) in found {
         if locked.is_yes() {
             break;

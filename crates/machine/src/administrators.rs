@@ -66,8 +66,15 @@ fn names_its_targets(command: &Command) -> bool {
 
 fn best_key<S: State>(state: &S, effects: &[Effect]) -> Read<BestKey> {
     let mut best = BestKey::None;
+    let locks = rights::locks(state, effects)?;
     for owner in administrators(state, effects)? {
         for key in admin_grants(state, owner, effects)?.iter().filter(|grant| is_admin_key(grant)) {
+            let Subject::Object(object) = &key.subject else { continue };
+            if locks.iter().any(|lock| *lock.target.as_subject() == key.subject)
+                || rights::is_deactivated(state, effects, object)?
+            {
+                continue;
+            }
             if key.window.end.is_none() {
                 return Ok(BestKey::Lasting);
             }
@@ -77,7 +84,7 @@ fn best_key<S: State>(state: &S, effects: &[Effect]) -> Read<BestKey> {
     Ok(best)
 }
 
-/// Returns the subjects that administer the cluster permanently and are not locked, after the effects.
+/// Returns the subjects that administer the cluster permanently and are neither locked nor deactivated, after the effects.
 fn administrators<S: State>(state: &S, effects: &[Effect]) -> Read<BTreeSet<Object>> {
     let system = TenantId::system();
     let added = rights::added(&system, effects).collect();
@@ -85,6 +92,7 @@ fn administrators<S: State>(state: &S, effects: &[Effect]) -> Read<BTreeSet<Obje
     let mut found = BTreeSet::new();
     for grant in admin_grants(state, Right::scope(&system), effects)?.into_iter().filter(rights::is_lasting) {
         if let Subject::Object(subject) = grant.subject
+            && !rights::is_deactivated(state, effects, &subject)?
             && (locked.locks.is_empty() || !locked.covers(&subject, &grant.scope)?)
         {
             found.insert(subject);

@@ -107,6 +107,18 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
     Ok(Applied { revision: decided_at, result, change })
 }
 
+/// Returns what applying the command at `revision` would answer. Its idempotency key is ignored.
+pub fn dry_run<S: State>(state: &S, revision: Revision, envelope: &Envelope) -> Read<Result<Outcome, Refusal>> {
+    let Envelope { version, tenant, actor, reason, stamp, .. } = envelope;
+    let clock = Clock::from(*stamp);
+    let context = Context { state, version: *version, tenant, actor, reason: reason.as_ref(), revision, clock };
+    match decide(&context, envelope) {
+        Ok((outcome, _)) => Ok(Ok(outcome)),
+        Err(Stop::Refused(refusal)) => Ok(Err(refusal)),
+        Err(Stop::Unreadable(unreadable)) => Err(unreadable),
+    }
+}
+
 fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Outcome, Vec<Effect>), Stop> {
     let Context { state, revision, .. } = *context;
     let Envelope { version, tenant, actor, command, .. } = envelope;

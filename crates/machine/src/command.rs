@@ -32,6 +32,9 @@ pub use crate::locks::create_lock::CreateLock;
 pub use crate::locks::delete_lock::DeleteLock;
 pub use crate::locks::expire_locks::{DueLock, ExpireLocks};
 pub use crate::locks::set_risk::SetRisk;
+pub use crate::offboarding::deactivate_subject::DeactivateSubject;
+pub use crate::offboarding::offboard_subject::{OffboardSubject, Offboarded};
+pub use crate::offboarding::reactivate_subject::ReactivateSubject;
 pub use crate::rbac::create_grant::{CreateGrant, End};
 pub use crate::rbac::create_role::CreateRole;
 pub use crate::rbac::delete_role::DeleteRole;
@@ -150,6 +153,12 @@ pub enum Command {
     SetLeaderPreference(SetLeaderPreference),
     /// Sets the time of the log back.
     ResetTime(ResetTime),
+    /// Denies all access by a subject.
+    DeactivateSubject(DeactivateSubject),
+    /// Lifts a subject's deactivation.
+    ReactivateSubject(ReactivateSubject),
+    /// Deactivates a subject, and ends its requests, approvals, grants and relationships.
+    OffboardSubject(OffboardSubject),
 }
 
 /// The inputs for deciding a command.
@@ -246,6 +255,9 @@ macro_rules! each {
             Command::RaiseAlert($command) => $body,
             Command::WitnessHead($command) => $body,
             Command::SetRisk($command) => $body,
+            Command::DeactivateSubject($command) => $body,
+            Command::ReactivateSubject($command) => $body,
+            Command::OffboardSubject($command) => $body,
             Command::SetLeaderPreference($command) => $body,
             Command::ResetTime($command) => $body,
         }
@@ -303,6 +315,9 @@ impl Command {
             | Self::WriteSchema(_)
             | Self::CreateLock(_)
             | Self::DeleteLock(_)
+            | Self::DeactivateSubject(_)
+            | Self::ReactivateSubject(_)
+            | Self::OffboardSubject(_)
             | Self::CreateWebhook(_)
             | Self::DeleteWebhook(_)
             | Self::RedeliverEvents(_)

@@ -2,9 +2,9 @@
 
 use portcullis_lease::Configuration;
 use portcullis_model::{
-    Alert, ClusterId, DeadLetter, EventPlace, Grant, IdempotencyKey, Lock, LockId, LockTarget, NodeId, Object, Quotas,
-    Region, Relationship, Revision, Risk, Role, RoleId, SigningKeys, Subject, Tenant, TenantId, Timestamp, Trust,
-    Tuple, Webhook, WebhookId, WebhookProgress, WitnessedHead,
+    Alert, ClusterId, Deactivation, DeadLetter, EventPlace, Grant, IdempotencyKey, Lock, LockId, LockTarget, NodeId,
+    Object, Quotas, Region, Relationship, Revision, Risk, Role, RoleId, SigningKeys, Subject, Tenant, TenantId,
+    Timestamp, Trust, Tuple, Webhook, WebhookId, WebhookProgress, WitnessedHead,
 };
 use serde::{Deserialize, Serialize};
 
@@ -190,6 +190,20 @@ pub enum Effect {
     HoldingsReduced(TenantId, Revision),
     /// The regions in which the leader should be, best first.
     LeaderPreference(Vec<Region>),
+    /// Deactivates a subject.
+    PutDeactivation {
+        /// The tenant.
+        tenant: TenantId,
+        /// The deactivation.
+        deactivation: Box<Deactivation>,
+    },
+    /// Lifts a subject's deactivation.
+    DeleteDeactivation {
+        /// The tenant.
+        tenant: TenantId,
+        /// The subject.
+        subject: Object,
+    },
 }
 
 impl Effect {

@@ -59,6 +59,10 @@ pub mod since {
     pub const NO_SELF_SERVICE: u32 = 9;
     /// The last API key of the cluster's administrators is protected.
     pub const ADMINISTRATOR_KEYS: u32 = 9;
+    /// Subjects can be deactivated and offboarded.
+    pub const DEACTIVATIONS: u32 = 9;
+    /// A write is refused if its caller's rights may have been suspended since it was authorized.
+    pub const SUSPENSION_RECHECK: u32 = 9;
     /// A write can create a relationship only if it is absent.
     pub const CREATE_IF_ABSENT: u32 = 9;
     /// The webhooks of a deleted tenant deliver their remaining events, and the revocations of its grants.

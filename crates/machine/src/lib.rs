@@ -27,6 +27,7 @@ mod locked;
 mod locks;
 #[cfg(any(test, feature = "test-support"))]
 pub mod memory;
+mod offboarding;
 mod outcome;
 mod precondition;
 mod rbac;
@@ -37,12 +38,13 @@ mod rights;
 #[cfg(any(test, feature = "test-support"))]
 pub mod script;
 mod state;
+mod suspension;
 mod tenants;
 mod webhooks;
 pub mod witnessed;
 mod write_set;
 
-pub use apply::{Applied, Fault, apply};
+pub use apply::{Applied, Fault, apply, dry_run};
 pub use change::Change;
 pub use command::Command;
 pub use effect::{Effect, IdempotencyRecord, StoredSchema, WebhookEffect};
@@ -54,6 +56,7 @@ pub use precondition::{Precondition, Target};
 pub use refusal::{Refusal, RefusalKind};
 pub use restriction::Restriction;
 pub use state::{IdempotencyRecordKey, Read, RoleUser, State, Unreadable};
+pub use suspension::NotSuspended;
 pub use write_set::{Touch, WriteSet};
 
 #[cfg(test)]

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_lease::Configuration;
 use portcullis_model::{
-    AccessRequest, AccessReview, AccessReviewId, ClusterId, DeadLetter, Entitlement, EntitlementId, EventPlace,
-    External, Grant, GrantFilter, GrantId, Lock, LockId, NodeId, Object, Qualifier, Quotas, Relationship, RequestId,
-    ReviewedGrant, Revision, Risk, Role, RoleId, Separation, SeparationId, SigningKeys, Subject, Tenant, TenantId,
-    Terms, Timestamp, Trust, Tuple, TupleFilter, Webhook, WebhookId, WebhookProgress, WitnessedHead,
+    AccessRequest, AccessReview, AccessReviewId, ClusterId, Deactivation, DeadLetter, Entitlement, EntitlementId,
+    EventPlace, External, Grant, GrantFilter, GrantId, Lock, LockId, NodeId, Object, Qualifier, Quotas, Relationship,
+    RequestId, ReviewedGrant, Revision, Risk, Role, RoleId, Separation, SeparationId, SigningKeys, Subject, Tenant,
+    TenantId, Terms, Timestamp, Trust, Tuple, TupleFilter, Webhook, WebhookId, WebhookProgress, WitnessedHead,
 };
 use portcullis_schema::{Schema, compile};
 
@@ -41,6 +41,7 @@ struct Contents {
     roles: BTreeMap<RoleId, Role>,
     grants: BTreeMap<GrantId, Grant>,
     locks: BTreeMap<LockId, Lock>,
+    deactivations: BTreeMap<Object, Deactivation>,
     risks: BTreeMap<Object, Risk>,
     relationships: BTreeMap<Relationship, Qualifier>,
     schema: Option<(StoredSchema, Schema)>,
@@ -120,6 +121,8 @@ impl Memory {
                 self.contents_mut(tenant).locks.insert(lock.id.clone(), (**lock).clone());
             }
             Effect::DeleteLock { tenant, id, .. } => drop(self.contents_mut(tenant).locks.remove(id)),
+            Effect::PutDeactivation { tenant, deactivation } => self.contents_mut(tenant).deactivate(deactivation),
+            Effect::DeleteDeactivation { tenant, subject } => self.contents_mut(tenant).reactivate(subject),
             Effect::PutRisk { tenant, risk } => {
                 self.contents_mut(tenant).risks.insert(risk.subject.clone(), (**risk).clone());
             }
@@ -156,6 +159,7 @@ impl Contents {
             roles: BTreeMap::new(),
             grants: BTreeMap::new(),
             locks: BTreeMap::new(),
+            deactivations: BTreeMap::new(),
             risks: BTreeMap::new(),
             relationships: BTreeMap::new(),
             schema: None,
@@ -175,6 +179,14 @@ impl Contents {
             remembered: BTreeMap::new(),
             remembered_by_age: BTreeSet::new(),
         }
+    }
+
+    fn deactivate(&mut self, deactivation: &Deactivation) {
+        self.deactivations.insert(deactivation.subject.clone(), deactivation.clone());
+    }
+
+    fn reactivate(&mut self, subject: &Object) {
+        self.deactivations.remove(subject);
     }
 
     fn put(&mut self, put: &Put) {
@@ -353,6 +365,20 @@ impl State for Memory {
 
     fn locks(&self, tenant: &TenantId) -> Read<Vec<Lock>> {
         Ok(self.contents(tenant).into_iter().flat_map(|contents| contents.locks.values().cloned()).collect())
+    }
+
+    fn deactivation(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Deactivation>> {
+        Ok(self.contents(tenant).and_then(|contents| contents.deactivations.get(subject).cloned()))
+    }
+
+    fn open_requests_where(
+        &self,
+        tenant: &TenantId,
+        most: usize,
+        is_wanted: &dyn Fn(&AccessRequest) -> bool,
+    ) -> Read<Vec<AccessRequest>> {
+        let all = self.contents(tenant).into_iter().flat_map(|contents| contents.requests.values());
+        Ok(all.filter(|request| request.is_open() && is_wanted(request)).take(most).cloned().collect())
     }
 
     fn risk(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Risk>> {

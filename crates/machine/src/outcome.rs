@@ -1,8 +1,12 @@
 //! The outcome of a successful command.
 
 use portcullis_lease::Configuration;
-use portcullis_model::{AccessRequest, AccessReview, Entitlement, External, Grant, GrantId, Lock, Role, Tenant};
+use portcullis_model::{
+    AccessRequest, AccessReview, Deactivation, Entitlement, External, Grant, GrantId, Lock, Role, Tenant,
+};
 use serde::{Deserialize, Serialize};
+
+use crate::command::Offboarded;
 
 /// The outcome of a successful command, as returned to the caller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,4 +65,8 @@ pub enum Outcome {
     },
     /// The resulting access review.
     AccessReview(Box<AccessReview>),
+    /// The subject's deactivation.
+    Deactivation(Box<Deactivation>),
+    /// What was ended in offboarding a subject.
+    Offboarded(Box<Offboarded>),
 }

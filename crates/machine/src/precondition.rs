@@ -4,7 +4,7 @@ use portcullis_model::{GrantId, RelationshipFilter, Revision, RoleId, TenantId, 
 use serde::{Deserialize, Serialize};
 
 use crate::command::Stop;
-use crate::{Command, Refusal, State};
+use crate::{Command, NotSuspended, Refusal, State};
 
 /// A condition on the state. A command whose conditions do not all hold is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +21,8 @@ pub enum Precondition {
     RightsSince(Revision),
     /// No subject has lost access in this tenant after this revision, at which the caller's own access was checked.
     HoldingsSince(TenantId, Revision),
+    /// No lock or deactivation has suspended the caller's rights since it was authorized.
+    NotSuspended(NotSuspended),
 }
 
 /// The target of a precondition.
@@ -72,7 +74,7 @@ impl Precondition {
     pub(crate) fn target(&self) -> Option<&Target> {
         match self {
             Self::Exists(target) | Self::Missing(target) | Self::At(target, _) => Some(target),
-            Self::OnlyAdds | Self::RightsSince(_) | Self::HoldingsSince(..) => None,
+            Self::OnlyAdds | Self::RightsSince(_) | Self::HoldingsSince(..) | Self::NotSuspended(_) => None,
         }
     }
 
@@ -80,6 +82,7 @@ impl Precondition {
         let (target, expected) = match self {
             Self::OnlyAdds => return command.check_only_adds(state, tenant),
             Self::RightsSince(looked) => return check_reduced(state.rights_reduced()?, *looked),
+            Self::NotSuspended(condition) => return condition.check(state),
             Self::HoldingsSince(of, looked) => {
                 // A tenant that was deleted and recreated has lost all earlier access.
                 let made = state.tenant(of)?.map(|tenant| tenant.created).unwrap_or_default();

@@ -458,6 +458,12 @@ pub enum Refusal {
          with `key create` first"
     )]
     LastAdministratorKey,
+    /// The subject is not deactivated.
+    #[error("`{0}` is not deactivated: see `deactivation list`")]
+    DeactivationMissing(Object),
+    /// A deactivated subject cannot request, approve or receive elevated access.
+    #[error("`{0}` is deactivated: lift that with `deactivation remove {0}`")]
+    Deactivated(Object),
 }
 
 impl From<elevation::Refusal> for Refusal {
@@ -498,6 +504,7 @@ impl Refusal {
             | Self::AuthorityMissing(_)
             | Self::JoinTokenMissing(_)
             | Self::LockMissing(_)
+            | Self::DeactivationMissing(_)
             | Self::RiskMissing(_)
             | Self::WebhookMissing(_)
             | Self::DeadLetterMissing { .. } => RefusalKind::NotFound,
@@ -534,6 +541,7 @@ impl Refusal {
             | Self::RightsChanged(_)
             | Self::LastAdministrator
             | Self::AdministratorsLocked
+            | Self::Deactivated(_)
             | Self::LastAdministratorKey
             | Self::SchemaLocked { .. }
             | Self::RoleBuiltIn(_) => RefusalKind::FailedPrecondition,
@@ -636,6 +644,8 @@ impl Refusal {
             Self::NotBeforeAhead { .. } => "NOT_BEFORE_AHEAD",
             Self::Elevation(refusal) => refusal.reason(),
             Self::LockMissing(_) => "LOCK_NOT_FOUND",
+            Self::DeactivationMissing(_) => "DEACTIVATION_NOT_FOUND",
+            Self::Deactivated(_) => "LOCKED",
             Self::RiskMissing(_) => "RISK_SCORE_NOT_FOUND",
             Self::LockExists(_) => "LOCK_EXISTS",
             Self::LocksFull { .. } => "TOO_MANY_LOCKS",

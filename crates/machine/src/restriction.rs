@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 
 use portcullis_model::{
-    Actor, Lock, LockId, Object, Relationship, SeparationId, Subject, SubjectFilter, TupleFilter, Verified, limit,
+    Actor, Lock, LockId, Object, Relationship, SeparationId, Subject, SubjectFilter, TenantId, TupleFilter, Verified,
+    limit,
 };
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +28,8 @@ pub enum Restriction {
     NotBefore,
     /// A separation of duty over a role that the subject holds.
     Separation(SeparationId),
+    /// The subject's deactivation.
+    Deactivation,
 }
 
 impl std::fmt::Display for Restriction {
@@ -34,6 +37,7 @@ impl std::fmt::Display for Restriction {
         match self {
             Self::Lock(id) => write!(f, "lock `{id}`"),
             Self::Contract => f.write_str("its contract"),
+            Self::Deactivation => f.write_str("its deactivation"),
             Self::RiskScore => f.write_str("its risk score"),
             Self::NotBefore => f.write_str("its not-before time"),
             Self::Separation(id) => write!(f, "separation `{id}`"),
@@ -75,11 +79,12 @@ fn weakened<S: State>(context: &Context<'_, S>, who: &Object, effect: &Effect) -
     let state = context.state;
     Ok(match effect {
         Effect::DeleteLock { tenant, id, .. } => match state.lock(tenant, id)? {
-            Some(lock) if is_imposed(context, &lock) => {
-                groups(context, who, &[])?.contains(lock.target.as_subject()).then_some(Restriction::Lock(lock.id))
-            }
+            Some(lock) if is_imposed(context, &lock) => groups(context.state, context.tenant, who, &[])?
+                .contains(lock.target.as_subject())
+                .then_some(Restriction::Lock(lock.id)),
             Some(_) | None => None,
         },
+        Effect::DeleteDeactivation { subject, .. } if subject == who => Some(Restriction::Deactivation),
         Effect::Elevation { put: Put::NoExternal(subject), .. } if subject == who => Some(Restriction::Contract),
         Effect::Elevation { tenant, put: Put::External(new) } if new.subject == *who => state
             .external(tenant, who)?
@@ -122,7 +127,8 @@ fn left_lock<S: State>(context: &Context<'_, S>, who: &Object, effects: &[Effect
     if locks.is_empty() {
         return Ok(None);
     }
-    let (before, after) = (groups(context, who, &[])?, groups(context, who, &removed)?);
+    let (before, after) =
+        (groups(context.state, context.tenant, who, &[])?, groups(context.state, context.tenant, who, &removed)?);
     let is_left = |lock: &Lock| before.contains(lock.target.as_subject()) && !after.contains(lock.target.as_subject());
     Ok(locks.into_iter().find(is_left).map(|lock| lock.id))
 }
@@ -133,8 +139,9 @@ fn is_imposed<S>(context: &Context<'_, S>, lock: &Lock) -> bool {
 }
 
 /// Returns the subject, its wildcard and its groups, ignoring the relationships in `without`. Conditional memberships are included.
-fn groups<S: State>(
-    context: &Context<'_, S>,
+pub(crate) fn groups<S: State>(
+    state: &S,
+    tenant: &TenantId,
     who: &Object,
     without: &[&Relationship],
 ) -> Result<BTreeSet<Subject>, Stop> {
@@ -143,7 +150,7 @@ fn groups<S: State>(
     let without: BTreeSet<&Relationship> = without.iter().copied().collect();
     while let Some(subject) = pending.pop() {
         let filter = TupleFilter { subject: Some(SubjectFilter::from(&subject)), ..TupleFilter::default() };
-        for relationship in context.state.relationships(context.tenant, &filter, limit::MEMBERSHIPS_MAX + 1)? {
+        for relationship in state.relationships(tenant, &filter, limit::MEMBERSHIPS_MAX + 1)? {
             if without.contains(&relationship) {
                 continue;
             }

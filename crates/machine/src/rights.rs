@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use portcullis_model::{
-    BuiltInRole, Grant, GrantFilter, GrantId, Lock, Relationship, Right, RoleId, Subject, TenantId, limit,
+    BuiltInRole, Grant, GrantFilter, GrantId, Lock, Object, Relationship, Right, RoleId, Subject, TenantId, limit,
 };
 
 use crate::command::{Context, Stop};
@@ -32,6 +32,7 @@ fn reduced_tenant<'a>(effect: &'a Effect, system: &'a TenantId) -> Option<&'a Te
         | Effect::DeleteRelationship { tenant, .. }
         | Effect::PutSchema { tenant, .. }
         | Effect::PutLock { tenant, .. }
+        | Effect::PutDeactivation { tenant, .. }
         // Conditions may stop holding.
         | Effect::PutRisk { tenant, .. }
         | Effect::DeleteRisk { tenant, .. }
@@ -60,6 +61,7 @@ fn reduced_tenant<'a>(effect: &'a Effect, system: &'a TenantId) -> Option<&'a Te
         | Effect::RightsReduced(_)
         | Effect::HoldingsReduced(..)
         | Effect::DeleteLock { .. }
+        | Effect::DeleteDeactivation { .. }
         | Effect::PutQuotas { .. }
         | Effect::Elevation { .. }
         | Effect::Webhook { .. }
@@ -113,6 +115,19 @@ pub(crate) fn locks<S: State>(state: &S, effects: &[Effect]) -> Read<Vec<Lock>> 
     Ok(state.locks(&TenantId::system())?.into_iter().chain(new).collect())
 }
 
+/// Returns whether a subject is deactivated in `system`, or the effects deactivate it.
+pub(crate) fn is_deactivated<S: State>(state: &S, effects: &[Effect], subject: &Object) -> Read<bool> {
+    Ok(newly_deactivated(effects).any(|new| new == subject)
+        || state.deactivation(&TenantId::system(), subject)?.is_some())
+}
+
+fn newly_deactivated(effects: &[Effect]) -> impl Iterator<Item = &Object> {
+    effects.iter().filter_map(|effect| match effect {
+        Effect::PutDeactivation { tenant, deactivation } if is_system(tenant) => Some(&deactivation.subject),
+        _ => None,
+    })
+}
+
 /// Refuses effects that end the last permanent cluster administrator grant, or lock out all holders of one.
 pub(crate) fn check_last_administrator<S: State>(state: &S, effects: &[Effect]) -> Result<(), Stop> {
     let changed = effects.iter().filter_map(|effect| match effect {
@@ -123,7 +138,7 @@ pub(crate) fn check_last_administrator<S: State>(state: &S, effects: &[Effect]) 
     let ended = changed.filter(|grant| !grant.state.gives() || !is_lasting(grant));
     let ended: BTreeSet<&GrantId> = ended.map(|grant| &grant.id).collect();
     let locks = locks(state, effects)?;
-    if ended.is_empty() && locks.is_empty() {
+    if ended.is_empty() && locks.is_empty() && newly_deactivated(effects).next().is_none() {
         return Ok(());
     }
     let filter = GrantFilter {
@@ -139,13 +154,12 @@ pub(crate) fn check_last_administrator<S: State>(state: &S, effects: &[Effect]) 
         (true, false) => return Err(Refusal::LastAdministrator.into()),
         // There was no administrator before either, so this cluster does not authenticate callers.
         (true, true) => return Ok(()),
-        (false, _) if locks.is_empty() => return Ok(()),
         (false, _) => {}
     }
     let locked = Locked { state, locks, added: added(&TenantId::system(), effects).collect() };
     for Grant { subject, scope, .. } in &others {
         let Subject::Object(subject) = subject else { continue };
-        if !locked.covers(subject, scope)? {
+        if !is_deactivated(state, effects, subject)? && (locked.locks.is_empty() || !locked.covers(subject, scope)?) {
             return Ok(());
         }
     }

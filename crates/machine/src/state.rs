@@ -2,10 +2,10 @@
 
 use portcullis_lease::Configuration;
 use portcullis_model::{
-    AccessRequest, AccessReview, AccessReviewId, ClusterId, DeadLetter, Entitlement, EntitlementId, External, Grant,
-    GrantFilter, GrantId, IdempotencyKey, Lock, LockId, NodeId, Object, Qualifier, Quotas, Relationship, RequestId,
-    ReviewedGrant, Revision, Risk, Role, RoleId, Separation, SigningKeys, Subject, Tenant, TenantId, Terms, Timestamp,
-    Trust, Tuple, TupleFilter, Webhook, WebhookId, WebhookProgress, WitnessedHead,
+    AccessRequest, AccessReview, AccessReviewId, ClusterId, Deactivation, DeadLetter, Entitlement, EntitlementId,
+    External, Grant, GrantFilter, GrantId, IdempotencyKey, Lock, LockId, NodeId, Object, Qualifier, Quotas,
+    Relationship, RequestId, ReviewedGrant, Revision, Risk, Role, RoleId, Separation, SigningKeys, Subject, Tenant,
+    TenantId, Terms, Timestamp, Trust, Tuple, TupleFilter, Webhook, WebhookId, WebhookProgress, WitnessedHead,
 };
 use portcullis_schema::Schema;
 
@@ -96,6 +96,15 @@ pub trait State {
     fn lock(&self, tenant: &TenantId, lock: &LockId) -> Read<Option<Lock>>;
     /// The locks of a tenant, in the order of their ids. There are few.
     fn locks(&self, tenant: &TenantId) -> Read<Vec<Lock>>;
+    /// A subject's deactivation, if it is deactivated.
+    fn deactivation(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Deactivation>>;
+    /// Up to `most` open requests that satisfy `is_wanted`, in the order of their ids.
+    fn open_requests_where(
+        &self,
+        tenant: &TenantId,
+        most: usize,
+        is_wanted: &dyn Fn(&AccessRequest) -> bool,
+    ) -> Read<Vec<AccessRequest>>;
     /// A subject's risk score, if it has one.
     fn risk(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Risk>>;
     /// The schema of a tenant, if it has one.

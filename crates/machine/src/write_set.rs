@@ -63,6 +63,8 @@ pub enum Touch {
     },
     /// A subject's risk score: every condition that reads it.
     Risk(TenantId, Object),
+    /// A subject's deactivation: every check of that subject. Inverted, like a lock.
+    Deactivation(TenantId, Object),
 }
 
 impl Touch {
@@ -79,6 +81,7 @@ impl Touch {
             | Self::Schema(tenant)
             | Self::Lock(tenant, _)
             | Self::Risk(tenant, _)
+            | Self::Deactivation(tenant, _)
             | Self::WholeLock { tenant, .. } => tenant,
         }
     }
@@ -100,6 +103,7 @@ impl Touch {
             | Self::Relationships(..)
             | Self::Schema(_)
             | Self::Lock(..)
+            | Self::Deactivation(..)
             | Self::Risk(..)
             | Self::WholeLock { .. } => false,
         }
@@ -116,6 +120,7 @@ impl Touch {
             | Self::Grants(..)
             | Self::Schema(_)
             | Self::Lock(..)
+            | Self::Deactivation(..)
             | Self::Risk(..)
             | Self::WholeLock { .. } => false,
         }
@@ -132,6 +137,7 @@ impl Touch {
             | Self::Relationships(..)
             | Self::Schema(_)
             | Self::Lock(..)
+            | Self::Deactivation(..)
             | Self::Risk(..)
             | Self::WholeLock { .. } => false,
         }
@@ -149,6 +155,7 @@ impl Touch {
             | Self::Relationship(..)
             | Self::Relationships(..)
             | Self::Risk(..)
+            | Self::Deactivation(..)
             | Self::Schema(_) => false,
         }
     }
@@ -164,9 +171,14 @@ impl Touch {
             | Self::Relationship(..)
             | Self::Relationships(..)
             | Self::Lock(..)
+            | Self::Deactivation(..)
             | Self::WholeLock { .. }
             | Self::Schema(_) => false,
         }
+    }
+
+    fn covers_deactivation(&self, owner: &TenantId, of: &Object) -> bool {
+        matches!(self, Self::Deactivation(tenant, subject) if tenant == owner && subject == of)
     }
 
     fn covers_schema(&self, owner: &TenantId) -> bool {
@@ -236,6 +248,10 @@ fn is_declared<'a>(effect: &Effect, adds: &mut Declared<'a>, removes: &mut Decla
         }
         Effect::PutLock { tenant, lock } => removes.any(|touch| touch.covers_lock(tenant, &lock.id, &lock.target)),
         Effect::DeleteLock { tenant, id, target } => adds.any(|touch| touch.covers_lock(tenant, id, target)),
+        Effect::PutDeactivation { tenant, deactivation } => {
+            removes.any(|touch| touch.covers_deactivation(tenant, &deactivation.subject))
+        }
+        Effect::DeleteDeactivation { tenant, subject } => adds.any(|touch| touch.covers_deactivation(tenant, subject)),
         Effect::PutRisk { tenant, risk } => changes_risk(tenant, &risk.subject, adds, removes),
         Effect::DeleteRisk { tenant, subject } => changes_risk(tenant, subject, adds, removes),
         Effect::Cluster(_)

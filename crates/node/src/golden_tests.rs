@@ -6,8 +6,9 @@ use std::time::Duration;
 use portcullis_consensus::{Ack, Acked, Proposed, Reply};
 use portcullis_lease::Roster;
 use portcullis_machine::command::{
-    AdmitByToken, ConfigureLeases, ConfigureTenant, CreateJoinToken, CreateWebhook, DeleteTuples, DeleteWebhook, End,
-    EraseSubject, RedeliverEvents, RotateSigningKey, SetLeaderPreference, SetNotBefore, SetRisk, Update, WitnessHead,
+    AdmitByToken, ConfigureLeases, ConfigureTenant, CreateJoinToken, CreateWebhook, DeactivateSubject, DeleteTuples,
+    DeleteWebhook, End, EraseSubject, OffboardSubject, ReactivateSubject, RedeliverEvents, RotateSigningKey,
+    SetLeaderPreference, SetNotBefore, SetRisk, Update, WitnessHead,
 };
 use portcullis_machine::elevation::{DeleteEntitlement, Elevation};
 use portcullis_machine::{Outcome, Precondition, Target};
@@ -162,7 +163,14 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
             Action::SetLeaderPreference(SetLeaderPreference { regions: vec!["a".parse().unwrap()] })
         }
         Some(Action::SetLeaderPreference(_)) => Action::ResetTime,
-        Some(Action::ResetTime) => return None,
+        Some(Action::ResetTime) => Action::DeactivateSubject(DeactivateSubject { subject: "user:a".parse().unwrap() }),
+        Some(Action::DeactivateSubject(_)) => {
+            Action::ReactivateSubject(ReactivateSubject { subject: "user:a".parse().unwrap() })
+        }
+        Some(Action::ReactivateSubject(_)) => {
+            Action::OffboardSubject(OffboardSubject { subject: "user:a".parse().unwrap(), most: 300 })
+        }
+        Some(Action::OffboardSubject(_)) => return None,
     })
 }
 

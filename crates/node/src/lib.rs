@@ -43,7 +43,7 @@ pub use read::lookup::{
 pub use read::trace::Traced;
 pub use read::view::{Freshness, Served, ServedBy, ViewError};
 pub use start::{Dependencies, StartError};
-pub use tasks::erasure::{Erasing, ErasureError};
+pub use tasks::erasure::{Blockers, Erasing, ErasureError, ErasureStep};
 pub use tasks::health::{Alarm, LowDisk};
 pub use tasks::issuer_alarms::IssuerAlarms;
 pub use tasks::replication::{ReplicationAlarm, ReplicationReport};

@@ -3,6 +3,7 @@
 pub(crate) mod access_reviews;
 pub(crate) mod audit_log;
 pub(crate) mod check;
+pub(crate) mod deactivations;
 pub(crate) mod decide;
 pub(crate) mod elevation;
 pub(crate) mod expand;

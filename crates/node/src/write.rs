@@ -1,5 +1,6 @@
 //! Writes: admission at the leader, stamping, and proposing to the Raft group.
 
+mod dry_run;
 pub(crate) mod fair_queue;
 pub(crate) mod propose;
 pub(crate) mod write_budget;

@@ -10,8 +10,8 @@ use portcullis_model::{
 
 use crate::bench;
 use crate::command::{
-    access_review, audit, cluster, entitlement, external, grants, held, key, lock, relationship, report, request, risk,
-    role, schema, sod, tenant, webhook, who,
+    access_review, audit, cluster, deactivation, entitlement, external, grants, held, key, lock, offboard,
+    relationship, report, request, risk, role, schema, sod, tenant, webhook, who,
 };
 use crate::demo;
 use crate::dev;
@@ -172,6 +172,12 @@ pub(crate) enum Command {
     /// removed.
     #[command(subcommand)]
     Lock(lock::Command),
+    /// End all access of a subject that leaves: deactivate it, and end its grants, relationships, requests, approvals and
+    /// rights. A cluster administrator also ends its API keys and tokens. Prints what it ended, and is safe to repeat.
+    Offboard(offboard::Offboard),
+    /// Manage deactivated subjects; a deactivation denies all access by its subject until it is removed.
+    #[command(subcommand)]
+    Deactivation(deactivation::Command),
     /// Manage subjects' risk scores, which conditions read as `subject_risk`.
     #[command(subcommand)]
     Risk(risk::Command),

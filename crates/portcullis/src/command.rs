@@ -1,10 +1,12 @@
 //! The client commands, one file per resource.
 
 pub(crate) mod access_review;
+mod all_tenants;
 pub(crate) mod audit;
 mod authority;
 pub(crate) mod check;
 pub(crate) mod cluster;
+pub(crate) mod deactivation;
 pub(crate) mod decisions;
 pub(crate) mod entitlement;
 mod expected;
@@ -19,6 +21,7 @@ mod leader_preference;
 mod lease_config;
 pub(crate) mod lock;
 mod lookup;
+pub(crate) mod offboard;
 mod recover;
 pub(crate) mod relationship;
 mod replay;
@@ -103,6 +106,8 @@ async fn run_with(client: Client, global: &Global, command: Command) -> anyhow::
         Command::Consume(held) => held::consume(&client, output, held).await?,
         Command::AccessReview(command) => access_review::run(&client, output, command).await?,
         Command::Lock(command) => lock::run(&client, output, command).await?,
+        Command::Offboard(command) => offboard::run(&client, global, command).await?,
+        Command::Deactivation(command) => deactivation::run(&client, output, command).await?,
         Command::Risk(command) => risk::run(&client, output, command).await?,
         Command::Schema(command) => schema::run(&client, output, command).await?,
         Command::Relationship(command) => relationship::run(&client, output, command).await?,

@@ -10,7 +10,7 @@ use crate::args::Cli;
 const GROUPS: &[(&str, &[&str])] = &[
     ("Get started", &["demo", "dev"]),
     ("Check access", &["check", "lookup", "who", "watch"]),
-    ("Grant and revoke", &["grant", "revoke", "grants", "lock", "relationship"]),
+    ("Grant and revoke", &["grant", "revoke", "grants", "lock", "offboard", "deactivation", "relationship"]),
     ("Model", &["role", "schema", "validate"]),
     ("Request access", &["request", "review", "renew", "keepalive", "relinquish", "consume"]),
     ("Govern", &["entitlement", "sod", "external", "risk", "access-review", "report", "audit", "webhook"]),
@@ -31,6 +31,7 @@ const EXAMPLES: &[&str] = &[
     "revoke GRANT_ID",
     "revoke --subject user:alice --reason 'left the team'",
     "lock add user:eve --reason 'stolen laptop' --for 24h",
+    "offboard user:eve --all-tenants --dry-run",
     "schema write schema.zed",
     "relationship create 'document:plan#parent@folder:q3'",
     "relationship read 'document:plan'",

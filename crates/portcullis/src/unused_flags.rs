@@ -29,12 +29,21 @@ pub(crate) fn refuse(matches: &ArgMatches) -> anyhow::Result<()> {
     let (command, given, unused) = match matches.subcommand() {
         Some(("demo", given)) => ("demo", given, UNUSED_BY_DEMO),
         Some(("bench", given)) if is_revoke(given) => ("bench revoke", given, UNUSED_BY_BENCH_REVOKE),
+        _ if let Some(given) = with_all_tenants(matches) => ("--all-tenants", given, ["tenant"].as_slice()),
         _ => return Ok(()),
     };
     if let Some(id) = unused.iter().find(|id| given.value_source(id) == Some(ValueSource::CommandLine)) {
         bail!("--{} does not apply to `{command}`: leave it out", id.replace('_', "-"));
     }
     Ok(())
+}
+
+/// Returns the arguments of the innermost command, if it was given `--all-tenants`.
+fn with_all_tenants(matches: &ArgMatches) -> Option<&ArgMatches> {
+    match matches.subcommand() {
+        Some((_, inner)) => with_all_tenants(inner),
+        None => matches!(matches.try_get_one::<bool>("all_tenants"), Ok(Some(true))).then_some(matches),
+    }
 }
 
 #[cfg(test)]
@@ -56,6 +65,8 @@ mod tests {
         assert!(
             refusal("portcullis bench revoke --new-connections").unwrap().starts_with("--new-connections does not")
         );
+        assert_eq!(refusal("portcullis --tenant a offboard user:eve"), None);
+        assert!(refusal("portcullis --tenant a lock remove l --all-tenants").unwrap().starts_with("--tenant does not"));
         assert!(refusal("portcullis --tenant a demo").unwrap().starts_with("--tenant does not apply to `demo`"));
     }
 }

@@ -282,6 +282,7 @@ impl Call<()> {
             let held = self.check_escalation().await?;
             let mut draft = draft.clone();
             draft.preconditions.extend(admission.precondition().into_iter().chain(held));
+            draft.preconditions.extend(self.node.unsuspended(&admission));
             let written = self.node.write(draft, self.deadline).await;
             let Err(WriteError::Refused { refusal: Refusal::RightsChanged(reduced), .. }) = &written else {
                 return written;

@@ -2,7 +2,7 @@
 
 use portcullis_machine::Outcome;
 use portcullis_machine::command::End;
-use portcullis_model::{LockId, Right, Subject, TenantId};
+use portcullis_model::{LockId, Object, Right, Subject, TenantId};
 use portcullis_node::Action;
 use portcullis_wire::v1::create_lock_request::Until;
 use portcullis_wire::{self as wire, FieldError, v1};
@@ -67,14 +67,23 @@ impl Service {
 async fn authorize_target<T>(call: Call<T>, tenant: &TenantId, action: &Action) -> Result<Call<T>, Error> {
     let Action::CreateLock { target, .. } = action else { return Ok(call) };
     let Subject::Object(target) = target.as_subject() else { return Ok(call) };
-    if !call.admission.is_proven() || *tenant == TenantId::system() {
-        return Ok(call);
-    }
-    let administers = call.node.holds_right((target, &[]), (Right::Administer, tenant), None, call.deadline).await;
-    if administers.map_err(|problem| call.hinted(error::decide(&problem)))? {
+    if suspends_administrator(&call, tenant, target).await? {
         return call.needing(&[Right::Revoke, Right::Administer], tenant).await;
     }
     Ok(call)
+}
+
+/// Returns whether locking or deactivating `target` would suspend an administrator of a tenant other than `system`.
+pub(crate) async fn suspends_administrator<T>(
+    call: &Call<T>,
+    tenant: &TenantId,
+    target: &Object,
+) -> Result<bool, Error> {
+    if !call.admission.is_proven() || *tenant == TenantId::system() {
+        return Ok(false);
+    }
+    let administers = call.node.holds_right((target, &[]), (Right::Administer, tenant), None, call.deadline).await;
+    administers.map_err(|problem| call.hinted(error::decide(&problem)))
 }
 
 fn create(message: &v1::CreateLockRequest) -> Result<Action, FieldError> {

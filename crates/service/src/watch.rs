@@ -216,6 +216,8 @@ fn change(node: &Node, effect: &Effect, all: &[Effect]) -> Result<Option<Change>
         }
         Effect::PutLock { lock, .. } => Change::Lock(wire::wire_lock(lock)),
         Effect::DeleteLock { id, .. } => Change::LockDeleted(id.to_string()),
+        Effect::PutDeactivation { deactivation, .. } => Change::Lock(wire::deactivation_as_lock(deactivation)),
+        Effect::DeleteDeactivation { subject, .. } => Change::LockDeleted(wire::deactivation_lock_id(subject)),
         Effect::PutRisk { risk, .. } => Change::RiskScore(wire::wire_risk(risk)),
         Effect::DeleteRisk { subject, .. } => Change::RiskScoreDeleted(subject.to_string()),
         // These are not watched.

@@ -13,6 +13,7 @@ mod effects;
 pub(crate) mod elevation;
 mod refusals;
 
+pub(crate) use effects::deactivation;
 use portcullis_machine::{Change, Command, Envelope, Outcome, Stamp};
 use portcullis_model::{
     Actor, Grant, GrantState, KeyId, Lock, Object, Reason, Relationship, Revision, Role, Subject, Tenant, TenantId,

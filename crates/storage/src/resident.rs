@@ -7,6 +7,7 @@
 //! ended grants, and about the users of a role, read the rows instead. So do queries about the relationships of a
 //! tenant that was spilled for lack of memory.
 
+mod deactivations;
 mod hash_index;
 mod links;
 mod locks;

@@ -5,6 +5,7 @@
 
 mod access_review;
 pub mod authzed;
+mod deactivation;
 mod elevation;
 mod error;
 mod from_model;
@@ -12,6 +13,7 @@ pub mod json;
 mod to_model;
 
 pub use access_review::*;
+pub use deactivation::*;
 pub use elevation::*;
 pub use error::{Domain, FieldError};
 pub use from_model::shown as read_position;

@@ -2,7 +2,7 @@
 //!
 //! A lock covers a subject that is its target, is a userset of its target, or is a member of its target by the same
 //! rules as for the subject of a grant. It covers a resource that is its target or a descendant of it, by the same
-//! rules as for the scope of a grant.
+//! rules as for the scope of a grant. A deactivation counts as a lock that covers only its subject.
 
 use portcullis_model::{Object, Subject};
 
@@ -35,10 +35,10 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
         if !self.snapshot.has_locks() {
             return Ok(Value::NO);
         }
-        let mut locked = Value::NO;
+        let mut locked = self.deactivated();
         if let Some(known) = &self.locked_subject {
             locked = known.clone();
-        } else {
+        } else if !locked.is_yes() {
             self.subject_locks(scratch, Order::AsStored, |_, covers| {
                 locked = std::mem::take(&mut locked).or(covers);
                 locked.is_yes()
@@ -52,6 +52,14 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
             })?;
         }
         Ok(locked)
+    }
+
+    /// Returns whether the subject is deactivated.
+    pub(crate) fn deactivated(&self) -> Value {
+        match self.subject {
+            Subject::Object(subject) => self.snapshot.deactivated(subject).into(),
+            Subject::Userset { .. } | Subject::Wildcard(_) => Value::NO,
+        }
     }
 
     /// Calls `visit` with each lock that covers the subject, and the certainty that it does, until `visit` returns

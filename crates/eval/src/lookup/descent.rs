@@ -40,6 +40,10 @@ pub fn subject_candidates<S: Snapshot>(
         snapshot.locks([NodeKey::FIRST, NodeKey::LAST]).for_each(|row| descent.arrive(row.target));
         descent.all()?;
         found = descent.matching(query);
+        for subject in snapshot.deactivations().filter(|subject| subject.object_type == *query.subject_type) {
+            descent.meter.visit()?;
+            found.0.insert(subject.key.clone());
+        }
     }
     // An object may have a permission on itself even if nothing is stored about it.
     if query.resource.object_type == *query.subject_type {

@@ -1,5 +1,5 @@
 //! Locks in elevation. Locked access cannot be granted or extended, and a locked subject cannot request or approve.
-//! Relinquishing is always allowed.
+//! A deactivation counts as a lock on its subject. Relinquishing is always allowed.
 
 use portcullis_model::{Lock, Object, Subject};
 
@@ -18,7 +18,7 @@ pub(super) fn check_held<S: State>(context: &Context<'_, S>, holder: &Subject, s
     let Context { state, tenant, clock, .. } = context;
     let locks = state.locks(tenant)?;
     if locks.is_empty() {
-        return Ok(());
+        return check(context, &locks, holder);
     }
     let scopes = above(*state, tenant, scope, *clock)?;
     let is_above = |lock: &Lock| matches!(lock.target.as_subject(), Subject::Object(object) if scopes.contains(object));
@@ -29,6 +29,11 @@ pub(super) fn check_held<S: State>(context: &Context<'_, S>, holder: &Subject, s
 }
 
 fn check<S: State>(context: &Context<'_, S>, locks: &[Lock], who: &Subject) -> Result<(), Stop> {
+    if let Subject::Object(subject) = who
+        && context.state.deactivation(context.tenant, subject)?.is_some()
+    {
+        return Err(crate::Refusal::Deactivated(subject.clone()).into());
+    }
     if locks.is_empty() {
         return Ok(());
     }

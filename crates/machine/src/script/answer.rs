@@ -47,6 +47,15 @@ fn outcome(outcome: &Outcome) -> String {
         Outcome::Lock(lock) => format!("locked{}", window(Window { start: None, end: lock.end })),
         Outcome::Deleted { deleted, more } => format!("{deleted} deleted{}", if *more { ", more match" } else { "" }),
         Outcome::AccessReview(review) => super::access_review::stands(review),
+        Outcome::Deactivation(deactivation) => format!("deactivated at {}", deactivation.created),
+        Outcome::Offboarded(ended) => format!(
+            "cancelled {}; approvals {}; revoked {}; deleted {}{}",
+            listed(&ended.requests, " "),
+            listed(&ended.approvals, " "),
+            listed(&ended.grants, " "),
+            listed(&ended.relationships, " "),
+            if ended.more { "; more remain" } else { "" }
+        ),
         Outcome::Redelivered { events } => format!("{events} told again"),
     }
 }
@@ -80,6 +89,8 @@ pub(super) fn effect(effect: &Effect) -> String {
         Effect::PutNotBefore { subject, time } => format!("{subject} is nobody by what is from before {time}"),
         Effect::PutLock { tenant, lock } => format!("{tenant}: put lock {} {}", lock.id, self::lock(lock)),
         Effect::DeleteLock { tenant, id, target } => format!("{tenant}: delete lock {id} {target}"),
+        Effect::PutDeactivation { tenant, deactivation } => format!("{tenant}: deactivate {}", deactivation.subject),
+        Effect::DeleteDeactivation { tenant, subject } => format!("{tenant}: reactivate {subject}"),
         Effect::PutRisk { tenant, risk } => format!("{tenant}: put risk {} {}", risk.subject, self::risk(risk)),
         Effect::DeleteRisk { tenant, subject } => format!("{tenant}: delete risk {subject}"),
         Effect::PutQuotas { tenant, quotas } => format!("{tenant}: put quotas {}", self::quotas(quotas)),

@@ -12,11 +12,11 @@ use portcullis_model::{
 use super::{LineError, Settings, access_review, alert, elevation, number, numbers, webhook};
 use crate::command::{
     AdmitByToken, AdmitNode, Annotated, CompactHistory, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
-    CreateLock, CreateRole, CreateTenant, DeleteLock, DeleteRelationships, DeleteRole, DeleteTenant, DeleteTuples,
-    DropAuthority, DueEnd, DueLock, DueRelationship, DueStart, End, EraseSubject, ExpireGrants, ExpireLocks,
-    ExpireRelationships, Initialise, InstallAuthority, RaiseVersion, ResetTime, RetireNode, RevokeByFilter,
-    RevokeGrants, RevokeJoinToken, RotateSigningKey, SetLeaderPreference, SetNotBefore, SetRisk, SettleLeases,
-    StartGrants, Update, UpdateRole, WitnessHead, WriteRelationships, WriteSchema,
+    CreateLock, CreateRole, CreateTenant, DeactivateSubject, DeleteLock, DeleteRelationships, DeleteRole, DeleteTenant,
+    DeleteTuples, DropAuthority, DueEnd, DueLock, DueRelationship, DueStart, End, EraseSubject, ExpireGrants,
+    ExpireLocks, ExpireRelationships, Initialise, InstallAuthority, OffboardSubject, RaiseVersion, ReactivateSubject,
+    ResetTime, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey, SetLeaderPreference,
+    SetNotBefore, SetRisk, SettleLeases, StartGrants, Update, UpdateRole, WitnessHead, WriteRelationships, WriteSchema,
 };
 use crate::{Command, Envelope, Idempotency, Precondition, Target};
 
@@ -139,6 +139,11 @@ fn about_locks(words: &[&str]) -> Result<Option<Command>, LineError> {
             };
             Command::SetRisk(SetRisk { subject: subject.parse()?, score })
         }
+        ["deactivate-subject", subject] => Command::DeactivateSubject(DeactivateSubject { subject: subject.parse()? }),
+        ["reactivate-subject", subject] => Command::ReactivateSubject(ReactivateSubject { subject: subject.parse()? }),
+        ["offboard-subject", subject, most] => {
+            Command::OffboardSubject(OffboardSubject { subject: subject.parse()?, most: number(most)? })
+        }
         ["delete-lock", id] => Command::DeleteLock(DeleteLock { id: id.parse()? }),
         ["expire-locks", words @ ..] => Command::ExpireLocks(ExpireLocks { due: ended_locks(words)? }),
         _ => return Ok(None),
@@ -159,6 +164,10 @@ fn precondition(words: &[&str]) -> Result<Precondition, LineError> {
     match words {
         ["only-adds"] => return Ok(Precondition::OnlyAdds),
         ["rights-since", revision] => return Ok(Precondition::RightsSince(Revision(number(revision)?))),
+        ["not-suspended", tenant, subject, since] => {
+            let (tenant, subject, since) = (tenant.parse()?, subject.parse()?, Revision(number(since)?));
+            return Ok(Precondition::NotSuspended(crate::NotSuspended { tenant, subject, since, is_exempt: false }));
+        }
         ["holdings-since", tenant, revision] => {
             return Ok(Precondition::HoldingsSince(tenant.parse()?, Revision(number(revision)?)));
         }

@@ -104,6 +104,10 @@ fn agree(outcome: &Outcome, effects: &[&Effect], tenant: &TenantId, after: &Memo
         Outcome::Entitlement(entitlement) => {
             prop_assert_eq!(after.entitlement(tenant, &entitlement.id).unwrap(), Some((**entitlement).clone()));
         }
+        Outcome::Deactivation(made) => prop_assert!(after.deactivation(tenant, &made.subject).unwrap().is_some()),
+        Outcome::Offboarded(ended) => {
+            prop_assert!(after.deactivation(tenant, &ended.deactivation.subject).unwrap().is_some())
+        }
         Outcome::Lock(lock) => prop_assert_eq!(after.lock(tenant, &lock.id).unwrap(), Some((**lock).clone())),
         Outcome::AccessReview(review) => {
             prop_assert_eq!(after.access_review(tenant, &review.id).unwrap(), Some((**review).clone()));

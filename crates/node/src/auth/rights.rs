@@ -88,6 +88,8 @@ struct Decided {
     request: Arc<Request>,
     served: Served,
     until: Timestamp,
+    /// Whether the request was authorized despite a lock or a deactivation in its tenant.
+    is_exempt: bool,
 }
 
 /// A cached authorization, for repeats of the same request. It holds no reference to the state.
@@ -148,13 +150,14 @@ pub enum RightsError {
     },
     /// A lock blocks the caller, or all access to the tenant.
     #[error(
-        "{0} may not call: a lock in tenant `system` applies to it, one of its groups, or `tenant:{1}`; see \
-         `lock list --tenant system`"
+        "{0} may not call: a lock in tenant `system` applies to it, one of its groups, or `tenant:{1}`, or it is \
+         deactivated there; see `lock list` and `deactivation list` with `--tenant system`"
     )]
     Locked(Object, TenantId),
     /// A lock in the tenant suspends the caller's administrative rights over it.
     #[error(
-        "the rights of `{0}` over tenant `{1}` are suspended by a lock there: ask another administrator to remove it"
+        "the rights of `{0}` over tenant `{1}` are suspended by a lock or a deactivation there: ask another \
+         administrator to remove it"
     )]
     Suspended(Object, TenantId),
     /// The authorization check could not be completed.
@@ -183,7 +186,7 @@ impl Admission {
     /// Returns a cache entry for [`Node::admit_cached`], or `None` if the result cannot be cached. The token
     /// verifier must still check that a token is valid, because its issuer may have revoked a key.
     pub fn remembered(&self) -> Option<CachedAdmission> {
-        let Decided { request, served, until } = &**self.decided.as_ref()?;
+        let Decided { request, served, until, .. } = &**self.decided.as_ref()?;
         let counted = served.counted.filter(|_| *until > ANY_TIME)?;
         Some(CachedAdmission { actor: self.actor.clone(), request: Arc::clone(request), counted, until: *until })
     }
@@ -239,14 +242,17 @@ impl Node {
         let (began, _) = self.group.begin_read().ok()?;
         let last = self.group.emit().ok()?;
         let now = self.wall();
-        if last.may_revoke(*counted, &TenantId::system()) || now.latest() >= *until {
+        if last.may_revoke(*counted, &TenantId::system())
+            || now.latest() >= *until
+            || !self.stays_unsuspended(request, actor, &last, *counted)
+        {
             return None;
         }
         if let Credential::Key(id, _) = &request.claim {
             self.uses.note(*id, now.reading);
         }
         let served = Served::by_lease(&began, &last, ServedBy::Lease, last.counted());
-        let decided = Decided { request: Arc::clone(request), served, until: *until };
+        let decided = Decided { request: Arc::clone(request), served, until: *until, is_exempt: false };
         Some(Admission { actor: actor.clone(), decided: Some(decided.into()) })
     }
 
@@ -260,12 +266,13 @@ impl Node {
         let ((found, until), served) = self.decide(Freshness::Linearizable, &system, deadline, judge).await?;
         match found {
             Finding::Allowed(actor) => {
-                // A remembered admission is invalidated only by changes in `system`, so it would miss a lock in the tenant.
-                let until = if self.check_suspension(&request, &actor, deadline).await? { ANY_TIME } else { until };
+                let is_exempt = self.check_suspension(&request, &actor, &served, deadline).await?;
+                // An exemption rests on further rights, whose expiry is unknown, so it is not cached.
+                let until = if is_exempt { ANY_TIME } else { until };
                 if let Credential::Key(id, _) = &request.claim {
                     self.uses.note(*id, self.wall().reading);
                 }
-                let decided = Decided { request: request.into(), served, until };
+                let decided = Decided { request: request.into(), served, until, is_exempt };
                 Ok(Admission { actor, decided: Some(decided.into()) })
             }
             Finding::KeyUnknown(id) => Err(RightsError::KeyUnknown(id)),

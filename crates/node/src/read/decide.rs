@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portcullis_consensus::{ReadWatermark, View};
+use portcullis_eval::{Bounds, Snapshot};
 use portcullis_lease::Fault;
 use portcullis_model::{Clock, Object, TenantId, Timestamp};
 use portcullis_storage::resident::{PendingOverlay, TenantOverlay};
@@ -66,11 +67,11 @@ impl<'a> ReadContext<'a> {
 
     /// Returns the context for a read that need not be linearizable. Historical reads fail closed, because waiting
     /// cannot resolve their uncertainty.
-    fn served(served: &'a Served) -> Self {
+    pub(crate) fn served(served: &'a Served) -> Self {
         Self { state: &served.view, doubts: None, fail_closed: served.then.is_some(), then: served.then }
     }
 
-    fn doubted(view: &'a View, tenant: &TenantId, fail_closed: bool) -> Self {
+    pub(crate) fn doubted(view: &'a View, tenant: &TenantId, fail_closed: bool) -> Self {
         let doubts = (view.pending() > 0).then(|| view.doubts(tenant));
         Self { state: &view.state, doubts, fail_closed, then: None }
     }
@@ -83,6 +84,17 @@ impl<'a> ReadContext<'a> {
     /// Returns the subject's not-before time. Credentials issued earlier are invalid.
     pub(crate) fn not_before(&self, subject: &Object) -> Option<Timestamp> {
         self.state.resident.not_before(subject)
+    }
+
+    /// Returns whether a subject is deactivated in the tenant of this context. Unlike a check, this does not depend on pending
+    /// schemas or grants.
+    pub(crate) fn deactivated(&self, tenant: &TenantId, subject: &Object) -> Bounds {
+        let stored = self.state.resident.tenant(tenant).map_or(Bounds::NO, |index| index.deactivated(subject));
+        match &self.doubts {
+            Some(doubts) if doubts.is_everything() => Bounds::MAYBE,
+            Some(doubts) => doubts.in_tenant().map_or(stored, |overlay| overlay.deactivated(subject, stored)),
+            None => stored,
+        }
     }
 
     /// Returns whether an uncertain result is a denial.

@@ -25,7 +25,10 @@ impl Node {
     ) -> Result<BTreeSet<GrantId>, DecideError> {
         let active: Vec<Grant> = grants.iter().filter(|grant| grant.state == GrantState::Active).cloned().collect();
         // Fast path: most tenants have no locks.
-        if active.is_empty() || self.locks(source, tenant, None, 1)?.found.items.is_empty() {
+        if active.is_empty()
+            || (self.locks(source, tenant, None, 1)?.found.items.is_empty()
+                && self.deactivations(source, tenant, None, 1)?.found.items.is_empty())
+        {
             return Ok(BTreeSet::new());
         }
         let token = Token { group: self.group_id(), revision: source.revision() };

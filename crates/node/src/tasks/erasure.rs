@@ -1,10 +1,12 @@
 //! Subject erasure: finds the rows that name a subject, in batches, and purges the old data from this node's disk.
 
+mod blockers;
+
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use portcullis_machine::command::EraseSubject;
-use portcullis_model::{Object, Revision};
+use portcullis_model::{Object, Revision, TenantId};
 use portcullis_storage::codec;
 use portcullis_storage::state::{InUse, SubjectRows};
 use serde::{Deserialize, Serialize};
@@ -13,6 +15,7 @@ use tokio::time::Instant;
 use crate::node::Node;
 use crate::read::past::blocking;
 use crate::read::view::{Freshness, ViewError};
+pub use blockers::Blockers;
 
 /// How often a node checks for erased data that may remain in its files.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -29,12 +32,23 @@ pub struct Erasing {
     after: Option<Vec<u8>>,
 }
 
+/// The writes of one step of an erasure, in order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ErasureStep {
+    /// The tenants in which to lift the subject's deactivation, because it contains the name.
+    pub reactivate_in: Vec<TenantId>,
+    /// The command to write, if any.
+    pub command: Option<EraseSubject>,
+    /// The state of the next step, or `None` if this is the last.
+    pub next: Option<Erasing>,
+}
+
 /// Why an erasure failed. Nothing further was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ErasureError {
     /// The subject is still in use.
-    #[error("`{0}` cannot be erased while it is in use: {1}")]
-    InUse(Object, InUse),
+    #[error("`{0}` cannot be erased while it is in use:{1}")]
+    InUse(Object, Blockers),
     /// The latest state cannot be read.
     #[error(transparent)]
     View(#[from] ViewError),
@@ -51,39 +65,51 @@ impl Erasing {
         codec::encode(self)
     }
 
-    /// Returns the command for a scanned batch and the next state, which is `None` after the last command.
-    fn then(self, subject: Object, found: SubjectRows) -> (Option<EraseSubject>, Option<Self>) {
-        let SubjectRows { rows, next: after, .. } = found;
+    /// Returns the step for a scanned batch.
+    fn then(self, subject: Object, found: SubjectRows) -> ErasureStep {
+        let SubjectRows { rows, next: after, deactivated_in, .. } = found;
         let is_over = after.is_none();
         if !self.erases {
-            return (None, Some(Self { erases: is_over, has_found: false, after }));
+            let next = Some(Self { erases: is_over, has_found: false, after });
+            return ErasureStep { reactivate_in: Vec::new(), command: None, next };
         }
-        let has_found = self.has_found || !rows.is_empty();
+        let has_found = self.has_found || !rows.is_empty() || !deactivated_in.is_empty();
         let last = is_over && !has_found;
         let command = (last || !rows.is_empty()).then_some(EraseSubject { subject, rows, last });
-        (command, (!last).then_some(Self { erases: true, has_found: has_found && !is_over, after }))
+        let next = (!last).then_some(Self { erases: true, has_found: has_found && !is_over, after });
+        ErasureStep { reactivate_in: deactivated_in, command, next }
     }
 }
 
 impl Node {
-    /// Scans the next batch and returns the command to write and the next state. Fails while the subject is in use. Its
-    /// not-before time is dropped, which makes older credentials valid again, only if `forgets_not_before` is set.
+    /// Scans the next batch and returns what to write. Fails while the subject is in use, after scanning on for the other
+    /// references. Its not-before time is dropped, which makes older credentials valid again, only if `forgets_not_before` is set.
     pub async fn erase(
         &self,
         subject: Object,
         erasing: Erasing,
         forgets_not_before: bool,
         deadline: Instant,
-    ) -> Result<(Option<EraseSubject>, Option<Erasing>), ErasureError> {
+    ) -> Result<ErasureStep, ErasureError> {
         self.source(Freshness::Linearizable, deadline).await?;
-        let (reader, whom, after) = (self.reader.clone(), subject.clone(), erasing.after.clone());
-        let found = blocking(move || Ok(reader.named_in(&whom, after.as_deref())?)).await?;
-        match found.in_use {
-            Some(InUse::NotBefore(_)) if forgets_not_before => {}
-            Some(what) => return Err(ErasureError::InUse(subject, what)),
-            None => {}
+        let (mut blockers, mut after) = (Blockers::default(), erasing.after.clone());
+        loop {
+            let (reader, whom, began) = (self.reader.clone(), subject.clone(), Instant::now());
+            let mut found = blocking(move || Ok(reader.named_in(&whom, after.as_deref())?)).await?;
+            for reference in found.in_use.drain(..) {
+                if !(forgets_not_before && matches!(reference, InUse::NotBefore(_))) {
+                    blockers.add(reference);
+                }
+            }
+            if blockers.is_empty() {
+                return Ok(erasing.then(subject, found));
+            }
+            after = found.next;
+            if after.is_none() || Instant::now() + 2 * began.elapsed() >= deadline {
+                blockers.is_partial = after.is_some();
+                return Err(ErasureError::InUse(subject, blockers));
+            }
         }
-        Ok(erasing.then(subject, SubjectRows { in_use: None, ..found }))
     }
 }
 
@@ -134,7 +160,7 @@ mod tests {
         let (mut erasing, mut written) = (Some(Erasing::default()), Vec::new());
         for (rows, next) in walks {
             let now = Erasing::from_bytes(&erasing.take().unwrap().to_bytes()).unwrap();
-            let (command, then) = now.then(subject.clone(), found(rows, next));
+            let ErasureStep { command, next: then, .. } = now.then(subject.clone(), found(rows, next));
             written.extend(command.map(|command| (command.rows.len(), command.last)));
             erasing = then;
         }

@@ -30,7 +30,7 @@ pub enum ChangeKind {
     Schema,
     /// Requests for access.
     Request,
-    /// Locks.
+    /// Locks and deactivations.
     Lock,
     /// Risk scores.
     RiskScore,
@@ -49,6 +49,8 @@ pub(crate) fn concerned(effect: &Effect) -> Option<&TenantId> {
         | Effect::Elevation { tenant, put: Put::Request(_) | Put::ElevatedOnly(_) }
         | Effect::PutLock { tenant, .. }
         | Effect::DeleteLock { tenant, .. }
+        | Effect::PutDeactivation { tenant, .. }
+        | Effect::DeleteDeactivation { tenant, .. }
         | Effect::PutRisk { tenant, .. }
         | Effect::DeleteRisk { tenant, .. }
         // Delivered only to webhooks.
@@ -96,7 +98,10 @@ impl WatchFilter {
                     self.has(ChangeKind::Request) && self.has_type(&request.scope.object_type)
                 }
                 // A lock on a subject affects objects of every type.
-                Effect::PutLock { .. } | Effect::DeleteLock { .. } => self.has(ChangeKind::Lock),
+                Effect::PutLock { .. }
+                | Effect::DeleteLock { .. }
+                | Effect::PutDeactivation { .. }
+                | Effect::DeleteDeactivation { .. } => self.has(ChangeKind::Lock),
                 Effect::PutRisk { .. } | Effect::DeleteRisk { .. } => self.has(ChangeKind::RiskScore),
                 Effect::Cluster(_)
                 | Effect::ActiveVersion(_)

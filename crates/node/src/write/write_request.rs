@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use portcullis_consensus::Ack;
 use portcullis_machine::command::{
     AdmitByToken, AdmitNode, Annotated, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken, CreateLock,
-    CreateRole, CreateTenant, CreateWebhook, DeleteLock, DeleteRelationships, DeleteRole, DeleteTenant, DeleteTuples,
-    DeleteWebhook, DropAuthority, End, EraseSubject, Initialise, InstallAuthority, RaiseAlert, RaiseVersion,
-    RedeliverEvents, ResetTime, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey,
-    SetLeaderPreference, SetNotBefore, SetRisk, SettleLeases, Update, UpdateRole, WitnessHead, WriteRelationships,
-    WriteSchema,
+    CreateRole, CreateTenant, CreateWebhook, DeactivateSubject, DeleteLock, DeleteRelationships, DeleteRole,
+    DeleteTenant, DeleteTuples, DeleteWebhook, DropAuthority, End, EraseSubject, Initialise, InstallAuthority,
+    OffboardSubject, RaiseAlert, RaiseVersion, ReactivateSubject, RedeliverEvents, ResetTime, RetireNode,
+    RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey, SetLeaderPreference, SetNotBefore, SetRisk,
+    SettleLeases, Update, UpdateRole, WitnessHead, WriteRelationships, WriteSchema,
 };
 use portcullis_machine::elevation::{Elevation, RoleContents, WriteRole};
 use portcullis_machine::{Command, Envelope, Idempotency, Precondition, Stamp, Target, since};
@@ -172,6 +172,12 @@ pub enum Action {
     SetLeaderPreference(SetLeaderPreference),
     /// Sets the time of the log to the confirmed time.
     ResetTime,
+    /// Denies all access by a subject.
+    DeactivateSubject(DeactivateSubject),
+    /// Lifts a subject's deactivation.
+    ReactivateSubject(ReactivateSubject),
+    /// Deactivates a subject, and ends its requests, approvals, grants and relationships.
+    OffboardSubject(OffboardSubject),
 }
 
 /// Whether an action adds data.
@@ -235,6 +241,9 @@ impl WriteRequest {
             Action::RaiseAlert(_) => since::ALERTS,
             Action::WitnessHead(_) => since::WITNESSED_HEADS,
             Action::SetRisk(_) => since::RISK_SCORES,
+            Action::DeactivateSubject(_) | Action::ReactivateSubject(_) | Action::OffboardSubject(_) => {
+                since::DEACTIVATIONS
+            }
             Action::SetLeaderPreference(_) => since::LEADER_PREFERENCE,
             Action::ResetTime => since::TIME_RESET,
             _ => 1,
@@ -244,6 +253,7 @@ impl WriteRequest {
             | Precondition::Missing(Target::Tuples(_))
             | Precondition::At(Target::Tuples(_), _) => since::TUPLE_FILTERS,
             Precondition::HoldingsSince(..) => since::HOLDINGS,
+            Precondition::NotSuspended(_) => since::SUSPENSION_RECHECK,
             Precondition::Exists(_)
             | Precondition::Missing(_)
             | Precondition::At(..)
@@ -277,7 +287,10 @@ impl WriteRequest {
         }
         // The revisions at which the caller's rights and holdings were checked are not part of the request.
         let asked = |precondition: &&Precondition| {
-            !matches!(precondition, Precondition::RightsSince(_) | Precondition::HoldingsSince(..))
+            !matches!(
+                precondition,
+                Precondition::RightsSince(_) | Precondition::HoldingsSince(..) | Precondition::NotSuspended(_)
+            )
         };
         let preconditions: Vec<&Precondition> = self.preconditions.iter().filter(asked).collect();
         let request = codec::encode(&(&self.actor.on_behalf_of, &self.reason, preconditions, &self.action));
@@ -354,6 +367,9 @@ impl Action {
             | Self::SetNotBefore(_)
             | Self::CreateLock { .. }
             | Self::DeleteLock(_)
+            | Self::DeactivateSubject(_)
+            | Self::ReactivateSubject(_)
+            | Self::OffboardSubject(_)
             | Self::DeleteWebhook(_)
             | Self::RedeliverEvents(_)
             | Self::RotateSigningKey(_)
@@ -435,6 +451,9 @@ impl Action {
             Self::RaiseAlert(alert) => Command::RaiseAlert(RaiseAlert { alert }),
             Self::WitnessHead(command) => Command::WitnessHead(command),
             Self::SetRisk(command) => Command::SetRisk(command),
+            Self::DeactivateSubject(command) => Command::DeactivateSubject(command),
+            Self::ReactivateSubject(command) => Command::ReactivateSubject(command),
+            Self::OffboardSubject(command) => Command::OffboardSubject(command),
             Self::SetLeaderPreference(command) => Command::SetLeaderPreference(command),
             Self::ResetTime => Command::ResetTime(ResetTime),
         }

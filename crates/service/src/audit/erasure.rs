@@ -1,8 +1,10 @@
 //! `portcullis.v1.Audit/EraseSubject`.
 
 use portcullis_consensus::Ack;
+use portcullis_machine::Refusal;
+use portcullis_machine::command::ReactivateSubject;
 use portcullis_model::{Object, TenantId};
-use portcullis_node::{Action, Erasing, ErasureError, WriteRequest};
+use portcullis_node::{Action, Erasing, ErasureError, ErasureStep, WriteError, WriteRequest};
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, ack, position};
@@ -17,11 +19,14 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
     let erasing = Erasing::from_bytes(&message.cursor);
     let erasing =
         erasing.ok_or_else(|| error::invalid("cursor", "the cursor is invalid: use one returned by an erasure"))?;
-    let step = call.node.erase(subject, erasing, message.forget_not_before, call.deadline).await;
-    let (command, next) = step.map_err(|problem| match &problem {
+    let step = call.node.erase(subject.clone(), erasing, message.forget_not_before, call.deadline).await;
+    let ErasureStep { reactivate_in, command, next } = step.map_err(|problem| match &problem {
         ErasureError::InUse(..) => Error::new(Code::FailedPrecondition, "SUBJECT_IN_USE", problem.to_string()),
         ErasureError::View(problem) => call.hinted(error::view(problem)),
     })?;
+    for tenant in reactivate_in {
+        reactivate(&call, tenant, subject.clone()).await?;
+    }
     let mut answer = v1::EraseSubjectResponse {
         next_cursor: next.map(|next| next.to_bytes()).unwrap_or_default(),
         ..Default::default()
@@ -43,6 +48,18 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
         answer.position = Some(position(&call.node, &written));
     }
     Ok(answer)
+}
+
+/// Lifts the subject's deactivation. The record of this write names the subject, and a later scan erases it.
+async fn reactivate(call: &Call<v1::EraseSubjectRequest>, tenant: TenantId, subject: Object) -> Result<(), Error> {
+    let request = call.draft(tenant, None, Action::ReactivateSubject(ReactivateSubject { subject })).await?;
+    match call.execute(request).await {
+        Ok(_)
+        | Err(WriteError::Refused { refusal: Refusal::DeactivationMissing(_) | Refusal::TenantMissing(_), .. }) => {
+            Ok(())
+        }
+        Err(problem) => Err(call.hinted(error::write(&problem))),
+    }
 }
 
 fn refuse_unsupported(options: &v1::WriteOptions) -> Result<(), Error> {

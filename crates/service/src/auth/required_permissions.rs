@@ -94,6 +94,13 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     v1::GetLockRequest: [Read];
     v1::ListLocksRequest: [Read];
 
+    v1::DeactivateSubjectRequest: [Revoke];
+    v1::ReactivateSubjectRequest: [Grant];
+    v1::GetDeactivationRequest: [Read];
+    v1::ListDeactivationsRequest: [Read];
+    // Offboarding deletes relationships and reports what it ended.
+    v1::OffboardSubjectRequest: [Read, Revoke, Write];
+
     // A risk-scoring service does not need to read anyone's permissions.
     v1::SetRiskScoreRequest: [Score];
     v1::DeleteRiskScoreRequest: [Score];

@@ -3,7 +3,8 @@
 use portcullis_machine::elevation::{Put, is_elevated_only};
 use portcullis_machine::{Change, Command, Effect, StoredSchema};
 use portcullis_model::{
-    AccessRequest, Alert, EventKind, Grant, GrantState, Lock, LockId, RequestState, Role, RoleId, TenantId, Terms,
+    AccessRequest, Alert, Deactivation, EventKind, Grant, GrantState, Lock, LockId, Object, RequestState, Role, RoleId,
+    TenantId, Terms,
 };
 use portcullis_wire as wire;
 use portcullis_wire::v1::event_data;
@@ -28,6 +29,8 @@ pub enum About<'a> {
     Request(&'a AccessRequest),
     Lock(&'a Lock),
     LockDeleted(&'a LockId),
+    Deactivation(&'a Deactivation),
+    Reactivated(&'a Object),
     Alert(&'a Alert),
 }
 
@@ -46,6 +49,10 @@ pub fn event(change: &Change, effect: u32) -> Option<Event<'_>> {
         }
         Effect::PutLock { tenant, lock } => (tenant, EventKind::LockCreated, About::Lock(lock)),
         Effect::DeleteLock { tenant, id, .. } => (tenant, EventKind::LockDeleted, About::LockDeleted(id)),
+        Effect::PutDeactivation { tenant, deactivation } => {
+            (tenant, EventKind::LockCreated, About::Deactivation(deactivation))
+        }
+        Effect::DeleteDeactivation { tenant, subject } => (tenant, EventKind::LockDeleted, About::Reactivated(subject)),
         Effect::Alert { tenant, alert } => (tenant, EventKind::AlertRaised, About::Alert(alert)),
         Effect::Elevation { .. }
         | Effect::PutRelationship { .. }
@@ -118,6 +125,8 @@ impl About<'_> {
             Self::Request(request) => event_data::Object::Request(Box::new(wire::wire_access_request(request))),
             Self::Lock(lock) => event_data::Object::Lock(wire::wire_lock(lock)),
             Self::LockDeleted(lock) => event_data::Object::LockDeleted(lock.to_string()),
+            Self::Deactivation(deactivation) => event_data::Object::Lock(wire::deactivation_as_lock(deactivation)),
+            Self::Reactivated(subject) => event_data::Object::LockDeleted(wire::deactivation_lock_id(subject)),
             Self::Alert(alert) => event_data::Object::Alert(wire::wire_alert(alert)),
         }
     }

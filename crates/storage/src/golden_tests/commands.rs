@@ -6,12 +6,12 @@ use std::time::Duration;
 use portcullis_lease::Roster;
 use portcullis_machine::command::{
     AdmitByToken, AdmitNode, Annotated, CompactHistory, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
-    CreateLock, CreateRole, CreateTenant, CreateWebhook, DeleteLock, DeleteRelationships, DeleteRole, DeleteTenant,
-    DeleteTuples, DeleteWebhook, Deliveries, DropAuthority, DueEnd, DueLock, DueRelationship, DueStart, End,
-    EraseSubject, ExpireGrants, ExpireLocks, ExpireRelationships, Initialise, InstallAuthority, NoteDeliveries,
-    RaiseAlert, RaiseVersion, RedeliverEvents, ResetTime, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken,
-    RotateSigningKey, SetLeaderPreference, SetNotBefore, SetRisk, SettleLeases, StartGrants, Update, UpdateRole,
-    WitnessHead, WriteRelationships, WriteSchema,
+    CreateLock, CreateRole, CreateTenant, CreateWebhook, DeactivateSubject, DeleteLock, DeleteRelationships,
+    DeleteRole, DeleteTenant, DeleteTuples, DeleteWebhook, Deliveries, DropAuthority, DueEnd, DueLock, DueRelationship,
+    DueStart, End, EraseSubject, ExpireGrants, ExpireLocks, ExpireRelationships, Initialise, InstallAuthority,
+    NoteDeliveries, OffboardSubject, RaiseAlert, RaiseVersion, ReactivateSubject, RedeliverEvents, ResetTime,
+    RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey, SetLeaderPreference, SetNotBefore,
+    SetRisk, SettleLeases, StartGrants, Update, UpdateRole, WitnessHead, WriteRelationships, WriteSchema,
 };
 use portcullis_machine::{Command, Idempotency, Precondition, Target};
 use portcullis_model::{ClusterId, EventKind, GrantFilter, NodeId, Quota, Revision, Timestamp};
@@ -172,7 +172,16 @@ pub(super) fn after(previous: Option<&Command>) -> Option<Command> {
             Command::SetLeaderPreference(SetLeaderPreference { regions: vec!["a".parse().unwrap()] })
         }
         Some(Command::SetLeaderPreference(_)) => Command::ResetTime(ResetTime),
-        Some(Command::ResetTime(_)) => return None,
+        Some(Command::ResetTime(_)) => {
+            Command::DeactivateSubject(DeactivateSubject { subject: "user:a".parse().unwrap() })
+        }
+        Some(Command::DeactivateSubject(_)) => {
+            Command::ReactivateSubject(ReactivateSubject { subject: "user:a".parse().unwrap() })
+        }
+        Some(Command::ReactivateSubject(_)) => {
+            Command::OffboardSubject(OffboardSubject { subject: "user:a".parse().unwrap(), most: 300 })
+        }
+        Some(Command::OffboardSubject(_)) => return None,
     })
 }
 
@@ -221,6 +230,12 @@ pub(super) fn precondition_after(previous: Option<&Precondition>) -> Option<Prec
         Some(Precondition::At(..)) => Some(Precondition::OnlyAdds),
         Some(Precondition::OnlyAdds) => Some(Precondition::RightsSince(Revision(300))),
         Some(Precondition::RightsSince(_)) => Some(Precondition::HoldingsSince(tenant(), Revision(300))),
-        Some(Precondition::HoldingsSince(..)) => None,
+        Some(Precondition::HoldingsSince(..)) => Some(Precondition::NotSuspended(portcullis_machine::NotSuspended {
+            tenant: tenant(),
+            subject: "user:a".parse().unwrap(),
+            since: Revision(300),
+            is_exempt: true,
+        })),
+        Some(Precondition::NotSuspended(_)) => None,
     }
 }

@@ -109,8 +109,22 @@ fn effect_after(previous: Option<&Effect>) -> Option<Effect> {
         }
         Some(Effect::DeleteRisk { .. }) => Effect::HoldingsReduced(tenant, Revision(300)),
         Some(Effect::HoldingsReduced(..)) => Effect::LeaderPreference(vec!["a".parse().unwrap()]),
-        Some(Effect::LeaderPreference(_)) => return None,
+        Some(Effect::LeaderPreference(_)) => Effect::PutDeactivation { tenant, deactivation: Box::new(deactivation()) },
+        Some(Effect::PutDeactivation { .. }) => Effect::DeleteDeactivation { tenant, subject: deactivation().subject },
+        Some(Effect::DeleteDeactivation { .. }) => return None,
     })
+}
+
+pub(crate) fn deactivation() -> portcullis_model::Deactivation {
+    let portcullis_model::Lock { reason, locked_by, locked_at, created, .. } = lock();
+    let subject = "user:a".parse().unwrap();
+    portcullis_model::Deactivation { subject, reason, deactivated_by: locked_by, deactivated_at: locked_at, created }
+}
+
+fn offboarded() -> portcullis_machine::command::Offboarded {
+    let [requests, approvals, grants] = ["r", "a", "g"].map(|id| vec![id.parse().unwrap()]);
+    let (deactivation, relationships) = (deactivation(), vec![relationship()]);
+    portcullis_machine::command::Offboarded { deactivation, requests, approvals, grants, relationships, more: true }
 }
 
 fn risk() -> Risk {
@@ -212,6 +226,8 @@ fn outcome_after(previous: Option<&Outcome>) -> Option<Outcome> {
         Some(Outcome::External { .. }) => {
             Outcome::AccessReview(Box::new(super::access_reviews::review(portcullis_model::AccessReviewState::Open)))
         }
-        Some(Outcome::AccessReview(_)) => return None,
+        Some(Outcome::AccessReview(_)) => Outcome::Deactivation(Box::new(deactivation())),
+        Some(Outcome::Deactivation(_)) => Outcome::Offboarded(Box::new(offboarded())),
+        Some(Outcome::Offboarded(_)) => return None,
     })
 }

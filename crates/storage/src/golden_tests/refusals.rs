@@ -22,7 +22,10 @@ pub(super) fn check(frozen: &mut GoldenFile) {
             Precondition::Missing(_) => "Expected::Missing",
             Precondition::At(..) => "Expected::At",
             // These preconditions fail with their own refusal variants.
-            Precondition::OnlyAdds | Precondition::RightsSince(_) | Precondition::HoldingsSince(..) => continue,
+            Precondition::OnlyAdds
+            | Precondition::RightsSince(_)
+            | Precondition::HoldingsSince(..)
+            | Precondition::NotSuspended(_) => continue,
         };
         frozen.value(name, &refused(one));
     }
@@ -159,7 +162,9 @@ fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
             restriction: portcullis_machine::Restriction::NotBefore,
         },
         Some(Refusal::OwnRestriction { .. }) => Refusal::LastAdministratorKey,
-        Some(Refusal::LastAdministratorKey) => return None,
+        Some(Refusal::LastAdministratorKey) => Refusal::DeactivationMissing("user:a".parse().unwrap()),
+        Some(Refusal::DeactivationMissing(_)) => Refusal::Deactivated("user:a".parse().unwrap()),
+        Some(Refusal::Deactivated(_)) => return None,
     })
 }
 

@@ -40,6 +40,8 @@ pub struct TenantOverlay {
     unknown: bool,
     roles: BTreeSet<RoleId>,
     risks: BTreeSet<Object>,
+    /// The subjects that may be deactivated or reactivated.
+    deactivations: BTreeSet<Object>,
     removed: Removed,
     pub(crate) added: Added,
 }
@@ -139,6 +141,11 @@ impl TenantOverlay {
         !self.roles.is_empty()
     }
 
+    /// Returns whether a subject is deactivated, given whether it is in the version under the overlay.
+    pub fn deactivated(&self, subject: &Object, stored: Bounds) -> Bounds {
+        if self.deactivations.contains(subject) || (self.whole && stored.upper) { Bounds::MAYBE } else { stored }
+    }
+
     fn may_remove(&mut self, index: Option<&TenantIndex>, touch: &Touch) {
         let Some(index) = index else {
             // A tenant that does not exist can only lose rows that a pending write adds first, and those are already
@@ -158,6 +165,7 @@ impl TenantOverlay {
             Touch::Relationship(_, relationship) => self.removed.edges.extend(index.ends(relationship)),
             Touch::Relationships(_, filter) => self.removed.relationships.push(filter.clone()),
             Touch::Risk(_, subject) => drop(self.risks.insert(subject.clone())),
+            Touch::Deactivation(_, subject) => drop(self.deactivations.insert(subject.clone())),
             // A lock removes access by being added.
             Touch::WholeLock { target, .. } => {
                 let handle = LockHandle(index.locks_end() + number(self.added.locks.len()));
@@ -177,6 +185,7 @@ impl TenantOverlay {
             // These write sets are too imprecise to look up the added rows.
             Touch::Schema(_) | Touch::Grant(..) | Touch::Grants(..) | Touch::Relationships(..) => self.unknown = true,
             Touch::Risk(_, subject) => drop(self.risks.insert(subject.clone())),
+            Touch::Deactivation(_, subject) => drop(self.deactivations.insert(subject.clone())),
             Touch::Lock(_, id) | Touch::WholeLock { id, .. } => self.removed.locks.extend(index.lock_handle(id)),
             Touch::Role(_, role) => drop(self.roles.insert(role.clone())),
             Touch::WholeGrant { id, subject, role, scope, .. } => {

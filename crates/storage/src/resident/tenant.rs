@@ -15,6 +15,7 @@ use portcullis_model::{
 use portcullis_schema::Schema;
 
 use super::Map;
+use super::deactivations::Deactivations;
 use super::hash_index::{Hash, HashIndex};
 use super::links::{Links, Row, Side};
 use super::locks::Locks;
@@ -59,6 +60,7 @@ pub struct TenantIndex {
     free: imbl::Vector<GrantHandle>,
     handles: HashIndex,
     locks: Locks,
+    pub(crate) deactivations: Deactivations,
     risks: Map<Object, RiskScore>,
     roles: Roles,
     relationships: u64,
@@ -79,7 +81,9 @@ impl TenantIndex {
     pub fn bytes_estimate(&self) -> u64 {
         let objects = (self.ids.bytes() + self.links.bytes()) as u64 * ALLOCATED.0 / ALLOCATED.1;
         let qualifiers = self.qualifiers.len() * QUALIFIER_BYTES;
-        let few = self.locks.len() as u64 * LOCK_BYTES + self.risks.len() as u64 * RISK_BYTES;
+        let few = self.locks.len() as u64 * LOCK_BYTES
+            + self.risks.len() as u64 * RISK_BYTES
+            + self.deactivations.bytes_estimate();
         objects + qualifiers + few + self.roles.len() as u64 * ROLE_BYTES + self.grants() * GRANT_BYTES
     }
 
@@ -110,6 +114,7 @@ impl TenantIndex {
             program: self.program.clone(),
             roles: self.roles.clone(),
             risks: self.risks.clone(),
+            deactivations: self.deactivations.clone(),
             spilled: true,
             usage: self.usage,
             ..Self::default()
@@ -500,7 +505,15 @@ impl Snapshot for TenantIndex {
     }
 
     fn has_locks(&self) -> bool {
-        self.locks.len() > 0
+        self.locks.len() > 0 || !self.deactivations.is_empty()
+    }
+
+    fn deactivated(&self, subject: &Object) -> Bounds {
+        if self.deactivations.contains(subject) { Bounds::YES } else { Bounds::NO }
+    }
+
+    fn deactivations(&self) -> impl Iterator<Item = &Object> {
+        self.deactivations.iter()
     }
 
     fn locks(&self, ends: [NodeKey; 2]) -> impl Iterator<Item = LockRow> {

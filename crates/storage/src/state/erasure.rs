@@ -32,8 +32,10 @@ const LOOKED_AT_BYTES: usize = 64 * 1_024 * 1_024;
 pub struct SubjectRows {
     /// Their keys, at most [`limit::ERASED_ROWS_MAX`].
     pub rows: Vec<Vec<u8>>,
-    /// A live reference that blocks the erasure, if any.
-    pub in_use: Option<InUse>,
+    /// The live references that block the erasure.
+    pub in_use: Vec<InUse>,
+    /// The tenants in which the subject is deactivated.
+    pub deactivated_in: Vec<TenantId>,
     /// The key after which the scan continues, or `None` at the end.
     pub next: Option<Vec<u8>>,
 }
@@ -45,6 +47,9 @@ pub(super) enum ErasureAction {
     Goes,
     Becomes(Key, Vec<u8>),
     InUse(InUse),
+    /// The row is the subject's deactivation in a tenant. Removing it changes decisions, so the proposer lifts it with a
+    /// command whose write set says so.
+    Reactivate(TenantId),
 }
 
 impl Reader {
@@ -66,11 +71,9 @@ impl Reader {
             } else if name.find(&key).or_else(|| name.find(&value)).is_some() {
                 match reads.erasure_action(&erasure, &key, &value)? {
                     ErasureAction::Goes | ErasureAction::Becomes(..) => found.rows.push(key.to_vec()),
-                    // A not-before time can be overridden, so it must not hide a reference that cannot.
-                    ErasureAction::InUse(what) if matches!(found.in_use, None | Some(InUse::NotBefore(_))) => {
-                        found.in_use = Some(what);
-                    }
-                    ErasureAction::Stays | ErasureAction::InUse(_) => {}
+                    ErasureAction::InUse(what) => found.in_use.push(what),
+                    ErasureAction::Reactivate(tenant) => found.deactivated_in.push(tenant),
+                    ErasureAction::Stays => {}
                 }
             }
             if found.rows.len() == limit::ERASED_ROWS_MAX || bytes > LOOKED_AT_BYTES {
@@ -206,7 +209,7 @@ pub(super) fn erase_version(version: &Row<'_>) -> Result<ErasureAction, StoreErr
     let key = table.rename_key.map_or(Ok(None), |rename| rename(&row))?;
     let value = match (table.rename_value)(&row)? {
         ErasureAction::Becomes(_, value) => Some(value),
-        ErasureAction::Stays | ErasureAction::Goes | ErasureAction::InUse(_) => None,
+        ErasureAction::Stays | ErasureAction::Goes | ErasureAction::InUse(_) | ErasureAction::Reactivate(_) => None,
     };
     if key.is_none() && value.is_none() {
         return Ok(ErasureAction::Stays);

@@ -4,10 +4,10 @@ use portcullis_lease::Configuration;
 use portcullis_machine::elevation::Group;
 use portcullis_machine::{IdempotencyRecord, IdempotencyRecordKey, Read, RoleUser, State};
 use portcullis_model::{
-    AccessRequest, AccessReview, AccessReviewId, ClusterId, DeadLetter, Entitlement, EntitlementId, External, Grant,
-    GrantFilter, GrantId, Lock, LockId, NodeId, Object, Qualifier, Quotas, Relationship, RequestId, ReviewedGrant,
-    Revision, Risk, Role, RoleId, Separation, SigningKeys, Tenant, TenantId, Terms, Timestamp, Trust, Tuple,
-    TupleFilter, Webhook, WebhookId, WebhookProgress, WitnessedHead,
+    AccessRequest, AccessReview, AccessReviewId, ClusterId, Deactivation, DeadLetter, Entitlement, EntitlementId,
+    External, Grant, GrantFilter, GrantId, Lock, LockId, NodeId, Object, Qualifier, Quotas, Relationship, RequestId,
+    ReviewedGrant, Revision, Risk, Role, RoleId, Separation, SigningKeys, Tenant, TenantId, Terms, Timestamp, Trust,
+    Tuple, TupleFilter, Webhook, WebhookId, WebhookProgress, WitnessedHead,
 };
 use portcullis_schema::Schema;
 
@@ -18,6 +18,7 @@ use super::tables::access_reviews::{ACCESS_REVIEW, OPEN_ACCESS_REVIEW, REVIEWED_
 use super::tables::audit::{SIGNING_KEYS, WITNESSED_HEAD};
 use super::tables::cluster;
 use super::tables::constraints::{ELEVATED_ONLY, GRANT_BY_GROUP, SEPARATION, TERMS};
+use super::tables::deactivations::DEACTIVATION;
 use super::tables::entitlements::ENTITLEMENT;
 use super::tables::externals::{EXTERNAL, EXTERNAL_BY_SPONSOR};
 use super::tables::grants::{GRANT, GRANT_BY_ROLE};
@@ -133,6 +134,19 @@ impl State for Reads {
         let mut locks: Vec<Lock> = index.all_locks().map(|lock| (**lock).clone()).collect();
         locks.sort_by(|one, other| one.id.cmp(&other.id));
         Ok(locks)
+    }
+
+    fn deactivation(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Deactivation>> {
+        Ok(self.get(&DEACTIVATION, tenant, subject)?)
+    }
+
+    fn open_requests_where(
+        &self,
+        tenant: &TenantId,
+        most: usize,
+        is_wanted: &dyn Fn(&AccessRequest) -> bool,
+    ) -> Read<Vec<AccessRequest>> {
+        Ok(self.open_matching(tenant, most, is_wanted)?)
     }
 
     fn risk(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Risk>> {

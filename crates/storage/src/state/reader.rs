@@ -243,6 +243,15 @@ impl Reader {
         elevation::preview(&**self.reads(), tenant, actor, clock, reason, asked)
     }
 
+    /// Returns what a command would answer now, without applying it. Blocks on disk I/O.
+    pub fn dry_run(
+        &self,
+        revision: Revision,
+        envelope: &portcullis_machine::Envelope,
+    ) -> Read<Result<portcullis_machine::Outcome, portcullis_machine::Refusal>> {
+        portcullis_machine::dry_run(&**self.reads(), revision, envelope)
+    }
+
     /// A change record, if there was a command at that revision.
     pub fn change(&self, revision: Revision) -> Result<Option<Change>, StoreError> {
         self.reads().get(&CHANGE, Global, revision)

@@ -7,6 +7,7 @@ pub(super) mod access_reviews;
 pub(super) mod audit;
 pub(super) mod cluster;
 pub(super) mod constraints;
+pub(super) mod deactivations;
 pub(super) mod entitlements;
 pub(super) mod externals;
 pub(super) mod grants;
@@ -36,6 +37,7 @@ static FEATURES: &[&[&TableInfo]] = &[
     audit::TABLES,
     cluster::TABLES,
     constraints::TABLES,
+    deactivations::TABLES,
     entitlements::TABLES,
     externals::TABLES,
     grants::TABLES,
@@ -143,6 +145,12 @@ impl Batch<'_> {
             Effect::PutSchema { tenant, schema } => self.put(&relationships::SCHEMA, tenant, (), schema),
             Effect::PutLock { tenant, lock } => self.put_lock(tenant, lock),
             Effect::DeleteLock { tenant, id, .. } => self.delete_lock(tenant, id),
+            Effect::PutDeactivation { tenant, deactivation } => {
+                self.put(&deactivations::DEACTIVATION, tenant, &deactivation.subject, deactivation)
+            }
+            Effect::DeleteDeactivation { tenant, subject } => {
+                self.delete(&deactivations::DEACTIVATION, tenant, subject)
+            }
             Effect::PutRisk { tenant, risk } => self.put(&risk::RISK, tenant, &risk.subject, risk),
             Effect::DeleteRisk { tenant, subject } => self.delete(&risk::RISK, tenant, subject),
             Effect::Elevation { tenant, put } => self.elevation(tenant, put),
@@ -195,12 +203,14 @@ pub(super) fn replaced(keys: Keys, effect: &Effect) -> Option<Key> {
         Effect::PutTuple { tenant, tuple } => relationships::TUPLE.key(keys, tenant, &tuple.relationship),
         Effect::PutSchema { tenant, .. } => relationships::SCHEMA.key(keys, tenant, ()),
         Effect::DeleteLock { tenant, id, .. } => locks::LOCK.key(keys, tenant, id),
+        Effect::DeleteDeactivation { tenant, subject } => deactivations::DEACTIVATION.key(keys, tenant, subject),
         Effect::PutRisk { tenant, risk } => risk::RISK.key(keys, tenant, &risk.subject),
         Effect::DeleteRisk { tenant, subject } => risk::RISK.key(keys, tenant, subject),
         Effect::Elevation { tenant, put } => elevation_key(keys, tenant, put),
         Effect::PutRole { .. }
         | Effect::PutGrant { .. }
-        // A new lock never replaces an existing row.
+        // A new lock or deactivation never replaces an existing row.
+        | Effect::PutDeactivation { .. }
         | Effect::PutLock { .. }
         | Effect::Cluster(_)
         | Effect::ActiveVersion(_)
@@ -256,6 +266,12 @@ pub(super) fn update(resident: &mut Resident, effect: &Effect) {
         Effect::DeleteRelationship { tenant, relationship } => resident.delete_relationship(tenant, relationship),
         Effect::PutLock { tenant, lock } => resident.put_lock(tenant, lock),
         Effect::DeleteLock { tenant, id, .. } => resident.delete_lock(tenant, id),
+        Effect::PutDeactivation { tenant, deactivation } => {
+            resident.change(tenant, |index| index.deactivations.insert(&deactivation.subject));
+        }
+        Effect::DeleteDeactivation { tenant, subject } => {
+            resident.change(tenant, |index| index.deactivations.remove(subject));
+        }
         Effect::PutRisk { tenant, risk } => resident.change(tenant, |index| index.put_risk(risk)),
         Effect::DeleteRisk { tenant, subject } => resident.change(tenant, |index| index.delete_risk(subject)),
         Effect::PutQuotas { tenant, quotas } => resident.put_quotas(tenant, quotas),

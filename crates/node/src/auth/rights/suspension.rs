@@ -1,98 +1,198 @@
-//! A lock in a tenant suspends its subject's administrative rights over that tenant.
+//! A lock in a tenant suspends its subject's administrative rights over that tenant, and a deactivation suspends all of them.
 //!
 //! Two exceptions keep a lock from being a takeover. Rights held on `tenant:system` stay. An administrator of the tenant is
 //! suspended only by a lock that names it, because any writer of relationships can add it to a locked group.
 
-use portcullis_eval::{self as eval, Budget};
+use portcullis_consensus::{ReadWatermark, View};
+use portcullis_eval::{self as eval, Bounds, Budget};
+use portcullis_machine::{NotSuspended, Precondition, since};
 use portcullis_model::{Actor, Object, Right, Subject, TenantId, limit};
 use tokio::time::Instant;
 
-use super::{Credential, Request, RightsError};
+use super::{Admission, Credential, Decided, Request, RightsError};
 use crate::node::Node;
 use crate::read::check::CheckError;
 use crate::read::decide::{DecideError, Evaluated, ReadContext};
 use crate::read::over::over;
-use crate::read::view::Freshness;
+use crate::read::view::{Freshness, Served};
 
 /// A placeholder resource, for when only the subject's locks matter.
 const NO_RESOURCE: &str = "portcullis:caller";
 
+/// A subject whose rights a request uses.
+struct Holder<'a> {
+    subject: &'a Object,
+    groups: &'a [Object],
+    needs: &'a [Right],
+    /// Whether a lock suspends these rights.
+    is_lockable: bool,
+}
+
+/// Returns the caller and the subject that it acts for, if they use rights over a tenant other than `system`.
+fn holders<'a>(request: &'a Request, actor: &'a Actor) -> impl Iterator<Item = Holder<'a>> {
+    let Request { claim, on_behalf_of, needs, tenant } = request;
+    let needs: &[Right] = needs;
+    let only_reads = !needs.is_empty() && needs.iter().all(|right| matches!(right, Right::Check | Right::Read));
+    // The state machine refuses a locked reviewer, with an error that names the lock.
+    let holder = |subject: &'a Object, groups: &'a [Object], needs: &'a [Right]| Holder {
+        subject,
+        groups,
+        needs,
+        is_lockable: !only_reads && *needs != [Right::Review],
+    };
+    let groups = match claim {
+        Credential::Proven { groups, .. } => groups.as_slice(),
+        Credential::Key(..) => &[],
+    };
+    let both = match (&actor.caller, on_behalf_of) {
+        _ if tenant.as_str() == "system" => [None, None],
+        (Subject::Object(caller), None) => [Some(holder(caller, groups, needs)), None],
+        (Subject::Object(caller), Some(other)) => {
+            [Some(holder(caller, groups, &[Right::Impersonate])), Some(holder(other, &[], needs))]
+        }
+        (Subject::Userset { .. } | Subject::Wildcard(_), _) => [None, None],
+    };
+    both.into_iter().flatten().filter(|holder| !holder.needs.is_empty())
+}
+
 impl Node {
-    /// Fails if a lock suspends a right that the request needs. Returns whether the request needs any right that can be suspended.
+    /// Returns the preconditions for a caller's writes: its rights have not been suspended since it was authorized.
+    pub fn unsuspended(&self, admission: &Admission) -> Vec<Precondition> {
+        let is_supported = self.active_version().is_some_and(|version| version >= since::SUSPENSION_RECHECK);
+        let Some(decided) = admission.decided.as_ref().filter(|_| is_supported) else { return Vec::new() };
+        let Decided { request, served, is_exempt, .. } = &**decided;
+        let condition = |holder: Holder<'_>| {
+            Precondition::NotSuspended(NotSuspended {
+                tenant: request.tenant.clone(),
+                subject: holder.subject.clone(),
+                since: served.view.revision,
+                is_exempt: *is_exempt,
+            })
+        };
+        holders(request, &admission.actor).map(condition).collect()
+    }
+
+    /// Fails if a lock or a deactivation suspends a right that the request needs. Returns whether one covers a holder that is
+    /// exempt from it. `served` is the version that authorized the request.
     pub(super) async fn check_suspension(
         &self,
         request: &Request,
         actor: &Actor,
+        served: &Served,
         deadline: Instant,
     ) -> Result<bool, RightsError> {
-        let Request { claim, on_behalf_of, needs, tenant } = request;
-        let only_reads = !needs.is_empty() && needs.iter().all(|right| matches!(right, Right::Check | Right::Read));
-        let Subject::Object(caller) = &actor.caller else { return Ok(false) };
-        if only_reads || *tenant == TenantId::system() {
-            return Ok(false);
+        let holders: Vec<Holder<'_>> = holders(request, actor).collect();
+        let mut is_exempt = false;
+        for holder in &holders {
+            is_exempt |= self.check_holder(holder, &request.tenant, served, deadline).await?;
         }
-        let groups = match claim {
-            Credential::Proven { groups, .. } => groups.as_slice(),
-            Credential::Key(..) => &[],
-        };
-        // The state machine refuses a locked reviewer, with an error that names the lock.
-        let needs = if *needs == [Right::Review] { &[] } else { *needs };
-        match on_behalf_of {
-            None if needs.is_empty() => return Ok(false),
-            None => self.check_subject((caller, groups), needs, tenant, deadline).await?,
-            Some(other) => {
-                self.check_subject((caller, groups), &[Right::Impersonate], tenant, deadline).await?;
-                self.check_subject((other, &[]), needs, tenant, deadline).await?;
+        Ok(is_exempt)
+    }
+
+    /// Returns whether the holders of a cached admission, which nothing covered at `counted`, are certainly still not covered.
+    pub(super) fn stays_unsuspended(
+        &self,
+        request: &Request,
+        actor: &Actor,
+        view: &View,
+        counted: ReadWatermark,
+    ) -> bool {
+        let tenant = &request.tenant;
+        holders(request, actor).all(|holder| {
+            let ground = || ReadContext::doubted(view, tenant, false);
+            if holder.is_lockable {
+                // Membership of a locked group can depend on the time, so it is evaluated even if nothing was written.
+                self.locked(&ground(), tenant, holder.subject, &|| false).is_ok_and(|locked| !locked.upper)
+            } else {
+                !view.may_revoke(counted, tenant) || !ground().deactivated(tenant, holder.subject).upper
+            }
+        })
+    }
+
+    async fn check_holder(
+        &self,
+        holder: &Holder<'_>,
+        tenant: &TenantId,
+        served: &Served,
+        deadline: Instant,
+    ) -> Result<bool, RightsError> {
+        let (who, system) = ((holder.subject, holder.groups), TenantId::system());
+        if !self.is_deactivated(holder.subject, tenant, served, deadline).await? {
+            if !holder.is_lockable || !self.is_locked(holder.subject, tenant, deadline).await? {
+                return Ok(false);
+            }
+            if self.holds_right(who, (Right::Administer, tenant), None, deadline).await?
+                && !self.is_named_in_tenant(holder.subject, tenant, deadline).await?
+            {
+                return Ok(true);
+            }
+        }
+        for right in holder.needs {
+            if !self.holds_right(who, (*right, &system), None, deadline).await? {
+                return Err(RightsError::Suspended(holder.subject.clone(), tenant.clone()));
             }
         }
         Ok(true)
     }
 
-    async fn check_subject(
+    /// Returns whether a lock or a deactivation names the subject itself.
+    async fn is_named_in_tenant(
         &self,
-        holder: (&Object, &[Object]),
-        needs: &[Right],
+        subject: &Object,
         tenant: &TenantId,
         deadline: Instant,
-    ) -> Result<(), RightsError> {
-        let (subject, system) = (Subject::Object(holder.0.clone()), TenantId::system());
-        if needs.is_empty() || !self.is_locked(&subject, tenant, deadline).await? {
-            return Ok(());
-        }
-        if self.holds_right(holder, (Right::Administer, tenant), None, deadline).await? {
-            let source = self.source(Freshness::Linearizable, deadline).await.map_err(DecideError::from)?;
-            let locks = self.locks(&source, tenant, None, limit::LOCKS_MAX).map_err(DecideError::from)?.found.items;
-            if !locks.iter().any(|lock| *lock.target.as_subject() == subject) {
-                return Ok(());
-            }
-        }
-        for right in needs {
-            if !self.holds_right(holder, (*right, &system), None, deadline).await? {
-                return Err(RightsError::Suspended(holder.0.clone(), tenant.clone()));
-            }
-        }
-        Ok(())
+    ) -> Result<bool, DecideError> {
+        let source = self.source(Freshness::Linearizable, deadline).await?;
+        let locks = self.locks(&source, tenant, None, limit::LOCKS_MAX)?.found.items;
+        Ok(locks.iter().any(|lock| matches!(lock.target.as_subject(), Subject::Object(target) if target == subject))
+            || self.deactivation(&source, tenant, subject)?.found.is_some())
     }
 
-    async fn is_locked(&self, subject: &Subject, tenant: &TenantId, deadline: Instant) -> Result<bool, DecideError> {
-        let resource: Object = NO_RESOURCE.parse().expect("INVARIANT: the name matches the grammar");
+    async fn is_deactivated(
+        &self,
+        subject: &Object,
+        tenant: &TenantId,
+        served: &Served,
+        deadline: Instant,
+    ) -> Result<bool, DecideError> {
+        // Without a lease, the version is fresh for all tenants, and another read would cost a round trip to the leader.
+        if served.counted.is_none() {
+            return Ok(ReadContext::served(served).deactivated(tenant, subject).upper);
+        }
         let judge = |ground: &ReadContext<'_>| {
-            let (stored, doubts) = ground.tenant(tenant)?;
-            let is_late = || Instant::now() >= deadline;
-            let (clock, budget) = (Some(ground.now(self)), Budget::new(&is_late));
-            let locked = over!(stored, doubts, |snapshot| eval::locked(snapshot, (subject, &resource), clock, &budget));
-            let value = match locked {
+            let value = ground.deactivated(tenant, subject).decided().ok_or(CheckError::Undecided)?;
+            Ok(Evaluated { value, allows: !value })
+        };
+        Ok(self.decide(Freshness::Linearizable, tenant, deadline, judge).await?.0)
+    }
+
+    async fn is_locked(&self, subject: &Object, tenant: &TenantId, deadline: Instant) -> Result<bool, DecideError> {
+        let judge = |ground: &ReadContext<'_>| {
+            let value = match self.locked(ground, tenant, subject, &|| Instant::now() >= deadline) {
                 Ok(locked) => locked.decided().ok_or(CheckError::Undecided)?,
-                Err(error @ (CheckError::DeadlineExceeded | CheckError::Unreadable)) => return Err(error),
+                Err(CheckError::TenantMissing(_)) => false,
+                Err(error @ (CheckError::DeadlineExceeded | CheckError::Unreadable | CheckError::Undecided)) => {
+                    return Err(error);
+                }
                 // Data that cannot be evaluated fails closed, but must not keep administrators from repairing it.
                 Err(_) => true,
             };
             Ok(Evaluated { value, allows: !value })
         };
-        match self.decide(Freshness::Linearizable, tenant, deadline, judge).await {
-            Ok((is_locked, _)) => Ok(is_locked),
-            Err(DecideError::Check(CheckError::TenantMissing(_))) => Ok(false),
-            Err(error) => Err(error),
-        }
+        Ok(self.decide(Freshness::Linearizable, tenant, deadline, judge).await?.0)
+    }
+
+    /// Returns whether a lock or a deactivation in the tenant covers the subject.
+    fn locked(
+        &self,
+        ground: &ReadContext<'_>,
+        tenant: &TenantId,
+        subject: &Object,
+        is_late: &dyn Fn() -> bool,
+    ) -> Result<Bounds, CheckError> {
+        let resource: Object = NO_RESOURCE.parse().expect("INVARIANT: the name matches the grammar");
+        let (stored, doubts) = ground.tenant(tenant)?;
+        let (subject, clock, budget) = (Subject::Object(subject.clone()), Some(ground.now(self)), Budget::new(is_late));
+        over!(stored, doubts, |snapshot| eval::locked(snapshot, (&subject, &resource), clock, &budget))
     }
 }

@@ -405,8 +405,9 @@ fn matters(basis: &DependencySet, effect: &Effect) -> bool {
         | Effect::PutSchema { .. }
         | Effect::PutLock { .. }
         | Effect::DeleteLock { .. } => true,
+        Effect::PutDeactivation { deactivation, .. } => basis.is_about(&deactivation.subject),
         Effect::PutRisk { risk, .. } => basis.is_about(&risk.subject),
-        Effect::DeleteRisk { subject, .. } => basis.is_about(subject),
+        Effect::DeleteRisk { subject, .. } | Effect::DeleteDeactivation { subject, .. } => basis.is_about(subject),
         Effect::Cluster(_)
         | Effect::ActiveVersion(_)
         | Effect::AdmitNode(_)

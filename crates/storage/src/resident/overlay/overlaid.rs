@@ -210,7 +210,15 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     }
 
     fn has_locks(&self) -> bool {
-        self.rows.has_locks() || !self.doubts.added.locks.is_empty()
+        self.rows.has_locks() || !self.doubts.added.locks.is_empty() || !self.doubts.deactivations.is_empty()
+    }
+
+    fn deactivated(&self, subject: &Object) -> Bounds {
+        self.doubts.deactivated(subject, self.rows.deactivated(subject))
+    }
+
+    fn deactivations(&self) -> impl Iterator<Item = &Object> {
+        self.rows.deactivations().chain(&self.doubts.deactivations)
     }
 
     fn locks(&self, ends: [NodeKey; 2]) -> impl Iterator<Item = LockRow> {

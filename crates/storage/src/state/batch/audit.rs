@@ -108,6 +108,10 @@ fn touched(effect: &Effect, names: &mut Names<'_, '_>) -> Result<String, StoreEr
         Effect::DeleteLock { id, target, .. } => {
             format!("lock {id} on {} deleted", names.subject(target.as_subject())?)
         }
+        Effect::PutDeactivation { deactivation, .. } => {
+            format!("{} deactivated", names.somebody(&deactivation.subject)?)
+        }
+        Effect::DeleteDeactivation { subject, .. } => format!("{} reactivated", names.somebody(subject)?),
         Effect::PutRisk { risk, .. } => format!("risk score of {}: {}", names.somebody(&risk.subject)?, risk.score),
         Effect::DeleteRisk { subject, .. } => format!("risk score of {} deleted", names.somebody(subject)?),
         Effect::Leases(_) => "leases".to_owned(),

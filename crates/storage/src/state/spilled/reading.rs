@@ -312,6 +312,14 @@ impl Snapshot for Reading<'_> {
         self.of.index.has_locks()
     }
 
+    fn deactivated(&self, subject: &Object) -> Bounds {
+        self.of.index.deactivated(subject)
+    }
+
+    fn deactivations(&self) -> impl Iterator<Item = &Object> {
+        self.of.index.deactivations()
+    }
+
     fn locks(&self, ends: [NodeKey; 2]) -> impl Iterator<Item = LockRow> {
         self.of.index.locks(ends)
     }

@@ -138,6 +138,23 @@ impl Reads {
         })
     }
 
+    /// Returns up to `most` open requests that satisfy `is_wanted`, ordered by ID.
+    pub(crate) fn open_matching(
+        &self,
+        tenant: &TenantId,
+        most: usize,
+        is_wanted: &dyn Fn(&AccessRequest) -> bool,
+    ) -> Result<Vec<AccessRequest>, StoreError> {
+        let mut found = Vec::new();
+        for id in self.last_texts(&OPEN_REQUEST.prefix(self.keys, tenant)) {
+            if found.len() == most {
+                break;
+            }
+            found.extend(self.get(&ACCESS_REQUEST, tenant, &id?)?.filter(|request| is_wanted(request)));
+        }
+        Ok(found)
+    }
+
     /// Returns the due-index keys of a tenant's pending requests.
     pub(super) fn request_dues(&self, tenant: &TenantId) -> Result<Vec<Key>, StoreError> {
         let mut dues = Vec::new();

@@ -93,11 +93,11 @@ fn no_row_contains_the_erased_name() {
 
     let before = bench.next - 1;
     let named = |bench: &Bench| bench.store.reader().named_in(&subject, None).unwrap();
-    assert!(matches!(named(&bench).in_use, Some(InUse::Grant(..))));
+    assert!(named(&bench).in_use.iter().any(|what| matches!(what, InUse::Grant(..))));
     bench.done(newest(&default, Command::DeleteLock(DeleteLock { id: "l".parse().unwrap() })));
     bench.done(newest(&default, write(&default, vec![Update::Delete(member.parse().unwrap())]).command));
     bench.done(newest(&default, Command::RevokeGrants(RevokeGrants { ids: [grant_id("theirs")].into() })));
-    assert!(matches!(named(&bench).in_use, Some(InUse::NotBefore(_))));
+    assert!(matches!(named(&bench).in_use[..], [InUse::NotBefore(_)]));
 
     let leaves = bench.store.reader().present().unwrap().leaves(0, usize::MAX).unwrap();
     assert!(leaves.iter().all(|leaf| !String::from_utf8_lossy(leaf).contains("zebulon")), "a leaf names somebody");

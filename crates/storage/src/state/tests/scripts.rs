@@ -42,6 +42,10 @@ impl World {
             Fact::Grant(grant) => Effect::PutGrant { tenant: tenant.clone(), grant },
             Fact::Tuple(tuple) => Effect::put(tenant.clone(), tuple),
             Fact::Lock(lock) => Effect::PutLock { tenant: tenant.clone(), lock },
+            Fact::Deactivation(subject) => {
+                let deactivation = portcullis_model::Deactivation { subject, ..crate::golden_tests::deactivation() };
+                Effect::PutDeactivation { tenant: tenant.clone(), deactivation: Box::new(deactivation) }
+            }
             Fact::Risk(risk) => Effect::PutRisk { tenant: tenant.clone(), risk: Box::new(risk) },
             Fact::Schema(schema) => Effect::PutSchema {
                 tenant: tenant.clone(),

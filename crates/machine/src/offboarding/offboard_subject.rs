@@ -1,0 +1,121 @@
+use portcullis_model::{
+    AccessRequest, Deactivation, GrantFilter, GrantId, Object, Relationship, RequestId, RequestState, Review, Subject,
+    SubjectFilter, TenantId, TupleFilter, Verdict, limit,
+};
+use serde::{Deserialize, Serialize};
+
+use super::deactivate_subject::deactivate;
+use crate::command::{Context, Decided, Stop, revoke};
+use crate::elevation::Put;
+use crate::{Effect, Outcome, State, Touch, WriteSet};
+
+/// Deactivates a subject, and ends up to `most` of its requests, approvals, grants and relationships.
+///
+/// INVARIANT: the subject is deactivated in every commit that deletes one of its relationships, because a schema may exclude
+/// the subject through that relationship.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OffboardSubject {
+    /// The subject.
+    pub subject: Object,
+    /// The maximum number of items to end, capped at [`limit::ENDED_BY_FILTER_MAX`].
+    pub most: u64,
+}
+
+/// What one [`OffboardSubject`] command ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Offboarded {
+    /// The subject's deactivation, whether new or not.
+    pub deactivation: Deactivation,
+    /// The pending requests by or for the subject, now cancelled.
+    pub requests: Vec<RequestId>,
+    /// The open requests of others from which the subject's approval was removed.
+    pub approvals: Vec<RequestId>,
+    /// The revoked grants.
+    pub grants: Vec<GrantId>,
+    /// The deleted relationships.
+    pub relationships: Vec<Relationship>,
+    /// Whether more remain.
+    pub more: bool,
+}
+
+impl OffboardSubject {
+    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+        let may_remove = vec![
+            Touch::Deactivation(tenant.clone(), self.subject.clone()),
+            Touch::Grants(tenant.clone(), self.grants()),
+            Touch::Relationships(tenant.clone(), self.relationships()),
+        ];
+        WriteSet { may_add: Vec::new(), may_remove }
+    }
+
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        let Context { state, tenant, .. } = *context;
+        let (deactivation, mut effects) = deactivate(context, &self.subject)?;
+        let left = usize::try_from(self.most).unwrap_or(usize::MAX).clamp(1, limit::ENDED_BY_FILTER_MAX);
+        let mut batch = Batch { left, more: false };
+
+        let subject = Subject::Object(self.subject.clone());
+        let is_own = |request: &AccessRequest| {
+            request.state == RequestState::Pending
+                && (request.beneficiary == self.subject || *request.requester() == subject)
+        };
+        let is_approval = |review: &Review| {
+            review.verdict == Verdict::Approve && (*review.by.person() == subject || review.by.caller == subject)
+        };
+        let is_affected = |request: &AccessRequest| is_own(request) || request.reviews.iter().any(is_approval);
+        let open = state.open_requests_where(tenant, batch.left + 1, &is_affected)?;
+        let (mut requests, mut approvals) = (Vec::new(), Vec::new());
+        for mut request in batch.take(open) {
+            if is_own(&request) {
+                let (at, by, reason) = (context.clock.reading, context.actor.clone(), context.reason.cloned());
+                request.state = RequestState::Cancelled { at, by, reason };
+                requests.push(request.id.clone());
+            } else {
+                request.reviews.retain(|review| !is_approval(review));
+                approvals.push(request.id.clone());
+            }
+            request.modified = context.revision;
+            effects.push(Effect::Elevation { tenant: tenant.clone(), put: Put::Request(Box::new(request)) });
+        }
+
+        let live = state.live_grants(tenant, &self.grants(), batch.left + 1)?;
+        let live = batch.take(live);
+        let grants = live.iter().map(|grant| grant.id.clone()).collect();
+        effects.extend(revoke(context, live).1);
+
+        let stored = state.relationships(tenant, &self.relationships(), batch.left + 1)?;
+        let relationships = batch.take(stored);
+        effects.extend(relationships.iter().map(|relationship| Effect::DeleteRelationship {
+            tenant: tenant.clone(),
+            relationship: relationship.clone(),
+        }));
+
+        let offboarded = Offboarded { deactivation, requests, approvals, grants, relationships, more: batch.more };
+        Ok((Outcome::Offboarded(Box::new(offboarded)), effects))
+    }
+
+    fn grants(&self) -> GrantFilter {
+        GrantFilter { subject: Some(Subject::Object(self.subject.clone())), ..GrantFilter::default() }
+    }
+
+    fn relationships(&self) -> TupleFilter {
+        let subject = SubjectFilter::from(&Subject::Object(self.subject.clone()));
+        TupleFilter { subject: Some(subject), ..TupleFilter::default() }
+    }
+}
+
+/// The remaining capacity of one command.
+struct Batch {
+    left: usize,
+    more: bool,
+}
+
+impl Batch {
+    /// Returns as many of the items as still fit.
+    fn take<T>(&mut self, mut items: Vec<T>) -> Vec<T> {
+        self.more |= items.len() > self.left;
+        items.truncate(self.left);
+        self.left -= items.len();
+        items
+    }
+}

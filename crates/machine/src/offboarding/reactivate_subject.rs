@@ -1,0 +1,26 @@
+use portcullis_model::{Object, TenantId};
+use serde::{Deserialize, Serialize};
+
+use crate::command::{Context, Decided, Stop};
+use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet};
+
+/// Lifts a deactivation, which restores the access that it denied.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReactivateSubject {
+    /// The subject.
+    pub subject: Object,
+}
+
+impl ReactivateSubject {
+    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+        WriteSet { may_add: vec![Touch::Deactivation(tenant.clone(), self.subject.clone())], may_remove: Vec::new() }
+    }
+
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        let (tenant, subject) = (context.tenant.clone(), self.subject.clone());
+        if context.state.deactivation(&tenant, &subject)?.is_none() {
+            return Err(Refusal::DeactivationMissing(subject).into());
+        }
+        Ok((Outcome::Done, vec![Effect::DeleteDeactivation { tenant, subject }]))
+    }
+}

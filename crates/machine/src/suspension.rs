@@ -1,0 +1,60 @@
+//! Refuses a write whose caller was locked or deactivated between its authorization and its commit.
+//!
+//! Whether a lock suspends a right depends on the evaluator, so the state machine detects only that it may have. The node then
+//! authorizes the caller again and retries. Revocations that cannot concern the caller cause no retry, so a stream of them
+//! does not starve writers.
+
+use portcullis_model::{Lock, Object, Revision, Subject, TenantId};
+use serde::{Deserialize, Serialize};
+
+use crate::command::Stop;
+use crate::{Refusal, State, restriction};
+
+/// The condition that nothing has suspended a subject's rights over a tenant since a revision.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NotSuspended {
+    /// The tenant that the rights apply to.
+    pub tenant: TenantId,
+    /// The holder of the rights.
+    pub subject: Object,
+    /// The revision at which the subject was authorized.
+    pub since: Revision,
+    /// Whether the subject was authorized despite a lock, so that being in a locked group is no news.
+    pub is_exempt: bool,
+}
+
+impl NotSuspended {
+    pub(crate) fn check<S: State>(&self, state: &S) -> Result<(), Stop> {
+        match self.last_change(state)? {
+            Some(changed) if changed > self.since => Err(Refusal::RightsChanged(changed).into()),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Returns the last revision at which the subject may have become locked or deactivated.
+    fn last_change<S: State>(&self, state: &S) -> Result<Option<Revision>, Stop> {
+        let Self { tenant, subject, since, is_exempt } = self;
+        // Every lock, deactivation and addition to a locked group counts as a reduction.
+        let reduced = state.holdings_reduced(tenant)?;
+        if reduced <= *since {
+            return Ok(None);
+        }
+        let is_on_group = |lock: &Lock| matches!(lock.target.as_subject(), Subject::Userset { .. });
+        let mut locks = state.locks(tenant)?;
+        locks.retain(|lock| {
+            is_on_group(lock) || matches!(lock.target.as_subject(), Subject::Object(target) if target == subject)
+        });
+        if !is_exempt && locks.iter().any(is_on_group) {
+            let is_member = match restriction::groups(state, tenant, subject, &[]) {
+                Ok(groups) => locks.iter().any(|lock| groups.contains(lock.target.as_subject())),
+                Err(Stop::Refused(_)) => true,
+                Err(unreadable) => return Err(unreadable),
+            };
+            if is_member {
+                return Ok(Some(reduced));
+            }
+        }
+        let deactivated = state.deactivation(tenant, subject)?.map(|deactivation| deactivation.created);
+        Ok(locks.iter().map(|lock| lock.created).chain(deactivated).max())
+    }
+}

@@ -1,0 +1,32 @@
+//! Reads of deactivations.
+
+use portcullis_model::{Deactivation, Object, TenantId};
+use portcullis_storage::state::Page;
+
+use crate::node::Node;
+use crate::read::list::{Listed, Source};
+use crate::read::view::ViewError;
+
+impl Node {
+    /// Returns a subject's deactivation.
+    pub fn deactivation(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        subject: &Object,
+    ) -> Result<Listed<Option<Deactivation>>, ViewError> {
+        source.read(|past| past.deactivation(tenant, subject), |present| present.deactivation(tenant, subject))
+    }
+
+    /// Lists deactivations.
+    pub fn deactivations(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        after: Option<&[u8]>,
+        most: usize,
+    ) -> Result<Listed<Page<Deactivation>>, ViewError> {
+        source
+            .read(|past| past.deactivations(tenant, after, most), |present| present.deactivations(tenant, after, most))
+    }
+}

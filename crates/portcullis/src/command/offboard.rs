@@ -1,0 +1,128 @@
+//! `portcullis offboard`.
+
+use std::collections::HashSet;
+
+use anyhow::Context;
+use clap::Args;
+use portcullis_client::v1::OffboardedKind;
+use portcullis_client::{Client, Error, v1};
+use portcullis_model::Object;
+
+use super::all_tenants::{self, SYSTEM, Tenants};
+use super::write_options;
+use crate::args::{Global, Write};
+use crate::output;
+
+/// `portcullis offboard`.
+#[derive(Args, Debug)]
+pub(crate) struct Offboard {
+    /// Subject, such as `user:eve`.
+    subject: Object,
+    /// Offboard the subject from every tenant, including `system`, which blocks all its calls.
+    #[arg(long)]
+    all_tenants: bool,
+    /// Print what would end, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Leave the subject's API keys, tokens and certificates valid, because it stays in other tenants.
+    #[arg(long, conflicts_with = "all_tenants")]
+    keep_credentials: bool,
+    #[command(flatten)]
+    write: Write,
+}
+
+/// The rows to print: a tenant, a kind and an id. A repeated call may report an item again.
+#[derive(Default)]
+struct Ended {
+    rows: Vec<Vec<String>>,
+    seen: HashSet<Vec<String>>,
+}
+
+/// Runs the command. What was ended is printed even if a later step fails.
+pub(crate) async fn run(client: &Client, global: &Global, offboard: Offboard) -> anyhow::Result<()> {
+    let Offboard { subject, all_tenants, dry_run, keep_credentials, write } = offboard;
+    let (subject, options) = (subject.to_string(), Some(write_options(write)));
+    let request = v1::OffboardSubjectRequest { tenant: String::new(), subject, dry_run, keep_credentials, options };
+    let mut ended = Ended::default();
+    let result = if all_tenants {
+        everywhere(client, request, &mut ended).await
+    } else {
+        from_tenant(client, &global.tenant, request, &mut ended).await.map_err(anyhow::Error::new)
+    };
+    if ended.rows.is_empty() {
+        return result;
+    }
+    output::rows(global.output, &["tenant", "kind", "id"], &ended.rows);
+    if dry_run {
+        eprintln!("dry run: nothing was changed");
+        return result;
+    }
+    result.context("the offboarding is incomplete, and is safe to repeat")
+}
+
+async fn everywhere(client: &Client, request: v1::OffboardSubjectRequest, ended: &mut Ended) -> anyhow::Result<()> {
+    let mut tenants = Tenants::default();
+    for tenant in all_tenants::list(client).await? {
+        let request = v1::OffboardSubjectRequest { keep_credentials: tenant != SYSTEM, ..request.clone() };
+        match from_tenant(client, &tenant, request, ended).await {
+            Ok(()) => {}
+            // This is where the last administrator and the caller itself are refused.
+            Err(error) if tenant == SYSTEM => return Err(error.into()),
+            Err(error) => tenants.failed(tenant, error),
+        }
+    }
+    tenants.finish()
+}
+
+async fn from_tenant(
+    client: &Client,
+    tenant: &str,
+    mut request: v1::OffboardSubjectRequest,
+    ended: &mut Ended,
+) -> Result<(), Error> {
+    tenant.clone_into(&mut request.tenant);
+    loop {
+        let response = client.offboard_subject(request.clone()).await?;
+        ended.add([&response.tenant, "deactivation", &request.subject]);
+        for item in &response.items {
+            ended.add([&item.tenant, kind(item), &item.id]);
+        }
+        if !request.keep_credentials && !response.credentials_ended {
+            eprintln!(
+                "warning: any API keys and tokens of `{}` stay valid, because ending them needs `administer` and \
+                 `escalate` on `tenant:system`",
+                request.subject
+            );
+        }
+        if response.more && request.dry_run {
+            eprintln!("warning: tenant `{}` has more items than are listed", response.tenant);
+        }
+        if !response.more || request.dry_run {
+            return Ok(());
+        }
+        request.keep_credentials = true;
+        request.options.get_or_insert_default().idempotency_key.clear();
+    }
+}
+
+impl Ended {
+    fn add(&mut self, row: [&str; 3]) {
+        let row = row.map(str::to_owned).to_vec();
+        if self.seen.insert(row.clone()) {
+            self.rows.push(row);
+        }
+    }
+}
+
+fn kind(item: &v1::OffboardedItem) -> &'static str {
+    match item.kind() {
+        OffboardedKind::Grant if item.tenant == SYSTEM => "right",
+        OffboardedKind::Grant => "grant",
+        OffboardedKind::Relationship => "relationship",
+        OffboardedKind::Request => "request",
+        OffboardedKind::Approval => "approval",
+        OffboardedKind::ApiKey => "key",
+        OffboardedKind::Tokens => "tokens",
+        OffboardedKind::Unspecified => "unknown",
+    }
+}

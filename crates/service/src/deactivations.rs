@@ -1,0 +1,79 @@
+//! The deactivation methods of `portcullis.v1.Offboarding`.
+
+use portcullis_machine::command::{DeactivateSubject, ReactivateSubject};
+use portcullis_machine::{Outcome, Refusal};
+use portcullis_model::{Object, Right};
+use portcullis_node::Action;
+use portcullis_wire::{self as wire, v1};
+
+use crate::call::{Call, position};
+use crate::locks::suspends_administrator;
+use crate::{Error, Request, Service, error, paging};
+
+#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
+impl Service {
+    pub async fn deactivate_subject(
+        &self,
+        request: Request<v1::DeactivateSubjectRequest>,
+    ) -> Result<v1::DeactivateSubjectResponse, Error> {
+        let mut call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let subject: Object = wire::field("subject", &call.message.subject).map_err(error::field)?;
+        if suspends_administrator(&call, &tenant, &subject).await? {
+            call = call.needing(&[Right::Revoke, Right::Administer], &tenant).await?;
+        }
+        let action = Action::DeactivateSubject(DeactivateSubject { subject });
+        let written = call.write(tenant, call.message.options.as_ref(), action).await?;
+        let Outcome::Deactivation(deactivation) = &written.outcome else {
+            return Err(error::unexpected(&written.outcome));
+        };
+        let position = Some(position(&self.node, &written));
+        Ok(v1::DeactivateSubjectResponse { deactivation: Some(wire::wire_deactivation(deactivation)), position })
+    }
+
+    pub async fn reactivate_subject(
+        &self,
+        request: Request<v1::ReactivateSubjectRequest>,
+    ) -> Result<v1::ReactivateSubjectResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let subject: Object = wire::field("subject", &call.message.subject).map_err(error::field)?;
+        let action = Action::ReactivateSubject(ReactivateSubject { subject });
+        let written = call.write(tenant, call.message.options.as_ref(), action).await?;
+        Ok(v1::ReactivateSubjectResponse { position: Some(position(&self.node, &written)) })
+    }
+
+    pub async fn get_deactivation(
+        &self,
+        request: Request<v1::GetDeactivationRequest>,
+    ) -> Result<v1::GetDeactivationResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let subject: Object = wire::field("subject", &call.message.subject).map_err(error::field)?;
+        let source = call.source(call.message.consistency.as_ref()).await?;
+        call.require_tenant(&source, &tenant).await?;
+        let read = call.node.deactivation(&source, &tenant, &subject).map_err(|error| error::view(&error))?;
+        let deactivation = read.found.ok_or_else(|| error::refused(&Refusal::DeactivationMissing(subject)))?;
+        let position = Some(wire::position(call.node.group_id(), read.revision));
+        Ok(v1::GetDeactivationResponse { deactivation: Some(wire::wire_deactivation(&deactivation)), position })
+    }
+
+    pub async fn list_deactivations(
+        &self,
+        request: Request<v1::ListDeactivationsRequest>,
+    ) -> Result<v1::ListDeactivationsResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let message = &call.message;
+        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let (most, after) = paging::parse("deactivations", message.page_size, &message.page_token)?;
+        let source = call.source(message.consistency.as_ref()).await?;
+        call.require_tenant(&source, &tenant).await?;
+        let read = call.node.deactivations(&source, &tenant, after.as_deref(), most);
+        let read = read.map_err(|error| error::view(&error))?;
+        Ok(v1::ListDeactivationsResponse {
+            deactivations: read.found.items.iter().map(wire::wire_deactivation).collect(),
+            next_page_token: paging::token(&call, "deactivations", read.found.next.as_deref()),
+            position: Some(wire::position(call.node.group_id(), read.revision)),
+        })
+    }
+}

@@ -1,0 +1,211 @@
+//! `portcullis.v1.Offboarding/OffboardSubject`.
+//!
+//! Offboarding takes several commits, because a command changes only one tenant and a bounded number of items. The first
+//! deactivates the subject, the next end its rights and credentials, and the rest remove further items. Each acts on whatever is
+//! left, so an interrupted offboarding is completed by repeating it.
+
+use portcullis_machine::Outcome;
+use portcullis_machine::command::{OffboardSubject, SetNotBefore};
+use portcullis_model::{GrantFilter, Object, Right, Subject, TenantId, limit};
+use portcullis_node::Action;
+use portcullis_wire::v1::OffboardedKind as Kind;
+use portcullis_wire::{self as wire, v1};
+use tokio::time::Instant;
+
+use crate::call::{Call, check_dry_run, position};
+use crate::locks::suspends_administrator;
+use crate::{Error, Request, Service, error};
+
+/// The number of items that one commit ends.
+const BATCH_ITEMS: usize = limit::UPDATES_MAX;
+/// The size of the reported items after which a call begins no further commit, in bytes. One more batch must fit in the response.
+const REPORT_BYTES_MAX: usize = limit::MESSAGE_BYTES_MAX / 4;
+/// An upper bound on the encoded size of an item without its strings, in bytes.
+const ITEM_BYTES: usize = 12;
+
+/// The rights needed to offboard an administrator of the tenant.
+const OVER_ADMINISTRATOR: &[Right] = &[Right::Read, Right::Revoke, Right::Write, Right::Administer];
+/// The rights needed to offboard from `system`, where relationships give rights.
+const IN_SYSTEM: &[Right] = &[Right::Read, Right::Revoke, Right::Write, Right::Administer, Right::Escalate];
+/// The rights over `system` needed to end another subject's credentials.
+const OVER_CREDENTIALS: &[Right] = &[Right::Administer, Right::Escalate];
+
+/// One write of an offboarding.
+struct Step {
+    /// The call, authorized for this write.
+    call: Call<()>,
+    tenant: TenantId,
+    action: Action,
+    /// How the grants that a revocation ends are reported.
+    kind: Kind,
+}
+
+/// The response so far.
+#[derive(Default)]
+struct Report {
+    response: v1::OffboardSubjectResponse,
+    bytes: usize,
+}
+
+#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
+impl Service {
+    pub async fn offboard_subject(
+        &self,
+        request: Request<v1::OffboardSubjectRequest>,
+    ) -> Result<v1::OffboardSubjectResponse, Error> {
+        let (mut call, message) = Call::new(self, request).await?.split();
+        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let subject: Object = wire::field("subject", &message.subject).map_err(error::field)?;
+        if tenant == TenantId::system() {
+            call = call.needing(IN_SYSTEM, &tenant).await?;
+        } else if suspends_administrator(&call, &tenant, &subject).await? {
+            call = call.needing(OVER_ADMINISTRATOR, &tenant).await?;
+        }
+        let options = message.options.unwrap_or_default();
+        let later = v1::WriteOptions { idempotency_key: String::new(), preconditions: Vec::new(), ..options.clone() };
+        let credentials = if message.keep_credentials { Vec::new() } else { credentials(&call, &subject).await? };
+        let credentials_ended = !credentials.is_empty();
+        let in_system: Vec<Step> = rights(&call, &tenant, &subject).into_iter().chain(credentials).collect();
+
+        // Decided first, so that an offboarding that would leave the cluster without an administrator changes nothing.
+        let mut plan = Report::default();
+        for step in &in_system {
+            plan.add(step, step.dry_run(&later).await?)?;
+        }
+        refuse_own(&call, &subject)?;
+
+        let most = if message.dry_run { limit::ENDED_BY_FILTER_MAX } else { BATCH_ITEMS };
+        let action = Action::OffboardSubject(OffboardSubject { subject, most: most as u64 });
+        let batch = Step { call, tenant, action, kind: Kind::Grant };
+        let response = if message.dry_run {
+            check_dry_run(Some(&options)).map_err(error::field)?;
+            plan.add(&batch, batch.dry_run(&later).await?)?;
+            plan.truncated()
+        } else {
+            execute(&batch, &in_system, (&options, &later)).await?
+        };
+        Ok(v1::OffboardSubjectResponse { credentials_ended, tenant: batch.tenant.to_string(), ..response })
+    }
+}
+
+/// Writes the first batch, the steps in `system`, and as many further batches as the deadline and the response allow.
+async fn execute(
+    batch: &Step,
+    in_system: &[Step],
+    (first, later): (&v1::WriteOptions, &v1::WriteOptions),
+) -> Result<v1::OffboardSubjectResponse, Error> {
+    let (mut report, now) = (Report::default(), Instant::now());
+    let last_start = now + batch.call.deadline.saturating_duration_since(now) / 3;
+    batch.write(first, &mut report).await?;
+    for step in in_system {
+        step.write(later, &mut report).await?;
+    }
+    while report.response.more && report.bytes < REPORT_BYTES_MAX && Instant::now() < last_start {
+        batch.write(later, &mut report).await?;
+    }
+    Ok(report.response)
+}
+
+/// Returns the step that revokes the subject's rights over the tenant. In `system`, they are among its grants.
+fn rights(call: &Call<()>, tenant: &TenantId, subject: &Object) -> Option<Step> {
+    let filter =
+        GrantFilter { subject: Some(Subject::Object(subject.clone())), role: None, scope: Some(Right::scope(tenant)) };
+    (*tenant != TenantId::system()).then(|| Step::in_system(call, Action::RevokeByFilter(filter), Kind::Grant))
+}
+
+/// Returns the steps that end the subject's credentials, or none if the caller lacks the rights for that.
+async fn credentials(call: &Call<()>, subject: &Object) -> Result<Vec<Step>, Error> {
+    let system = TenantId::system();
+    // A key is a grant on its owner, but the grants on a tenant are rights over it.
+    if subject.object_type == Right::object_type() || !call.has(OVER_CREDENTIALS, &system).await? {
+        return Ok(Vec::new());
+    }
+    let call = call.with(()).needing(OVER_CREDENTIALS, &system).await?;
+    let keys = GrantFilter { scope: Some(subject.clone()), ..GrantFilter::default() };
+    let mut steps = vec![Step::in_system(&call, Action::RevokeByFilter(keys), Kind::ApiKey)];
+    // Without authentication there are no tokens, and a not-before time would only block an erasure.
+    if call.admission.is_proven() {
+        let action = Action::SetNotBefore(SetNotBefore { subject: subject.clone(), time: None });
+        steps.push(Step::in_system(&call, action, Kind::Tokens));
+    }
+    Ok(steps)
+}
+
+fn refuse_own(call: &Call<()>, subject: &Object) -> Result<(), Error> {
+    let (actor, subject) = (&call.admission.actor, Subject::Object(subject.clone()));
+    if call.admission.is_proven() && (actor.caller == subject || *actor.person() == subject) {
+        return Err(error::denied(format!(
+            "`{subject}` cannot offboard itself, because it would lose the rights to finish: ask another administrator"
+        )));
+    }
+    Ok(())
+}
+
+impl Step {
+    fn in_system(call: &Call<()>, action: Action, kind: Kind) -> Self {
+        Self { call: call.with(()), tenant: TenantId::system(), action, kind }
+    }
+
+    async fn dry_run(&self, options: &v1::WriteOptions) -> Result<Outcome, Error> {
+        let call = &self.call;
+        let request = call.draft(self.tenant.clone(), Some(options), self.action.clone()).await?;
+        let decided = call.node.dry_run(request, call.deadline).await;
+        decided.map_err(|problem| call.hinted(error::view(&problem)))?.map_err(|refusal| error::refused(&refusal))
+    }
+
+    async fn write(&self, options: &v1::WriteOptions, report: &mut Report) -> Result<(), Error> {
+        let call = &self.call;
+        let mut request = call.draft(self.tenant.clone(), Some(options), self.action.clone()).await?;
+        request.idempotency_key.get_or_insert_with(|| call.node.new_key());
+        // Earlier steps reduced rights, so the call's first authorization is out of date.
+        let written = call.reauthorize_and_execute(request).await;
+        let written = written.map_err(|problem| call.hinted(error::keyed_write(&problem)))?;
+        report.response.position = Some(position(&call.node, &written));
+        report.add(self, written.outcome)
+    }
+}
+
+impl Report {
+    fn add(&mut self, step: &Step, outcome: Outcome) -> Result<(), Error> {
+        let tenant = &step.tenant;
+        match (outcome, &step.action) {
+            (Outcome::Offboarded(ended), _) => {
+                self.list(tenant, Kind::Request, &ended.requests);
+                self.list(tenant, Kind::Approval, &ended.approvals);
+                self.list(tenant, Kind::Grant, &ended.grants);
+                self.list(tenant, Kind::Relationship, &ended.relationships);
+                self.response.deactivation = Some(wire::wire_deactivation(&ended.deactivation));
+                self.response.more = ended.more;
+            }
+            (Outcome::Grants(ids), _) => self.list(tenant, step.kind, &ids),
+            (Outcome::Done, Action::SetNotBefore(SetNotBefore { subject, .. })) => {
+                self.list(tenant, step.kind, std::slice::from_ref(subject));
+            }
+            (other, _) => return Err(error::unexpected(&other)),
+        }
+        Ok(())
+    }
+
+    fn list(&mut self, tenant: &TenantId, kind: Kind, ids: &[impl ToString]) {
+        for id in ids {
+            let item = v1::OffboardedItem { tenant: tenant.to_string(), kind: kind.into(), id: id.to_string() };
+            self.bytes += size(&item);
+            self.response.items.push(item);
+        }
+    }
+
+    /// Returns the response with as many items as fit in a message.
+    fn truncated(mut self) -> v1::OffboardSubjectResponse {
+        while self.bytes > 3 * REPORT_BYTES_MAX
+            && let Some(item) = self.response.items.pop()
+        {
+            self.bytes -= size(&item);
+            self.response.more = true;
+        }
+        self.response
+    }
+}
+
+fn size(item: &v1::OffboardedItem) -> usize {
+    ITEM_BYTES + item.tenant.len() + item.id.len()
+}

@@ -1,0 +1,47 @@
+//! Deactivations.
+
+use portcullis_model::{Deactivation, Object, TenantId};
+
+use crate::resident::Resident;
+use crate::state::erasure::{ErasureAction, Row, rename_object_key};
+use crate::state::reads::{StoreError, decode};
+use crate::state::source::{Page, Source, TableReader};
+use crate::state::table::{Erase, Kind, Table, tables};
+
+tables! {
+    /// Deactivations by subject. They are not metered, because they must be possible when a tenant is over its quota.
+    DEACTIVATION: Table<TenantId, Object, Deactivation> = Table::new(0x26, Kind::Versioned, Erase::With(erase))
+        .key_renamed_by(rename_object_key)
+        .loaded_by(load);
+}
+
+impl<R: Source> TableReader<R> {
+    /// Returns a subject's deactivation.
+    pub fn deactivation(&self, tenant: &TenantId, subject: &Object) -> Result<Option<Deactivation>, R::Error> {
+        self.rows.get(&DEACTIVATION, tenant, subject)
+    }
+
+    /// Lists a tenant's deactivations, ordered by subject.
+    pub fn deactivations(
+        &self,
+        tenant: &TenantId,
+        after: Option<&[u8]>,
+        most: usize,
+    ) -> Result<Page<Deactivation>, R::Error> {
+        self.rows.page(&DEACTIVATION, tenant, after, most)
+    }
+}
+
+fn erase(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
+    let deactivation: Deactivation = decode(row.key, row.value)?;
+    if deactivation.subject == *row.erasure.subject() {
+        return Ok(ErasureAction::Reactivate(row.tenant()));
+    }
+    row.renamed(|_: &Deactivation| None)
+}
+
+fn load(resident: &mut Resident, tenant: &TenantId, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+    let deactivation: Deactivation = decode(key, value)?;
+    resident.change(tenant, |index| index.deactivations.insert(&deactivation.subject));
+    Ok(())
+}
