@@ -9,10 +9,12 @@ mod account;
 mod answer;
 mod connection_table;
 mod guarded_io;
+mod gzip;
 mod http1;
 mod http2;
 mod limits;
 mod request;
+mod respond;
 mod sources;
 #[cfg(test)]
 mod tests;

@@ -18,6 +18,8 @@ pub(crate) struct Account {
     calls: AtomicUsize,
     /// When the last call ended, in milliseconds since the connection was opened; 0 if none has yet.
     rested_ms: AtomicU64,
+    /// When bytes last arrived, in milliseconds since the connection was opened.
+    last_read_ms: AtomicU64,
     /// Total size of the request messages of in-flight calls, in bytes.
     asked: AtomicUsize,
     /// Response bytes that the remote end has not read.
@@ -59,6 +61,7 @@ impl Account {
             opened: Instant::now(),
             calls: AtomicUsize::new(0),
             rested_ms: AtomicU64::new(0),
+            last_read_ms: AtomicU64::new(0),
             asked: AtomicUsize::new(0),
             untaken: AtomicUsize::new(0),
             taken: AtomicU64::new(0),
@@ -104,6 +107,20 @@ impl Account {
             Some(left) => Ok(now + left.min(patience)),
             None => Err(Overdue::Idle),
         }
+    }
+
+    /// Records that bytes have arrived.
+    pub(crate) fn record_read(&self) {
+        self.last_read_ms.store(self.open_for_ms(), Ordering::Relaxed);
+    }
+
+    /// Returns when bytes last arrived.
+    pub(crate) fn last_read(&self) -> Instant {
+        self.opened + Duration::from_millis(self.last_read_ms.load(Ordering::Relaxed))
+    }
+
+    fn open_for_ms(&self) -> u64 {
+        u64::try_from(self.opened.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Signals the connection to close, even with calls in flight.
@@ -182,8 +199,7 @@ impl InFlightCall {
 impl Drop for InFlightCall {
     fn drop(&mut self) {
         self.account.asked.fetch_sub(self.asked.load(Ordering::Relaxed), Ordering::Relaxed);
-        let open_for = u64::try_from(self.account.opened.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.account.rested_ms.store(open_for.max(1), Ordering::Relaxed);
+        self.account.rested_ms.store(self.account.open_for_ms().max(1), Ordering::Relaxed);
         self.account.calls.fetch_sub(1, Ordering::Relaxed);
     }
 }

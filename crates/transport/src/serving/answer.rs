@@ -18,8 +18,9 @@ use crate::error;
 use crate::response_guard::{self, ResponseGuard, StreamGuards};
 
 /// How long a response may wait to be written before it is revalidated again; longer than an unobstructed write takes.
-/// If that revalidation fails, the connection is closed, along with its other calls.
-pub(super) const REVALIDATE_AFTER: Duration = Duration::from_millis(1);
+/// If that revalidation fails, the connection is closed, along with its other calls. A response that waits for its
+/// flow-control window is revalidated earlier, in `respond.rs`, and fails alone.
+const REVALIDATE_AFTER: Duration = Duration::from_millis(1);
 
 /// A response body.
 pub(crate) struct Answer {
@@ -57,6 +58,11 @@ impl Answer {
         let emission = response.extensions_mut().remove::<ResponseGuard>();
         let emissions = response.extensions_mut().remove::<StreamGuards>();
         response.map(|body| Self { body, emission, emissions, stage: Stage::Waits, protocol, call })
+    }
+
+    /// Returns a chunk without bytes, which can end the stream.
+    pub(crate) fn empty_piece(&self) -> Piece {
+        Piece::new(Bytes::new(), None, &self.call.account)
     }
 
     /// Returns the error that ends the response, if too much is unread or revalidation fails.
@@ -112,7 +118,7 @@ impl http_body::Body for Answer {
     }
 }
 
-/// A chunk of a response. Flow control may delay it, so it is revalidated when it is written.
+/// A chunk of a response. A slow reader may delay it, so it is revalidated when it is written.
 pub(crate) struct Piece {
     bytes: Bytes,
     emission: Option<ResponseGuard>,
@@ -132,6 +138,28 @@ impl Piece {
             is_written: Cell::new(false),
             looked: Cell::new(Instant::now()),
             account: Arc::clone(account),
+        }
+    }
+
+    pub(crate) fn is_guarded(&self) -> bool {
+        self.emission.is_some()
+    }
+
+    /// Returns whether the chunk may still be sent.
+    pub(crate) fn revalidate(&self) -> bool {
+        let may_send = self.emission.as_ref().is_none_or(ResponseGuard::may_send);
+        self.looked.set(Instant::now());
+        may_send
+    }
+
+    /// Removes the first `count` bytes, and returns them under the same guard.
+    pub(crate) fn split_to(&mut self, count: usize) -> Self {
+        Self {
+            bytes: self.bytes.split_to(count),
+            emission: self.emission.clone(),
+            is_written: Cell::new(false),
+            looked: self.looked.clone(),
+            account: Arc::clone(&self.account),
         }
     }
 
@@ -178,7 +206,7 @@ fn untaken(most: usize) -> Status {
     error::status(Code::ResourceExhausted, "CONNECTION_CROWDED", message)
 }
 
-fn trailers(status: &Status) -> Result<HeaderMap, Status> {
+pub(super) fn trailers(status: &Status) -> Result<HeaderMap, Status> {
     let mut trailers = HeaderMap::new();
     status.add_header(&mut trailers)?;
     Ok(trailers)

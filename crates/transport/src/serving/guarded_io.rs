@@ -45,7 +45,9 @@ impl<I: AsyncRead + Unpin> AsyncRead for GuardedIo<I> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_read(context, buffer)
+        let read = std::task::ready!(Pin::new(&mut self.inner).poll_read(context, buffer));
+        self.account.record_read();
+        Poll::Ready(read)
     }
 }
 

@@ -1,31 +1,31 @@
 //! gRPC over HTTP/2.
 
-use std::convert::Infallible;
+use std::future::{pending, poll_fn};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, Stream};
+use h2::server::SendResponse;
+use h2::{Ping, PingPong, RecvStream};
 use http::{HeaderMap, Request, Response};
-use hyper::body::Incoming;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::service::Routes;
 use tonic::transport::server::Connected;
 use tonic::{Code, Status};
 use tower::Service;
 
-use super::account::InFlightCall;
-use super::answer::{Answer, Protocol};
+use super::account::{Account, InFlightCall};
+use super::answer::{Answer, Piece, Protocol};
 use super::connection_table::Slot;
 use super::guarded_io::GuardedIo;
 use super::limits::Limits;
-use super::request;
+use super::{gzip, request, respond};
 use crate::error;
 use crate::timeout::asked_timeout;
 
@@ -51,52 +51,94 @@ async fn serve_one<I>(connection: I, place: Slot, services: Routes, mut stopped:
 where
     I: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (account, arrived) = (Arc::clone(&place.account), connection.connect_info());
-    let outlet = TokioIo::new(GuardedIo::new(connection, Arc::clone(&account)));
-    let service = service_fn(move |mut request: Request<Incoming>| {
-        request.extensions_mut().insert(arrived.clone());
-        answer(services.clone(), Arc::new(account.begin_call()), request)
-    });
-    let mut served = pin!(place.account.limits().http2().serve_connection(outlet, service));
+    let (account, arrived) = (&place.account, connection.connect_info());
     let mut overdue = pin!(super::overdue(&place));
-    tokio::select! {
-        served = &mut served => return ended(&place, served),
-        () = &mut overdue => {}
-        () = super::until_stopped(&mut stopped) => {
-            served.as_mut().graceful_shutdown();
-            return tokio::select! {
-                served = &mut served => ended(&place, served),
-                () = &mut overdue => {}
-            };
+    let mut stop = pin!(super::until_stopped(&mut stopped));
+    let handshake = account.limits().http2().handshake::<_, Piece>(GuardedIo::new(connection, Arc::clone(account)));
+    let mut connection = tokio::select! {
+        connection = handshake => match connection {
+            Ok(connection) => connection,
+            Err(error) => return failed(&place, &error),
+        },
+        () = &mut overdue => return,
+        () = &mut stop => return,
+    };
+    let mut dead = pin!(keep_alive(connection.ping_pong(), account));
+    let mut is_stopping = false;
+    loop {
+        let calls = async {
+            while let Some(accepted) = connection.accept().await {
+                let (mut request, respond) = accepted?;
+                request.extensions_mut().insert(arrived.clone());
+                tokio::spawn(serve_call(services.clone(), Arc::new(account.begin_call()), request, respond));
+            }
+            Ok::<(), h2::Error>(())
+        };
+        tokio::select! {
+            served = calls => return served.unwrap_or_else(|error| failed(&place, &error)),
+            () = &mut overdue => break,
+            () = &mut dead => break,
+            () = &mut stop, if !is_stopping => {}
         }
+        is_stopping = true;
+        connection.graceful_shutdown();
     }
     // Send a best-effort GOAWAY without waiting.
-    served.as_mut().graceful_shutdown();
-    let _ = served.now_or_never();
+    connection.graceful_shutdown();
+    let _ = poll_fn(|context| connection.poll_closed(context)).now_or_never();
 }
 
-fn ended(place: &Slot, served: hyper::Result<()>) {
-    if let Err(error) = served {
-        tracing::debug!(?error, listener = place.listener(), "connection failed");
+fn failed(place: &Slot, error: &h2::Error) {
+    tracing::debug!(?error, listener = place.listener(), "connection failed");
+}
+
+/// Pings a silent connection, and returns when a ping stays unanswered.
+async fn keep_alive(pings: Option<PingPong>, account: &Account) {
+    let mut pings = pings.expect("INVARIANT: the handle is taken once");
+    let (interval, timeout) = account.limits().silent;
+    loop {
+        let due = account.last_read() + interval;
+        if Instant::now() < due {
+            tokio::time::sleep_until(due).await;
+            continue;
+        }
+        match tokio::time::timeout(timeout, pings.ping(Ping::opaque())).await {
+            Ok(Ok(_)) => {}
+            // The connection is already closing.
+            Ok(Err(_)) => pending::<()>().await,
+            Err(_) => return,
+        }
     }
 }
 
-async fn answer(
-    mut services: Routes,
+async fn serve_call(
+    services: Routes,
     call: Arc<InFlightCall>,
-    request: Request<Incoming>,
-) -> Result<Response<Answer>, Infallible> {
-    let timeout = timeout(request.headers(), call.account.limits().answer_within);
-    let request = request.map(|body| request::Request::new(body, Arc::clone(&call)));
-    let answered = services.call(request);
-    let response = match timeout {
-        None => answered.await?,
-        Some(timeout) => match tokio::time::timeout(timeout, answered).await {
-            Ok(answered) => answered?,
-            Err(_) => late(timeout).into_http::<Body>(),
-        },
+    request: Request<RecvStream>,
+    mut respond: SendResponse<Piece>,
+) {
+    let response = tokio::select! {
+        biased;
+        response = answer(services, call, request) => response,
+        _ = poll_fn(|context| respond.poll_reset(context)) => return,
     };
-    Ok(Answer::to(call, Protocol::Grpc, response))
+    // The stream is the only place to report an error to.
+    let _ = respond::send(response, respond).await;
+}
+
+async fn answer(mut services: Routes, call: Arc<InFlightCall>, mut request: Request<RecvStream>) -> Response<Answer> {
+    let timeout = timeout(request.headers(), call.account.limits().answer_within);
+    let decoder = gzip::Decoder::negotiate(request.headers_mut());
+    let request = request.map(|body| request::Request::new(body, decoder, Arc::clone(&call)));
+    let answered = services.call(request);
+    let Ok(mut response) = match timeout {
+        None => answered.await,
+        Some(timeout) => {
+            tokio::time::timeout(timeout, answered).await.unwrap_or_else(|_| Ok(late(timeout).into_http::<Body>()))
+        }
+    };
+    gzip::advertise(response.headers_mut());
+    Answer::to(call, Protocol::Grpc, response)
 }
 
 /// Returns how long a call may take before its response starts.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use hyper::server::conn::{http1, http2};
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioTimer;
 use nix::sys::resource::{Resource, getrlimit};
 use portcullis_model::limit;
 
@@ -130,24 +130,20 @@ impl Limits {
     }
 
     /// Returns the HTTP/2 connection settings.
-    pub(crate) fn http2(&self) -> http2::Builder<TokioExecutor> {
-        let mut builder = http2::Builder::new(TokioExecutor::new());
+    pub(crate) fn http2(&self) -> h2::server::Builder {
+        let mut builder = h2::server::Builder::new();
         builder
-            .timer(TokioTimer::new())
             .max_concurrent_streams(self.calls)
             // Streams reset before the node accepted them. A client whose calls all time out at once resets every
             // stream that it may have open; one that keeps resetting (rapid reset) is disconnected.
             .max_pending_accept_reset_streams(self.calls as usize)
-            .max_local_error_reset_streams(ERRORS_MAX)
+            .max_local_error_reset_streams(Some(ERRORS_MAX))
             .max_header_list_size(HEADERS_BYTES_MAX)
             .header_table_size(HEADER_TABLE_BYTES)
             .max_frame_size(FRAME_BYTES_MAX)
-            .initial_stream_window_size(self.windows.0)
+            .initial_window_size(self.windows.0)
             .initial_connection_window_size(self.windows.1)
-            .adaptive_window(false)
-            .max_send_buf_size(self.send_buffer_bytes)
-            .keep_alive_interval(self.silent.0)
-            .keep_alive_timeout(self.silent.1);
+            .max_send_buffer_size(self.send_buffer_bytes);
         builder
     }
 

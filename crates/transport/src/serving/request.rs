@@ -5,22 +5,25 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use http_body::{Body, Frame, SizeHint};
-use hyper::body::Incoming;
+use h2::RecvStream;
+use http_body::{Body, Frame};
 use tokio::time::Sleep;
 use tonic::{Code, Status};
 
 use super::account::InFlightCall;
+use super::gzip;
 use crate::error;
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
-
 /// Size of the gRPC message prefix: the compression flag and the length.
-const PREFIX_BYTES: usize = 5;
+pub(super) const PREFIX_BYTES: usize = 5;
 
 /// The body of a request.
 pub(crate) struct Request {
-    body: Incoming,
+    body: RecvStream,
+    decoder: Option<gzip::Decoder>,
+    /// Size of the largest decompressed message. It stays charged to the connection until the call ends, so that a
+    /// small message cannot hide it.
+    decompressed_bytes: usize,
     messages: Messages,
     call: Arc<InFlightCall>,
     /// Timer that runs while a message is outstanding.
@@ -28,8 +31,8 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    pub(crate) fn new(body: Incoming, call: Arc<InFlightCall>) -> Self {
-        Self { body, messages: Messages::default(), call, patience: None }
+    pub(super) fn new(body: RecvStream, decoder: Option<gzip::Decoder>, call: Arc<InFlightCall>) -> Self {
+        Self { body, decoder, decompressed_bytes: 0, messages: Messages::default(), call, patience: None }
     }
 
     fn arrived(&mut self, bytes: &[u8]) -> Result<(), Status> {
@@ -39,7 +42,7 @@ impl Request {
         self.messages.read(bytes, |length| {
             if length > limits.message_bytes {
                 refused = Some(too_large(length, limits.message_bytes));
-            } else if !self.call.ask(length) {
+            } else if !self.call.ask(length.max(self.decompressed_bytes)) {
                 refused = Some(no_room(limits.asked_bytes));
             }
         });
@@ -47,6 +50,44 @@ impl Request {
             self.patience = None;
         }
         refused.map_or(Ok(()), Err)
+    }
+
+    /// Returns the next bytes for the service, or `None` at the end of the body.
+    fn poll_bytes(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
+        loop {
+            if let Some(message) = self.decompressed()? {
+                return Poll::Ready(Ok(Some(message)));
+            }
+            let bytes = match self.body.poll_data(context) {
+                Poll::Ready(Some(bytes)) => bytes.map_err(Status::from)?,
+                Poll::Ready(None) if self.has_compressed_input() => {
+                    return Poll::Ready(Err(Status::internal("the request ended inside a message")));
+                }
+                Poll::Ready(None) => return Poll::Ready(Ok(None)),
+                Poll::Pending if self.is_late(context) => {
+                    return Poll::Ready(Err(late(self.call.account.limits().message_within)));
+                }
+                Poll::Pending => return Poll::Pending,
+            };
+            // This fails only for more bytes than were received.
+            let _ = self.body.flow_control().release_capacity(bytes.len());
+            self.arrived(&bytes)?;
+            match &mut self.decoder {
+                Some(decoder) => decoder.push(&bytes),
+                None => return Poll::Ready(Ok(Some(bytes))),
+            }
+        }
+    }
+
+    fn decompressed(&mut self) -> Result<Option<Bytes>, Status> {
+        let (Some(decoder), limits) = (&mut self.decoder, self.call.account.limits()) else { return Ok(None) };
+        let Some(message) = decoder.decode(limits.message_bytes)? else { return Ok(None) };
+        self.decompressed_bytes = self.decompressed_bytes.max(message.len());
+        if self.call.ask(self.decompressed_bytes) { Ok(Some(message)) } else { Err(no_room(limits.asked_bytes)) }
+    }
+
+    fn has_compressed_input(&self) -> bool {
+        self.decoder.as_ref().is_some_and(gzip::Decoder::has_input)
     }
 
     /// Returns whether an outstanding message has timed out.
@@ -62,33 +103,17 @@ impl Request {
 
 impl Body for Request {
     type Data = Bytes;
-    type Error = Failure;
+    type Error = Status;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        match Pin::new(&mut self.body).poll_frame(context) {
-            Poll::Ready(Some(Ok(frame))) => {
-                let arrived = frame.data_ref().map_or(Ok(()), |bytes| self.arrived(bytes));
-                Poll::Ready(Some(arrived.map(|()| frame).map_err(Into::into)))
-            }
-            Poll::Ready(Some(Err(error))) => Poll::Ready(Some(Err(error.into()))),
-            Poll::Ready(None) => Poll::Ready(None),
-            Poll::Pending if self.is_late(context) => {
-                let within = self.call.account.limits().message_within;
-                Poll::Ready(Some(Err(late(within).into())))
-            }
-            Poll::Pending => Poll::Pending,
-        }
+        self.poll_bytes(context).map(|bytes| bytes.map(|bytes| bytes.map(Frame::data)).transpose())
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        self.body.is_end_stream() && !self.has_compressed_input()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post;
@@ -315,22 +315,38 @@ fn megabytes(holds: &Arc<AtomicBool>) -> Routes {
     Routes::from(Router::new().route("/", post(answer)))
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_allow_revoked_while_blocked_by_flow_control_is_never_sent() {
-    for taken_away in [false, true] {
+#[tokio::test]
+async fn an_allow_revoked_while_blocked_by_flow_control_fails_only_its_stream() {
+    // With a window of 0 nothing has been sent, so the stream can still end with a status.
+    for (window, is_revoked, expected) in [(0, false, DATA), (0, true, HEADERS), (100, false, DATA), (100, true, RESET)]
+    {
         let holds = Arc::new(AtomicBool::new(true));
         let listener = Listener::start(Limits::of_clients(), megabytes(&holds)).await;
-        let mut stranger = RawClient::connect(&listener, Frames::hello(0).megabyte(1)).await;
-        assert!(stranger.until(|frame| frame.kind == HEADERS).await.is_some(), "the answer begins");
-        holds.store(!taken_away, Ordering::Relaxed);
-        // Keep the connection active with pings in the meantime.
-        let begun = Instant::now();
-        while begun.elapsed() <= answer::REVALIDATE_AFTER * 2 {
-            assert!(stranger.is_there().await);
-        }
-        stranger.say(Frames::default().room(1)).await;
-        let left = stranger.until(|frame| frame.kind == DATA).await;
-        assert_eq!(left.is_none(), taken_away);
+        let mut client = RawClient::connect(&listener, Frames::hello(window).megabyte(1)).await;
+        let last = if window == 0 { HEADERS } else { DATA };
+        assert!(client.until(|frame| frame.kind == last).await.is_some(), "the response begins");
+        holds.store(!is_revoked, Ordering::Relaxed);
+        client.say(Frames::default().room(1)).await;
+        assert_eq!(client.until(|frame| frame.stream == 1).await.map(|frame| frame.kind), Some(expected));
+        assert!(client.is_there().await, "the connection stays open");
+    }
+}
+
+#[tokio::test]
+async fn decompressed_bytes_count_towards_the_limit_of_the_connection() {
+    let listener = Listener::of_nothing(Limits { asked_bytes: 1_000, ..Limits::of_clients() }).await;
+    // A request whose tenant, field 1, has 2,048 bytes.
+    let request = [&[0x0a, 0x80, 0x10][..], &[b'a'; 2_048]].concat();
+    let mut message = Vec::new();
+    let mut encoder = flate2::bufread::GzEncoder::new(&request[..], flate2::Compression::best());
+    std::io::Read::read_to_end(&mut encoder, &mut message).unwrap();
+    let message = [&[1][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), &message].concat();
+    let headers = [&headers("/portcullis.v1.Authorization/Check")[..], b"\x00\x0dgrpc-encoding\x04gzip"].concat();
+    let frames = Frames::hello(65_535).and(HEADERS, END_HEADERS, 1, &headers).and(DATA, END_STREAM, 1, &message);
+    for (listener, expected) in [(listener, HEADERS), (Listener::of_nothing(Limits::of_clients()).await, DATA)] {
+        let mut client = RawClient::connect(&listener, Frames(frames.0.clone())).await;
+        let first = client.until(|frame| frame.kind == DATA || is_answer(frame)).await;
+        assert_eq!(first.map(|frame| frame.kind), Some(expected));
     }
 }
 

@@ -1,0 +1,76 @@
+//! Sends a response on an HTTP/2 stream.
+//!
+//! Bytes that the connection has accepted cannot be withdrawn without closing it. Guarded bytes are therefore handed
+//! over only as far as the stream's flow-control window allows, and the rest is revalidated when the window opens. A
+//! revocation then fails that stream alone.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
+
+use bytes::Buf;
+use h2::server::SendResponse;
+use h2::{Reason, SendStream};
+use http::Response;
+use http_body::Body;
+
+use super::answer::{Answer, Piece, trailers};
+use crate::response_guard;
+
+/// The stream has ended early: either side has reset it, or the connection has failed.
+pub(super) struct Ended;
+
+impl From<h2::Error> for Ended {
+    fn from(error: h2::Error) -> Self {
+        tracing::debug!(?error, "a response was not sent completely");
+        Self
+    }
+}
+
+pub(super) async fn send(response: Response<Answer>, mut respond: SendResponse<Piece>) -> Result<(), Ended> {
+    let (head, mut body) = response.into_parts();
+    let is_empty = body.is_end_stream();
+    let mut stream = respond.send_response(Response::from_parts(head, ()), is_empty)?;
+    if is_empty {
+        return Ok(());
+    }
+    loop {
+        let next = poll_fn(|context| match stream.poll_reset(context) {
+            Poll::Ready(_) => Poll::Ready(Err(Ended)),
+            Poll::Pending => Pin::new(&mut body).poll_frame(context).map(Ok),
+        });
+        let Some(frame) = next.await? else { return Ok(stream.send_data(body.empty_piece(), true)?) };
+        let Ok(frame) = frame else {
+            stream.send_reset(Reason::INTERNAL_ERROR);
+            return Err(Ended);
+        };
+        match frame.into_data() {
+            Ok(piece) => send_piece(piece, &mut stream).await?,
+            Err(frame) => return Ok(stream.send_trailers(frame.into_trailers().unwrap_or_default())?),
+        }
+    }
+}
+
+/// Sends a chunk, which consists of whole gRPC messages.
+async fn send_piece(mut piece: Piece, stream: &mut SendStream<Piece>) -> Result<(), Ended> {
+    let length = piece.remaining();
+    while piece.has_remaining() {
+        stream.reserve_capacity(piece.remaining());
+        let must_wait = stream.capacity() == 0;
+        while stream.capacity() == 0 {
+            poll_fn(|context| stream.poll_capacity(context)).await.ok_or(Ended)??;
+        }
+        if must_wait && !piece.revalidate() {
+            match trailers(&response_guard::changed()) {
+                Ok(trailers) if piece.remaining() == length => stream.send_trailers(trailers)?,
+                // Clients report a status inside a message as INTERNAL. This is the only code that they map to
+                // UNAVAILABLE, and its promise that a retry is safe holds: only reads are guarded.
+                _ => stream.send_reset(Reason::REFUSED_STREAM),
+            }
+            return Err(Ended);
+        }
+        let count = if piece.is_guarded() { stream.capacity().min(piece.remaining()) } else { piece.remaining() };
+        stream.send_data(piece.split_to(count), false)?;
+    }
+    Ok(())
+}
