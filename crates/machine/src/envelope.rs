@@ -65,6 +65,8 @@ pub mod since {
     pub const SUSPENSION_RECHECK: u32 = 9;
     /// A write can create a relationship only if it is absent.
     pub const CREATE_IF_ABSENT: u32 = 9;
+    /// A relationship that is written after its expiration is not stored.
+    pub const EXPIRED_ON_WRITE: u32 = 9;
     /// The webhooks of a deleted tenant deliver their remaining events, and the revocations of its grants.
     pub const WEBHOOK_DRAINING: u32 = 9;
 }

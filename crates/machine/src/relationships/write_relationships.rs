@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{schemaless, typed};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet};
+use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet, since};
 
 /// Atomically creates, touches and deletes relationships.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,26 +118,26 @@ impl WriteRelationships {
             if matches!(update, Update::CreateIfAbsent(_)) && before.is_some() {
                 continue;
             }
-            let after = update.qualifier_after();
+            let mut after = update.qualifier_after();
             let tenant = context.tenant.clone();
-            match &after {
-                Some(qualifier) => {
-                    let tuple = Tuple { relationship: relationship.clone(), qualifier: qualifier.clone() };
-                    match &schema {
-                        Some(schema) => typed::check_tuple_in(context.edition(), schema, &tuple)?,
-                        None => schemaless::check_tuple(&tuple)?,
-                    }
+            if let Some(qualifier) = &after {
+                let tuple = Tuple { relationship: relationship.clone(), qualifier: qualifier.clone() };
+                match &schema {
+                    Some(schema) => typed::check_tuple_in(context.edition(), schema, &tuple)?,
+                    None => schemaless::check_tuple(&tuple)?,
+                }
+                // Storing it would show it to reads until the scheduler deletes it.
+                let has_expired = qualifier.expires.is_some_and(|expires| expires <= context.clock.earliest());
+                if has_expired && context.version >= since::EXPIRED_ON_WRITE {
+                    after = None;
+                } else if before != after {
                     created += u64::from(before.is_none());
-                    if before != after {
-                        effects.push(Effect::put(tenant, tuple));
-                    }
+                    effects.push(Effect::put(tenant.clone(), tuple));
                 }
-                None => {
-                    if before.is_some() {
-                        deleted += 1;
-                        effects.push(Effect::DeleteRelationship { tenant, relationship: relationship.clone() });
-                    }
-                }
+            }
+            if after.is_none() && before.is_some() {
+                deleted += 1;
+                effects.push(Effect::DeleteRelationship { tenant, relationship: relationship.clone() });
             }
             known.insert(relationship, after);
         }
