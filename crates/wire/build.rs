@@ -1,10 +1,11 @@
-//! Generates the messages and services from `proto/` without protoc. Also generates the services of `authzed.api.v1`,
-//! whose messages come from a crate that has no services.
+//! Generates the messages and services from `proto/` without protoc. Also generates the services of `authzed.api.v1`
+//! from `descriptors/`. Their messages come from a crate that has neither services nor descriptors.
 
 use std::path::Path;
 use std::{env, fs};
 
 use prost::Message;
+use prost_types::ServiceDescriptorProto;
 use tonic_build::manual::{Method, Service};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -29,83 +30,41 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     config.boxed(".portcullis.v1.EventData.object.grant");
     config.boxed(".portcullis.v1.EventData.object.request");
     tonic_prost_build::configure().compile_fds_with_config(descriptors, config)?;
-    let (services, paths): (Vec<Service>, String) = authzed().into_iter().unzip();
+    authzed(Path::new(&env::var("OUT_DIR")?))
+}
+
+/// Writes the descriptors, the servers and the method paths of `authzed.api.v1`.
+fn authzed(out: &Path) -> Result<(), Box<dyn std::error::Error>> {
+    println!("cargo::rerun-if-changed=descriptors");
+    let files = ["permission", "schema", "watch", "experimental"];
+    let mut descriptors =
+        protox::compile(files.map(|name| format!("authzed/api/v1/{name}_service.proto")), ["descriptors"])?;
+    for file in &mut descriptors.file {
+        file.source_code_info = None;
+    }
+    fs::write(out.join("authzed-descriptors.bin"), descriptors.encode_to_vec())?;
+    let (services, paths): (Vec<Service>, String) =
+        descriptors.file.iter().flat_map(|file| &file.service).map(service).unzip();
     tonic_build::manual::Builder::new().build_client(false).compile(&services);
-    fs::write(Path::new(&env::var("OUT_DIR")?).join("authzed-methods.txt"), paths)?;
-    Ok(())
+    Ok(fs::write(out.join("authzed-methods.txt"), paths)?)
 }
 
-/// The streaming mode of a method.
-#[derive(Clone, Copy)]
-enum Way {
-    Unary,
-    /// Server streaming.
-    Streaming,
-    /// Client streaming.
-    Uploading,
-}
-
-/// Returns the services of `authzed.api.v1`. The experimental service's methods use the messages of the methods that
-/// replaced them.
-fn authzed() -> Vec<(Service, String)> {
-    use Way::{Streaming, Unary, Uploading};
-    vec![
-        service(
-            "PermissionsService",
-            &[
-                ("CheckPermission", "CheckPermission", Unary),
-                ("CheckBulkPermissions", "CheckBulkPermissions", Unary),
-                ("ExpandPermissionTree", "ExpandPermissionTree", Unary),
-                ("LookupResources", "LookupResources", Streaming),
-                ("LookupSubjects", "LookupSubjects", Streaming),
-                ("ReadRelationships", "ReadRelationships", Streaming),
-                ("WriteRelationships", "WriteRelationships", Unary),
-                ("DeleteRelationships", "DeleteRelationships", Unary),
-                ("ImportBulkRelationships", "ImportBulkRelationships", Uploading),
-                ("ExportBulkRelationships", "ExportBulkRelationships", Streaming),
-            ],
-        ),
-        service(
-            "SchemaService",
-            &[
-                ("ReadSchema", "ReadSchema", Unary),
-                ("WriteSchema", "WriteSchema", Unary),
-                ("ReflectSchema", "ReflectSchema", Unary),
-                ("ComputablePermissions", "ComputablePermissions", Unary),
-                ("DependentRelations", "DependentRelations", Unary),
-                ("DiffSchema", "DiffSchema", Unary),
-            ],
-        ),
-        service("WatchService", &[("Watch", "Watch", Streaming)]),
-        service(
-            "ExperimentalService",
-            &[
-                ("BulkImportRelationships", "ImportBulkRelationships", Uploading),
-                ("BulkExportRelationships", "ExportBulkRelationships", Streaming),
-                ("BulkCheckPermission", "CheckBulkPermissions", Unary),
-            ],
-        ),
-    ]
-}
-
-/// Builds a service and the paths of its methods from the method and message names.
-fn service(name: &str, methods: &[(&str, &str, Way)]) -> (Service, String) {
+/// Builds a service and the paths of its methods.
+fn service(described: &ServiceDescriptorProto) -> (Service, String) {
+    let message = |name: &str| name.replace(".authzed.api.v1.", "spicedb_grpc_tonic::v1::");
     let mut paths = String::new();
-    let mut service = Service::builder().name(name).package("authzed.api.v1");
-    for (route, messages, way) in methods {
+    let mut service = Service::builder().name(described.name()).package("authzed.api.v1");
+    for rpc in &described.method {
         let method = Method::builder()
-            .name(snake(route))
-            .route_name(*route)
-            .input_type(format!("spicedb_grpc_tonic::v1::{messages}Request"))
-            .output_type(format!("spicedb_grpc_tonic::v1::{messages}Response"))
+            .name(snake(rpc.name()))
+            .route_name(rpc.name())
+            .input_type(message(rpc.input_type()))
+            .output_type(message(rpc.output_type()))
             .codec_path("tonic_prost::ProstCodec");
-        let method = match way {
-            Way::Unary => method,
-            Way::Streaming => method.server_streaming(),
-            Way::Uploading => method.client_streaming(),
-        };
+        let method = if rpc.client_streaming() { method.client_streaming() } else { method };
+        let method = if rpc.server_streaming() { method.server_streaming() } else { method };
         service = service.method(method.build());
-        paths.extend(["/authzed.api.v1.", name, "/", route, "\n"]);
+        paths.extend(["/authzed.api.v1.", described.name(), "/", rpc.name(), "\n"]);
     }
     (service.build(), paths)
 }

@@ -9,6 +9,7 @@
 mod authzed;
 mod convert;
 mod native;
+mod reflection;
 mod status;
 
 use portcullis_service::Service;
@@ -16,9 +17,5 @@ use tonic::service::Routes;
 
 /// Adds both APIs and server reflection to `routes`. With `authzed_key`, `authzed.api.v1` requires that preshared key.
 pub fn add_to(routes: Routes, service: &Service, authzed_key: Option<&str>) -> Routes {
-    let reflection = tonic_reflection::server::Builder::configure()
-        .register_encoded_file_descriptor_set(portcullis_wire::DESCRIPTORS)
-        .build_v1()
-        .expect("INVARIANT: the build wrote these descriptors");
-    native::add_to(authzed::add_to(routes, service, authzed_key).add_service(reflection), service)
+    native::add_to(reflection::add_to(authzed::add_to(routes, service, authzed_key)), service)
 }

@@ -18,7 +18,10 @@ pub mod server {
     include!(concat!(env!("OUT_DIR"), "/authzed.api.v1.ExperimentalService.rs"));
 }
 
-/// The path of every method of these services, one per line. The services have no descriptors to derive them from.
+/// The descriptors of these services and their messages, for reflection.
+pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/authzed-descriptors.bin"));
+
+/// The path of every method of these services, one per line.
 pub const METHODS: &str = include_str!(concat!(env!("OUT_DIR"), "/authzed-methods.txt"));
 
 /// The relation that denotes a subject that is not a userset.

@@ -201,7 +201,9 @@ async fn settings(folder: &Path, facts: &mut Facts) -> anyhow::Result<()> {
 /// Reads the protobuf descriptors through gRPC reflection.
 async fn descriptors(endpoint: &str, facts: &mut Facts) -> anyhow::Result<()> {
     let mut client = ServerReflectionClient::new(Endpoint::from_shared(format!("http://{endpoint}"))?.connect().await?);
-    let mut waiting = vec![MessageRequest::ListServices(String::new())];
+    // The peer service is not listed, because the client listener does not serve it.
+    let peer = MessageRequest::FileByFilename("portcullis/peer/v1/peer.proto".to_owned());
+    let mut waiting = vec![MessageRequest::ListServices(String::new()), peer];
     let mut seen = BTreeSet::new();
     while let Some(request) = waiting.pop() {
         let request = ServerReflectionRequest { host: String::new(), message_request: Some(request) };

@@ -1,0 +1,38 @@
+//! Server reflection, in both versions of the protocol.
+
+use prost::Message;
+use prost_types::FileDescriptorSet;
+use tonic::service::Routes;
+use tonic_reflection::pb;
+use tonic_reflection::server::Builder;
+
+const DESCRIPTORS: [&[u8]; 5] = [
+    portcullis_wire::DESCRIPTORS,
+    portcullis_wire::authzed::DESCRIPTORS,
+    tonic_health::pb::FILE_DESCRIPTOR_SET,
+    pb::v1::FILE_DESCRIPTOR_SET,
+    pb::v1alpha::FILE_DESCRIPTOR_SET,
+];
+
+/// This package is served on the peer listener only.
+const PEER_PACKAGE: &str = "portcullis.peer.v1";
+
+const VALID: &str = "INVARIANT: the build wrote these descriptors";
+
+pub(crate) fn add_to(routes: Routes) -> Routes {
+    let names = service_names();
+    let builder = || {
+        let builder = DESCRIPTORS.into_iter().fold(Builder::configure(), Builder::register_encoded_file_descriptor_set);
+        names.iter().fold(builder, Builder::with_service_name)
+    };
+    routes.add_service(builder().build_v1().expect(VALID)).add_service(builder().build_v1alpha().expect(VALID))
+}
+
+fn service_names() -> Vec<String> {
+    let files = DESCRIPTORS.into_iter().flat_map(|set| FileDescriptorSet::decode(set).expect(VALID).file);
+    let mut names = Vec::new();
+    for file in files.filter(|file| file.package() != PEER_PACKAGE) {
+        names.extend(file.service.iter().map(|service| format!("{}.{}", file.package(), service.name())));
+    }
+    names
+}
