@@ -13,6 +13,7 @@ mod read;
 mod reflect;
 mod schema;
 mod trace;
+mod version;
 mod watching;
 mod write;
 
@@ -46,11 +47,12 @@ struct Front {
 pub(crate) fn add_to(routes: Routes, service: &Service, key: Option<&str>) -> Routes {
     let front = || Front { service: service.clone(), key: key.map(Arc::from) };
     let most = limit::MESSAGE_BYTES_MAX;
-    routes
+    let routes = routes
         .add_service(PermissionsServiceServer::new(front()).max_decoding_message_size(most))
         .add_service(SchemaServiceServer::new(front()).max_decoding_message_size(most))
         .add_service(WatchServiceServer::new(front()).max_decoding_message_size(most))
-        .add_service(ExperimentalServiceServer::new(front()).max_decoding_message_size(most))
+        .add_service(ExperimentalServiceServer::new(front()).max_decoding_message_size(most));
+    version::add_to(routes)
 }
 
 impl Front {

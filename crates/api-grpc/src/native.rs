@@ -1,7 +1,7 @@
 //! `portcullis.v1`. Each RPC calls the [`Service`] method of the same name.
 
 use portcullis_model::limit;
-use portcullis_service::Service;
+use portcullis_service::{Service, size};
 use portcullis_wire::v1;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
@@ -11,11 +11,29 @@ use crate::status;
 
 struct Native(Service);
 
-/// Implements the listed gRPC services, and defines `add_to`. `streamed` marks a method whose request is a stream.
+/// Calls a method. A list whose page a stock client could not receive is read again with a smaller page size.
+macro_rules! call {
+    ($service:expr, $method:ident, $request:ident) => {
+        $service.$method($request).await
+    };
+    ($service:expr, $method:ident, $request:ident, $items:ident) => {{
+        let mut request = $request;
+        loop {
+            let page = $service.$method(request.clone()).await;
+            match page.as_ref().ok().and_then(|page| size::smaller_page(page, &page.$items)) {
+                Some(page_size) => request.message.page_size = page_size,
+                None => break page,
+            }
+        }
+    }};
+}
+
+/// Implements the listed gRPC services, and defines `add_to`. `streamed` marks a method whose request is a stream, and
+/// `=> items` a list with the field that holds its page.
 macro_rules! services {
     ($($module:ident::{$api:ident, $server:ident} {
         $(type $stream:ident = $item:ident;)*
-        $(fn $method:ident($request:ty) -> $response:ty $(, $streamed:ident)?;)+
+        $(fn $method:ident($request:ty) -> $response:ty $(, $streamed:ident)? $(=> $items:ident)?;)+
     })+) => {
         /// Adds the services to `routes`.
         pub(crate) fn add_to(routes: Routes, service: &Service) -> Routes {
@@ -31,7 +49,7 @@ macro_rules! services {
             $(async fn $method(&self, request: Request<$request>) -> Result<Response<$response>, Status> {
                 let request = convert::request(request);
                 $(let request = convert::$streamed(request);)?
-                self.0.$method(request).await.map(Respond::respond).map_err(status::of)
+                call!(self.0, $method, request $(, $items)?).map(Respond::respond).map_err(status::of)
             })+
         })+
     };
@@ -41,15 +59,15 @@ services! {
     access_requests_server::{AccessRequests, AccessRequestsServer} {
         fn create_access_request(v1::CreateAccessRequestRequest) -> v1::CreateAccessRequestResponse;
         fn get_access_request(v1::GetAccessRequestRequest) -> v1::GetAccessRequestResponse;
-        fn list_access_requests(v1::ListAccessRequestsRequest) -> v1::ListAccessRequestsResponse;
+        fn list_access_requests(v1::ListAccessRequestsRequest) -> v1::ListAccessRequestsResponse => requests;
         fn review_access_request(v1::ReviewAccessRequestRequest) -> v1::ReviewAccessRequestResponse;
         fn withdraw_access_request(v1::WithdrawAccessRequestRequest) -> v1::WithdrawAccessRequestResponse;
         fn cancel_access_request(v1::CancelAccessRequestRequest) -> v1::CancelAccessRequestResponse;
     }
     access_reviews_server::{AccessReviews, AccessReviewsServer} {
         fn create_access_review(v1::CreateAccessReviewRequest) -> v1::CreateAccessReviewResponse;
-        fn get_access_review(v1::GetAccessReviewRequest) -> v1::GetAccessReviewResponse;
-        fn list_access_reviews(v1::ListAccessReviewsRequest) -> v1::ListAccessReviewsResponse;
+        fn get_access_review(v1::GetAccessReviewRequest) -> v1::GetAccessReviewResponse => grants;
+        fn list_access_reviews(v1::ListAccessReviewsRequest) -> v1::ListAccessReviewsResponse => reviews;
         fn decide_access_review(v1::DecideAccessReviewRequest) -> v1::DecideAccessReviewResponse;
         fn complete_access_review(v1::CompleteAccessReviewRequest) -> v1::CompleteAccessReviewResponse;
         fn cancel_access_review(v1::CancelAccessReviewRequest) -> v1::CancelAccessReviewResponse;
@@ -103,7 +121,7 @@ services! {
     credentials_server::{Credentials, CredentialsServer} {
         fn create_api_key(v1::CreateApiKeyRequest) -> v1::CreateApiKeyResponse;
         fn create_tenant_api_key(v1::CreateTenantApiKeyRequest) -> v1::CreateApiKeyResponse;
-        fn list_api_keys(v1::ListApiKeysRequest) -> v1::ListApiKeysResponse;
+        fn list_api_keys(v1::ListApiKeysRequest) -> v1::ListApiKeysResponse => api_keys;
         fn rotate_api_key(v1::RotateApiKeyRequest) -> v1::RotateApiKeyResponse;
         fn revoke_api_key(v1::RevokeApiKeyRequest) -> v1::RevokeApiKeyResponse;
         fn set_not_before(v1::SetNotBeforeRequest) -> v1::SetNotBeforeResponse;
@@ -112,21 +130,21 @@ services! {
     entitlements_server::{Entitlements, EntitlementsServer} {
         fn create_entitlement(v1::CreateEntitlementRequest) -> v1::CreateEntitlementResponse;
         fn get_entitlement(v1::GetEntitlementRequest) -> v1::GetEntitlementResponse;
-        fn list_entitlements(v1::ListEntitlementsRequest) -> v1::ListEntitlementsResponse;
+        fn list_entitlements(v1::ListEntitlementsRequest) -> v1::ListEntitlementsResponse => entitlements;
         fn update_entitlement(v1::UpdateEntitlementRequest) -> v1::UpdateEntitlementResponse;
         fn delete_entitlement(v1::DeleteEntitlementRequest) -> v1::DeleteEntitlementResponse;
     }
     external_subjects_server::{ExternalSubjects, ExternalSubjectsServer} {
         fn create_external_subject(v1::CreateExternalSubjectRequest) -> v1::CreateExternalSubjectResponse;
         fn get_external_subject(v1::GetExternalSubjectRequest) -> v1::GetExternalSubjectResponse;
-        fn list_external_subjects(v1::ListExternalSubjectsRequest) -> v1::ListExternalSubjectsResponse;
+        fn list_external_subjects(v1::ListExternalSubjectsRequest) -> v1::ListExternalSubjectsResponse => external_subjects;
         fn update_external_subject(v1::UpdateExternalSubjectRequest) -> v1::UpdateExternalSubjectResponse;
         fn delete_external_subject(v1::DeleteExternalSubjectRequest) -> v1::DeleteExternalSubjectResponse;
     }
     grants_server::{Grants, GrantsServer} {
         fn create_grant(v1::CreateGrantRequest) -> v1::CreateGrantResponse;
         fn get_grant(v1::GetGrantRequest) -> v1::GetGrantResponse;
-        fn list_grants(v1::ListGrantsRequest) -> v1::ListGrantsResponse;
+        fn list_grants(v1::ListGrantsRequest) -> v1::ListGrantsResponse => grants;
         fn revoke_grants(v1::RevokeGrantsRequest) -> v1::RevokeGrantsResponse;
         fn revoke_grants_by_filter(v1::RevokeGrantsByFilterRequest) -> v1::RevokeGrantsByFilterResponse;
         fn renew_grant(v1::RenewGrantRequest) -> v1::RenewGrantResponse;
@@ -137,7 +155,7 @@ services! {
     locks_server::{Locks, LocksServer} {
         fn create_lock(v1::CreateLockRequest) -> v1::CreateLockResponse;
         fn get_lock(v1::GetLockRequest) -> v1::GetLockResponse;
-        fn list_locks(v1::ListLocksRequest) -> v1::ListLocksResponse;
+        fn list_locks(v1::ListLocksRequest) -> v1::ListLocksResponse => locks;
         fn delete_lock(v1::DeleteLockRequest) -> v1::DeleteLockResponse;
     }
     offboarding_server::{Offboarding, OffboardingServer} {
@@ -171,13 +189,13 @@ services! {
     risk_scores_server::{RiskScores, RiskScoresServer} {
         fn set_risk_score(v1::SetRiskScoreRequest) -> v1::SetRiskScoreResponse;
         fn get_risk_score(v1::GetRiskScoreRequest) -> v1::GetRiskScoreResponse;
-        fn list_risk_scores(v1::ListRiskScoresRequest) -> v1::ListRiskScoresResponse;
+        fn list_risk_scores(v1::ListRiskScoresRequest) -> v1::ListRiskScoresResponse => risk_scores;
         fn delete_risk_score(v1::DeleteRiskScoreRequest) -> v1::DeleteRiskScoreResponse;
     }
     roles_server::{Roles, RolesServer} {
         fn create_role(v1::CreateRoleRequest) -> v1::CreateRoleResponse;
         fn get_role(v1::GetRoleRequest) -> v1::GetRoleResponse;
-        fn list_roles(v1::ListRolesRequest) -> v1::ListRolesResponse;
+        fn list_roles(v1::ListRolesRequest) -> v1::ListRolesResponse => roles;
         fn update_role(v1::UpdateRoleRequest) -> v1::UpdateRoleResponse;
         fn delete_role(v1::DeleteRoleRequest) -> v1::DeleteRoleResponse;
     }
@@ -192,14 +210,16 @@ services! {
     }
     tenants_server::{Tenants, TenantsServer} {
         fn create_tenant(v1::CreateTenantRequest) -> v1::CreateTenantResponse;
-        fn list_tenants(v1::ListTenantsRequest) -> v1::ListTenantsResponse;
+        fn list_tenants(v1::ListTenantsRequest) -> v1::ListTenantsResponse => tenants;
         fn get_tenant(v1::GetTenantRequest) -> v1::GetTenantResponse;
         fn configure_tenant(v1::ConfigureTenantRequest) -> v1::ConfigureTenantResponse;
         fn delete_tenant(v1::DeleteTenantRequest) -> v1::DeleteTenantResponse;
     }
     watch_server::{Watch, WatchServer} {
         type WatchStream = WatchResponse;
+        type WatchInPartsStream = WatchPart;
         fn watch(v1::WatchRequest) -> Self::WatchStream;
+        fn watch_in_parts(v1::WatchRequest) -> Self::WatchInPartsStream;
     }
     webhooks_server::{Webhooks, WebhooksServer} {
         fn create_webhook(v1::CreateWebhookRequest) -> v1::CreateWebhookResponse;
@@ -207,7 +227,7 @@ services! {
         fn list_webhooks(v1::ListWebhooksRequest) -> v1::ListWebhooksResponse;
         fn delete_webhook(v1::DeleteWebhookRequest) -> v1::DeleteWebhookResponse;
         fn test_webhook(v1::TestWebhookRequest) -> v1::TestWebhookResponse;
-        fn list_dead_letters(v1::ListDeadLettersRequest) -> v1::ListDeadLettersResponse;
+        fn list_dead_letters(v1::ListDeadLettersRequest) -> v1::ListDeadLettersResponse => dead_letters;
         fn redeliver_events(v1::RedeliverEventsRequest) -> v1::RedeliverEventsResponse;
     }
 }

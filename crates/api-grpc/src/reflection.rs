@@ -1,7 +1,6 @@
 //! Server reflection, in both versions of the protocol.
 
-use prost::Message;
-use prost_types::FileDescriptorSet;
+use portcullis_wire::service_names;
 use tonic::service::Routes;
 use tonic_reflection::pb;
 use tonic_reflection::server::Builder;
@@ -20,19 +19,11 @@ const PEER_PACKAGE: &str = "portcullis.peer.v1";
 const VALID: &str = "INVARIANT: the build wrote these descriptors";
 
 pub(crate) fn add_to(routes: Routes) -> Routes {
-    let names = service_names();
+    let names = DESCRIPTORS.into_iter().flat_map(|set| service_names(set).expect(VALID));
+    let names: Vec<String> = names.filter(|name| !name.starts_with(PEER_PACKAGE)).collect();
     let builder = || {
         let builder = DESCRIPTORS.into_iter().fold(Builder::configure(), Builder::register_encoded_file_descriptor_set);
         names.iter().fold(builder, Builder::with_service_name)
     };
     routes.add_service(builder().build_v1().expect(VALID)).add_service(builder().build_v1alpha().expect(VALID))
-}
-
-fn service_names() -> Vec<String> {
-    let files = DESCRIPTORS.into_iter().flat_map(|set| FileDescriptorSet::decode(set).expect(VALID).file);
-    let mut names = Vec::new();
-    for file in files.filter(|file| file.package() != PEER_PACKAGE) {
-        names.extend(file.service.iter().map(|service| format!("{}.{}", file.package(), service.name())));
-    }
-    names
 }

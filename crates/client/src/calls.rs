@@ -63,18 +63,25 @@ macro_rules! key {
     };
 }
 
+/// Creates a generated client that also accepts the few responses that cannot be split into messages of 4 MiB.
+macro_rules! stub {
+    ($service:ident, $channel:expr) => {
+        $service::new($channel).max_decoding_message_size(portcullis_model::limit::EVENT_BYTES_MAX)
+    };
+}
+
 macro_rules! method {
     ($(#[$doc:meta])* $name:ident: $service:ident, $request:ident => $response:ident, $call:ident) => {
         $(#[$doc])*
         pub fn $name(&self, message: v1::$request) -> BoxFuture<'_, Result<v1::$response, Error>> {
-            self.$call(message, |channel, request| async move { $service::new(channel).$name(request).await }).boxed()
+            self.$call(message, |channel, request| async move { stub!($service, channel).$name(request).await }).boxed()
         }
     };
     ($(#[$doc:meta])* $name:ident: $service:ident, $request:ident => $response:ident, $call:ident, $($fill:ident),+) => {
         $(#[$doc])*
         pub fn $name(&self, mut message: v1::$request) -> BoxFuture<'_, Result<v1::$response, Error>> {
             $(method!(@$fill self, message);)+
-            self.$call(message, |channel, request| async move { $service::new(channel).$name(request).await }).boxed()
+            self.$call(message, |channel, request| async move { stub!($service, channel).$name(request).await }).boxed()
         }
     };
     ($(#[$doc:meta])* $name:ident: $service:ident, $request:ident => stream $response:ident) => {
@@ -91,7 +98,7 @@ macro_rules! method {
         }
     };
     (@open $client:expr, $message:expr, $service:ident, $name:ident) => {
-        $client.stream($message, |channel, request| async move { $service::new(channel).$name(request).await }).boxed()
+        $client.stream($message, |channel, request| async move { stub!($service, channel).$name(request).await }).boxed()
     };
     (@tenant $client:expr, $message:expr) => { tenant!($client, $message) };
     (@key $client:expr, $message:expr) => { key!($message) };

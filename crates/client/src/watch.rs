@@ -33,9 +33,17 @@ pub struct Watch {
 /// The stream from one node.
 struct Stream {
     node: Arc<Node>,
-    messages: Streaming<v1::WatchResponse>,
+    source: Source,
     /// The first message, until it is returned to the caller.
     first: Option<v1::WatchResponse>,
+    /// The changes received so far of a commit that is incomplete.
+    changes: Vec<v1::Change>,
+}
+
+/// The messages of a node. Nodes of the first release can only send whole commits.
+enum Source {
+    Parts(Streaming<v1::WatchPart>),
+    Commits(Streaming<v1::WatchResponse>),
 }
 
 impl Client {
@@ -92,13 +100,20 @@ impl Watch {
 async fn open(client: &Client, request: &v1::WatchRequest) -> Result<Stream, Error> {
     let method = |channel: Channel, request: Request<v1::WatchRequest>| async move {
         let mut client = WatchClient::new(channel).max_decoding_message_size(limit::EVENT_BYTES_MAX);
-        let mut messages = client.watch(request).await?.into_inner();
-        let first = messages.message().await?.ok_or_else(ended)?;
-        Ok::<_, Status>(Response::new((messages, first)))
+        let copy =
+            Request::from_parts(request.metadata().clone(), request.extensions().clone(), request.get_ref().clone());
+        let mut source = match client.watch_in_parts(request).await {
+            Err(status) if status.code() == Code::Unimplemented => {
+                Source::Commits(client.watch(copy).await?.into_inner())
+            }
+            parts => Source::Parts(parts?.into_inner()),
+        };
+        let (first, _) = source.next().await?;
+        Ok::<_, Status>(Response::new((source, first)))
     };
-    let (node, (messages, first)) =
+    let (node, (source, first)) =
         client.call_with(request, &method, Policy { is_retryable: is_resumable, ..Policy::UNARY }).await?;
-    Ok(Stream { node, messages, first: Some(first) })
+    Ok(Stream { node, source, first: Some(first), changes: Vec::new() })
 }
 
 fn ended() -> Status {
@@ -110,10 +125,27 @@ impl Stream {
         if let Some(first) = self.first.take() {
             return Ok(first);
         }
-        match timeout(silence_max, self.messages.message()).await {
-            Ok(message) => message?.ok_or_else(ended),
-            Err(_) => Err(Status::unavailable(format!("`{}` sent nothing for {silence_max:?}", self.node.label))),
+        loop {
+            let Ok(part) = timeout(silence_max, self.source.next()).await else {
+                return Err(Status::unavailable(format!("`{}` sent nothing for {silence_max:?}", self.node.label)));
+            };
+            let (mut response, more) = part?;
+            self.changes.append(&mut response.changes);
+            if !more {
+                return Ok(v1::WatchResponse { changes: std::mem::take(&mut self.changes), ..response });
+            }
         }
+    }
+}
+
+impl Source {
+    /// Returns the next message, and whether its commit continues.
+    async fn next(&mut self) -> Result<(v1::WatchResponse, bool), Status> {
+        let next = match self {
+            Self::Parts(parts) => parts.message().await?.and_then(|part| Some((part.response?, part.more))),
+            Self::Commits(commits) => commits.message().await?.map(|commit| (commit, false)),
+        };
+        next.ok_or_else(ended)
     }
 }
 

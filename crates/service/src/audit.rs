@@ -13,7 +13,7 @@ use portcullis_wire::{self as wire, v1};
 
 use crate::auth::required_permissions::RequiresPermissions;
 use crate::call::{Call, position};
-use crate::{Code, Error, Request, Service, Stream, error};
+use crate::{Code, Error, Request, Service, Stream, error, size};
 use signing::Signing;
 
 /// Maximum number of leaves per message.
@@ -59,8 +59,13 @@ impl Service {
                 &format!("`{to}` is before the first requested leaf, {from}: specify a later end"),
             ));
         }
-        let pieces = stream::iter((from..to).step_by(LEAVES).chain([to]));
-        let messages = pieces.map(move |at| log.piece(from, at, to).map_err(|problem| refused(&problem)));
+        let mut next = Some(from);
+        let messages = stream::iter(std::iter::from_fn(move || {
+            let at = next?;
+            let piece = log.piece(from, at, to).map_err(|problem| refused(&problem));
+            next = piece.as_ref().ok().filter(|_| at < to).map(|piece| piece.next_index);
+            Some(piece)
+        }));
         Ok(call.while_admitted(messages.boxed()))
     }
 
@@ -192,10 +197,17 @@ impl Signed {
             });
         }
         let most = usize::try_from(to - at).map_or(LEAVES, |left| left.min(LEAVES));
-        let leaves: Vec<String> = self.evidence.leaves(at, most)?.into_iter().map(text).collect();
-        let openings = self.evidence.openings(at, &leaves)?.into_iter().map(opening).collect();
-        let next_index = at + leaves.len() as u64;
-        Ok(v1::ReadLeavesResponse { next_index, leaves, openings, head: None, before: Vec::new() })
+        let mut leaves: Vec<String> = self.evidence.leaves(at, most)?.into_iter().map(text).collect();
+        loop {
+            let openings = self.evidence.openings(at, &leaves)?.into_iter().map(opening).collect();
+            let next_index = at + leaves.len() as u64;
+            let piece = v1::ReadLeavesResponse { next_index, leaves, openings, head: None, before: Vec::new() };
+            if piece.leaves.len() == 1 || size::fits(&piece) {
+                return Ok(piece);
+            }
+            leaves = piece.leaves;
+            leaves.truncate(leaves.len() / 2);
+        }
     }
 
     fn inclusion(&self, index: u64, size: Option<u64>) -> Result<v1::ProveInclusionResponse, AuditLogError> {

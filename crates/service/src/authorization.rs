@@ -12,7 +12,7 @@ use portcullis_wire::{self as wire, FieldError};
 use crate::call::{self, Call};
 use crate::check::Basis;
 use crate::lookup::lookback;
-use crate::{Error, Guarded, Request, Service, Stream, error, lookup};
+use crate::{Error, Guarded, Request, Service, Stream, error, lookup, size};
 
 #[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
@@ -92,7 +92,8 @@ impl Service {
         let question = question(call.message.item.as_ref()).map_err(error::field)?;
         let freshness = call::freshness(call.message.consistency.as_ref())?;
         let why = call.node.explain(freshness, &tenant, &question, call.deadline).await;
-        let (why, served) = why.map_err(|error| call.hinted(error::decide(&error)))?;
+        let (mut why, served) = why.map_err(|error| call.hinted(error::decide(&error)))?;
+        why.truncated |= size::truncate(&mut why.steps, size::PART_BYTES_MAX) > 0;
         let response = v1::ExplainResponse {
             decision: decision(&why.answer).into(),
             evaluation: Some(v1::Evaluation {
@@ -127,11 +128,26 @@ async fn batch(call: Call<v1::BatchCheckRequest>, tenant: TenantId) -> Result<Gu
             ..v1::BatchCheckResult::default()
         },
     };
-    let decided = call.decide_all((tenant, questions, freshness), |basis, _, answers| v1::BatchCheckResponse {
-        results: answers.iter().map(result).collect(),
-        evaluation: Some(evaluation(basis)),
+    let decided = call.decide_all((tenant, questions, freshness), |basis, _, answers| {
+        let results = answers.iter().map(result).collect();
+        fitted(v1::BatchCheckResponse { results, evaluation: Some(evaluation(basis)) })
     });
     decided.await
+}
+
+/// Shortens the parts of a batch that no decision depends on, if a stock client could not receive it otherwise.
+fn fitted(mut response: v1::BatchCheckResponse) -> v1::BatchCheckResponse {
+    if !size::fits(&response) {
+        for v1::BatchCheckResult { error_message, .. } in &mut response.results {
+            error_message.truncate(error_message.floor_char_boundary(size::BATCH_ERROR_BYTES_MAX));
+        }
+    }
+    if !size::fits(&response) {
+        for result in &mut response.results {
+            result.grant_id.clear();
+        }
+    }
+    response
 }
 
 fn question(item: Option<&v1::CheckItem>) -> Result<CheckQuery, FieldError> {

@@ -120,14 +120,42 @@ impl<T> Call<T> {
     ) -> Result<Guarded<R>, Error> {
         let answered = self.node.check_all(freshness, &tenant, &queries, self.deadline).await;
         let (answers, served) = answered.map_err(|error| self.undecided(&tenant, &error))?;
+        let response = respond(self.basis(&tenant, &served), &queries, &answers);
+        Ok(self.record_and_guard_all(response, tenant, queries, answers, served))
+    }
+
+    /// Like [`Call::decide_all`], with the trace of each check. `respond` returns `None` if the traces are too large.
+    pub async fn decide_all_traced<R>(
+        &self,
+        (tenant, queries, freshness): (TenantId, Vec<CheckQuery>, Freshness),
+        respond: impl FnOnce(Basis<'_>, &[CheckQuery], &[Result<Answer, CheckError>], &[Option<Step>]) -> Option<R>,
+    ) -> Result<Guarded<R>, Error> {
+        let too_large = || {
+            let message = "the traces of this batch are too large: omit `with_tracing`, or send fewer checks";
+            Error::new(Code::ResourceExhausted, "TRACE_TOO_LARGE", message.to_owned())
+        };
+        let traced = self.node.trace_all(freshness, &tenant, &queries, self.deadline).await;
+        let (answers, steps, served) =
+            traced.map_err(|error| self.undecided(&tenant, &error))?.ok_or_else(too_large)?;
+        let response = respond(self.basis(&tenant, &served), &queries, &answers, &steps).ok_or_else(too_large)?;
+        Ok(self.record_and_guard_all(response, tenant, queries, answers, served))
+    }
+
+    fn record_and_guard_all<R>(
+        &self,
+        response: R,
+        tenant: TenantId,
+        queries: Vec<CheckQuery>,
+        answers: Vec<Result<Answer, CheckError>>,
+        served: Served,
+    ) -> Guarded<R> {
         meter::served(served.by);
         answers.iter().for_each(meter::checked);
         self.record_all(&tenant, queries.iter().zip(&answers), &served);
-        let response = respond(self.basis(&tenant, &served), &queries, &answers);
         let decided = queries.into_iter().zip(answers).filter_map(|(query, answer)| Some((query, answer.ok()?)));
         let decided = decided.filter(|(_, answer)| answer.is_guarded());
         let decided: Vec<_> = decided.map(|(query, answer)| (query, answer.decision)).collect();
-        Ok(self.guard(response, move |node, deadline| node.revalidate_decisions(&served, &tenant, &decided, deadline)))
+        self.guard(response, move |node, deadline| node.revalidate_decisions(&served, &tenant, &decided, deadline))
     }
 
     /// Expands a permission on a resource into the tree of its subjects.

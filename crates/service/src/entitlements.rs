@@ -7,7 +7,7 @@ use portcullis_node::{Action, MembershipError};
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, position};
-use crate::{Error, Request, Service, error, paging};
+use crate::{Error, Request, Service, error, paging, size};
 
 #[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
@@ -103,6 +103,13 @@ impl Service {
 }
 
 fn put(given: Option<&v1::Entitlement>, replaces: bool) -> Result<Action, Error> {
+    // The response repeats the entitlement, and must not fail after the write was applied.
+    let (bytes, most) =
+        (given.map_or(0, size::of_item), portcullis_model::limit::MESSAGE_BYTES_MAX - size::ENVELOPE_BYTES_MAX);
+    if bytes > most {
+        let problem = format!("{bytes} bytes exceed the limit of {most}: name groups instead of their members");
+        return Err(error::invalid("entitlement", &problem));
+    }
     let (id, policy) = wire::entitlement(given).map_err(error::field)?;
     let step = Elevation::PutEntitlement(Box::new(PutEntitlement { id, policy, replaces }));
     Ok(Action::Elevate { step: Box::new(step), is_named: true })

@@ -1,5 +1,6 @@
 //! `portcullis.v1.Grants`.
 
+mod derived;
 mod grant_holder;
 
 use portcullis_identity::api_key::OBJECT_TYPE;
@@ -7,7 +8,7 @@ use portcullis_machine::Outcome;
 use portcullis_machine::command::{CreateGrant, End};
 use portcullis_machine::elevation::{Elevation, Ending, Extension, GrantLabelled, RevokeLabelled};
 use portcullis_model::{Grant, GrantId, Label, Right, TenantId, Timestamp, limit};
-use portcullis_node::{Action, Confirmation, Node, Source, ViewError, WebhookStatus};
+use portcullis_node::{Action, Node, Source, ViewError};
 use portcullis_wire::v1::create_grant_request::Until;
 use portcullis_wire::{self as wire, FieldError, v1};
 use std::collections::BTreeSet;
@@ -16,7 +17,8 @@ use crate::access_requests::TO_BE_MADE;
 use crate::auth::RequestedGrant;
 use crate::auth::required_permissions::RequiresPermissions;
 use crate::call::{Call, position};
-use crate::{Error, Request, Service, error, paging};
+use crate::{Error, Request, Service, error, paging, size};
+pub(crate) use derived::Derived;
 use grant_holder::Change;
 
 /// The end of the year 9999, which stands for the end of a permanent grant.
@@ -38,13 +40,14 @@ impl Service {
         let labels = labels(&call.message).map_err(error::field)?;
         let call = may_give(call, &tenant, &action).await?;
         let options = call.message.options.clone();
-        let written = call.write(tenant, options.as_ref(), labels.labelled(action)).await?;
+        let written = call.write(tenant.clone(), options.as_ref(), labels.labelled(action)).await?;
         let position = Some(position(&self.node, &written));
         let Outcome::Grant(grant) = written.outcome else { return Err(error::unexpected(&written.outcome)) };
         // Tags are a set, and are returned in the order in which they are stored.
         let tags = call.message.tags.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect();
         let session = call.message.session.clone();
-        let grant = Some(v1::Grant { session, tags, ..wire::wire_grant(&grant) });
+        let derived = Derived::of_write(&call.node, &tenant, &grant, call.deadline).await;
+        let grant = Some(derived.add_to(&grant, v1::Grant { session, tags, ..wire::wire_grant(&grant) }));
         Ok(v1::CreateGrantResponse { grant, position })
     }
 
@@ -130,7 +133,13 @@ impl Service {
         let options = call.message.options.clone();
         let written = call.write(tenant, options.as_ref(), action).await?;
         let position = Some(position(&self.node, &written));
-        Ok(v1::RevokeGrantsByFilterResponse { ids: revoked(written.outcome)?, position })
+        let mut response =
+            v1::RevokeGrantsByFilterResponse { ids: revoked(written.outcome)?, position, ids_omitted: 0 };
+        if !size::fits(&response) {
+            let room = limit::MESSAGE_BYTES_MAX - size::ENVELOPE_BYTES_MAX;
+            response.ids_omitted = size::truncate(&mut response.ids, room) as u64;
+        }
+        Ok(response)
     }
 
     pub async fn renew_grant(&self, request: Request<v1::RenewGrantRequest>) -> Result<v1::RenewGrantResponse, Error> {
@@ -254,31 +263,13 @@ pub(crate) async fn shown<T: Send + Sync>(
     tenant: &TenantId,
     grants: &[Grant],
 ) -> Result<Vec<v1::Grant>, Error> {
-    let suspended = call.node.suspended(source, tenant, grants, call.deadline).await;
-    let suspended = suspended.map_err(|problem| call.hinted(error::decide(&problem)))?;
-    // Most tenants have no confirming webhooks, so this causes no further reads for them.
-    let confirming = call.node.confirming(source, tenant).map_err(|problem| error::view(&problem))?;
+    let derived = Derived::read(&call.node, source, tenant, grants, call.deadline).await;
+    let derived = derived.map_err(|problem| call.hinted(error::decide(&problem)))?;
     let show = |grant: &Grant| {
         let terms = call.node.terms(source, tenant, &grant.id)?.found;
-        let mut shown = wire::wire_grant_under(grant, terms.as_ref());
-        if suspended.contains(&grant.id) {
-            shown.set_state(v1::grant::State::Suspended);
-        }
-        shown.confirmations = confirming.iter().filter_map(|webhook| confirmation(webhook, grant)).collect();
-        Ok(shown)
+        Ok(derived.add_to(grant, wire::wire_grant_under(grant, terms.as_ref())))
     };
     grants.iter().map(show).collect::<Result<_, ViewError>>().map_err(|error| error::view(&error))
-}
-
-fn confirmation(of: &WebhookStatus, grant: &Grant) -> Option<v1::grant::Confirmation> {
-    use v1::grant::confirmation::State;
-    let (state, error) = match of.confirmation(grant)? {
-        Confirmation::Pending => (State::Pending, String::new()),
-        Confirmation::Confirmed => (State::Confirmed, String::new()),
-        Confirmation::Failed(error) => (State::Failed, error),
-        Confirmation::Unknown => (State::Unknown, String::new()),
-    };
-    Some(v1::grant::Confirmation { webhook: of.webhook.id.to_string(), state: state.into(), error })
 }
 
 /// Enables the privilege-escalation check for the call, unless the caller has `escalate`.

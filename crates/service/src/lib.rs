@@ -16,6 +16,7 @@ pub mod error;
 mod meter;
 mod paging;
 mod request;
+pub mod size;
 
 mod access_requests;
 mod access_reviews;

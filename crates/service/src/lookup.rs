@@ -13,7 +13,7 @@ use portcullis_wire::{self as wire, FieldError, v1};
 use crate::authorization::evaluation;
 use crate::call::{self, Call};
 use crate::check::Basis;
-use crate::{Code, Error, Guarded, Stream, error};
+use crate::{Code, Error, Guarded, Stream, error, size};
 
 /// A lookup in progress. Its results come out only as guarded messages.
 pub struct ActiveLookup {
@@ -25,6 +25,8 @@ pub struct ActiveLookup {
     sought: LookupQuery,
     /// Number of results that may still be returned.
     left: usize,
+    /// Results that did not fit into the previous batch.
+    rest: Vec<Found>,
 }
 
 pub(crate) async fn resources(
@@ -119,7 +121,15 @@ impl ActiveLookup {
         let left = if most == 0 { usize::MAX } else { usize::try_from(most).unwrap_or(usize::MAX) };
         let begun = call.node.lookup(beginning, &tenant, sought.clone(), call.deadline).await;
         let lookup = begun.map_err(|error| call.undecided(&tenant, &error))?;
-        Ok(Self { call: call.with(()), begun: Arc::new(lookup.found_already()), lookup, tenant, sought, left })
+        Ok(Self {
+            call: call.with(()),
+            begun: Arc::new(lookup.found_already()),
+            lookup,
+            tenant,
+            sought,
+            left,
+            rest: Vec::new(),
+        })
     }
 
     /// Returns the query.
@@ -132,9 +142,24 @@ impl ActiveLookup {
         self.call.basis(&self.tenant, self.lookup.served())
     }
 
-    /// Returns the next batch of results, up to the limit. They are revalidated when the connection polls for them
-    /// (R7).
+    /// Returns as many results as fit into one message. They are revalidated when the connection polls for them (R7).
     async fn found(&mut self) -> Result<Option<Vec<Found>>, Error> {
+        let mut found = std::mem::take(&mut self.rest);
+        if found.is_empty() {
+            let Some(next) = self.evaluate().await? else { return Ok(None) };
+            found = next;
+        } else {
+            self.call.node.revalidate_lookup(&self.lookup, &found).map_err(|error| error::decide(&error))?;
+        }
+        // Only the missing parameters can outgrow a message: a batch has at most 256 ids.
+        let sizes = found.iter().map(|found| found.missing.iter().map(|name| name.len() + 3).sum::<usize>());
+        let count = size::count_within(sizes, size::PART_BYTES_MAX).max(1).min(found.len());
+        self.rest = found.split_off(count);
+        Ok(Some(found))
+    }
+
+    /// Evaluates the next batch of results, up to the limit.
+    async fn evaluate(&mut self) -> Result<Option<Vec<Found>>, Error> {
         if self.left == 0 {
             return Ok(None);
         }

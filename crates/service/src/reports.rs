@@ -13,11 +13,8 @@ use portcullis_model::TenantId;
 use portcullis_wire::v1::report_access_request::About;
 use portcullis_wire::{self as wire, v1};
 
-use crate::{Call, Error, Guarded, Request, Service, Stream, error};
+use crate::{Call, Error, Guarded, Request, Service, Stream, error, size};
 use snapshot::TenantSnapshot;
-
-/// The number of items in one response.
-const RESPONSE_ITEMS_MAX: usize = 100;
 
 #[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
@@ -92,12 +89,12 @@ impl Service {
     }
 }
 
-fn in_parts<T: Send + 'static, R: Send + 'static>(
+fn in_parts<T: wire::Message + 'static, R: Send + 'static>(
     caller: &Call<()>,
     items: impl Future<Output = Result<Vec<T>, Error>> + Send + 'static,
     response: fn(Vec<T>) -> R,
 ) -> Stream<R> {
-    let parts = move |items: Vec<T>| stream::iter(items).chunks(RESPONSE_ITEMS_MAX).map(move |part| Ok(response(part)));
+    let parts = move |items: Vec<T>| stream::iter(size::split(items)).map(move |part| Ok(response(part)));
     caller.while_admitted(stream::once(items).map_ok(parts).try_flatten().boxed())
 }
 

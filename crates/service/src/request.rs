@@ -12,6 +12,7 @@ use crate::Error;
 pub type Stream<T> = BoxStream<'static, Result<T, Error>>;
 
 /// A request in any protocol.
+#[derive(Clone)]
 pub struct Request<T> {
     /// The HTTP headers, which gRPC calls metadata.
     pub headers: HeaderMap,

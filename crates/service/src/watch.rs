@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use portcullis_machine::Effect;
 use portcullis_machine::elevation::{Put, is_elevated_only};
-use portcullis_model::{GroupId, Revision, Token, limit};
+use portcullis_model::{Grant, GroupId, Revision, TenantId, Token, limit};
 use portcullis_node::{ChangeKind, Node, ViewError, WatchEvent, WatchFilter, Watched, Watcher};
 use portcullis_wire::v1::change::Change;
 use portcullis_wire::{self as wire, FieldError, v1};
@@ -18,7 +18,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::call::Call;
-use crate::{Error, Request, Service, Stream, error, meter};
+use crate::grants::Derived;
+use crate::{Error, Request, Service, Stream, error, meter, size};
 
 /// Maximum number of events buffered per watch.
 const WAITING_EVENTS_MAX: usize = 1;
@@ -33,7 +34,15 @@ impl Service {
             (!since.is_empty()).then(|| wire::field("since", since)).transpose().map_err(error::field)?;
         // The watch must not keep a stopped node alive.
         let node = Arc::downgrade(&self.node);
-        self.stream_changes(&call, watched, since, move |group, told| Some(response(&node, group, told))).await
+        let tenant = watched.tenant.clone();
+        let events = self.stream_changes(&call, watched, since, |_, event| Some(Ok(event))).await?;
+        Ok(events.and_then(move |event| response(node.clone(), tenant.clone(), event).boxed()).boxed())
+    }
+
+    pub async fn watch_in_parts(&self, request: Request<v1::WatchRequest>) -> Result<Stream<v1::WatchPart>, Error> {
+        let (responses, group) = (self.watch(request).await?, self.node.group_id());
+        let parts = responses.map_ok(move |response| stream::iter(parts(group, response)).map(Ok::<_, Error>));
+        Ok(parts.try_flatten().boxed())
     }
 }
 
@@ -174,9 +183,27 @@ fn checkpoint_every(given: Option<&wire::Duration>) -> Result<Duration, FieldErr
     }
 }
 
-fn response(node: &Weak<Node>, group: GroupId, told: WatchEvent) -> Result<v1::WatchResponse, Error> {
+/// Splits a commit. Only its last part advances the token, so that a client that resumes misses nothing.
+fn parts(group: GroupId, mut whole: v1::WatchResponse) -> Vec<v1::WatchPart> {
+    let mut changes = size::split(std::mem::take(&mut whole.changes));
+    let last = changes.pop().unwrap_or_default();
+    let unfinished = whole.position.clone().map(|position| {
+        let before = token(group, Revision(position.revision.saturating_sub(1)));
+        v1::Position { token: before.to_string(), ..position }
+    });
+    let part = |changes| v1::WatchPart {
+        response: Some(v1::WatchResponse { changes, position: unfinished.clone(), ..whole.clone() }),
+        more: true,
+    };
+    let mut parts: Vec<_> = changes.into_iter().map(part).collect();
+    parts.push(v1::WatchPart { response: Some(v1::WatchResponse { changes: last, ..whole }), more: false });
+    parts
+}
+
+async fn response(node: Weak<Node>, tenant: TenantId, told: WatchEvent) -> Result<v1::WatchResponse, Error> {
     let node = node.upgrade().ok_or_else(|| error::view(&ViewError::Stopping))?;
-    let position = Some(wire::position(group, told.position()));
+    let position = Some(wire::position(node.group_id(), told.position()));
+    let derived = Derived::of_change(&node, &tenant, told.position(), &grants(&told)).await;
     Ok(match told {
         WatchEvent::Checkpoint(_) => {
             v1::WatchResponse { position, is_checkpoint: true, ..v1::WatchResponse::default() }
@@ -191,7 +218,7 @@ fn response(node: &Weak<Node>, group: GroupId, told: WatchEvent) -> Result<v1::W
             changes: commit
                 .effects
                 .iter()
-                .filter_map(|effect| change(&node, effect, &commit.effects).transpose())
+                .filter_map(|effect| change(&node, effect, &commit.effects, &derived).transpose())
                 .map(|change| change.map(|change| v1::Change { change: Some(change) }))
                 .collect::<Result<_, _>>()
                 .map_err(|problem| error::view(&problem))?,
@@ -199,14 +226,23 @@ fn response(node: &Weak<Node>, group: GroupId, told: WatchEvent) -> Result<v1::W
     })
 }
 
+/// Returns the grants that an event changes.
+fn grants(event: &WatchEvent) -> Vec<Grant> {
+    let WatchEvent::Commit(commit) = event else { return Vec::new() };
+    let grant =
+        |effect: &Effect| if let Effect::PutGrant { grant, .. } = effect { Some(Grant::clone(grant)) } else { None };
+    commit.effects.iter().filter_map(grant).collect()
+}
+
 /// Converts an effect to a watch change. `all` holds every effect of the same commit.
-fn change(node: &Node, effect: &Effect, all: &[Effect]) -> Result<Option<Change>, ViewError> {
+fn change(node: &Node, effect: &Effect, all: &[Effect], derived: &Derived) -> Result<Option<Change>, ViewError> {
     Ok(Some(match effect {
         Effect::PutRelationship { relationship, .. } => Change::RelationshipTouched(relationship.to_string()),
         Effect::PutTuple { tuple, .. } => Change::RelationshipTouched(tuple.to_string()),
         Effect::DeleteRelationship { relationship, .. } => Change::RelationshipDeleted(relationship.to_string()),
         Effect::PutGrant { tenant, grant } => {
-            Change::Grant(Box::new(wire::wire_grant_under(grant, node.terms_of(tenant, grant)?.as_ref())))
+            let shown = wire::wire_grant_under(grant, node.terms_of(tenant, grant)?.as_ref());
+            Change::Grant(Box::new(derived.add_to(grant, shown)))
         }
         Effect::PutRole { role, .. } => Change::Role(wire::wire_role(role, is_elevated_only(all, &role.id))),
         Effect::DeleteRole { role, .. } => Change::RoleDeleted(role.to_string()),

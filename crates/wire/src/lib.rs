@@ -18,6 +18,7 @@ pub use elevation::*;
 pub use error::{Domain, FieldError};
 pub use from_model::shown as read_position;
 pub use from_model::*;
+pub use prost::Message;
 pub use prost_types::{Duration, Timestamp};
 pub use to_model::*;
 
@@ -47,6 +48,15 @@ pub mod peer {
 
 /// The descriptors of all messages and services, for reflection and for JSON.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+
+/// Returns the full names of the services in an encoded descriptor set, or `None` if it is malformed.
+pub fn service_names(descriptors: &[u8]) -> Option<Vec<String>> {
+    let mut names = Vec::new();
+    for file in prost_types::FileDescriptorSet::decode(descriptors).ok()?.file {
+        names.extend(file.service.iter().map(|service| format!("{}.{}", file.package(), service.name())));
+    }
+    Some(names)
+}
 
 #[cfg(test)]
 mod tests {

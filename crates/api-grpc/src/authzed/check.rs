@@ -1,13 +1,13 @@
 //! Checks.
 
 use portcullis_eval::Step;
-use portcullis_model::TenantId;
+use portcullis_model::{TenantId, limit};
 use portcullis_schema::Schema;
 use portcullis_service::{
-    Answer, Basis, Call, CheckError, CheckQuery, Decision, Error, Guarded, Service, error as native,
+    Answer, Basis, Call, CheckError, CheckQuery, Decision, Error, Guarded, Service, error as native, size,
 };
 use portcullis_wire::authzed::{self as wire, v1};
-use portcullis_wire::{FieldError, wire_timestamp};
+use portcullis_wire::{FieldError, Message, wire_timestamp};
 use tonic::Status;
 use v1::check_bulk_permissions_pair::Response as Pair;
 use v1::check_permission_response::Permissionship;
@@ -47,21 +47,58 @@ pub(super) async fn many(
     tenant: TenantId,
 ) -> Result<Guarded<v1::CheckBulkPermissionsResponse>, Error> {
     let items = &call.message.items;
-    if call.message.with_tracing {
-        return Err(native::invalid("with_tracing", "bulk checks cannot be traced: call `CheckPermission`"));
-    }
     let parse = |(nth, item)| self::item(item).map_err(|error| error.within(&format!("items[{nth}]")));
     let questions: Vec<CheckQuery> = field(items.iter().enumerate().map(parse).collect())?;
     let freshness = freshness(call.message.consistency.as_ref())?;
-    let decided = call.decide_all((tenant, questions, freshness), |basis, questions, answers| {
-        let results = items.iter().zip(questions).zip(answers);
-        let pairs = results.map(|((item, question), answer)| v1::CheckBulkPermissionsPair {
-            request: Some(item.clone()),
-            response: Some(pair(basis, question, answer)),
-        });
-        v1::CheckBulkPermissionsResponse { checked_at: token(basis.token()), pairs: pairs.collect() }
+    let query = (tenant, questions, freshness);
+    if !call.message.with_tracing {
+        return call.decide_all(query, |basis, questions, answers| bulk(basis, items, questions, answers)).await;
+    }
+    let decided = call.decide_all_traced(query, |basis, questions, answers, steps| {
+        let mut response = bulk(basis, items, questions, answers);
+        let mut bytes = response.encoded_len();
+        for ((pair, item), step) in response.pairs.iter_mut().zip(items).zip(steps) {
+            if let (Some(Pair::Item(result)), Some(step)) = (&mut pair.response, step) {
+                let debug = trace::debug(basis.schema(), item.subject.as_ref(), step);
+                bytes += size::of_item(&debug);
+                if bytes > limit::MESSAGE_BYTES_MAX {
+                    return None;
+                }
+                result.debug_trace = Some(debug);
+            }
+        }
+        Some(response)
     });
     decided.await
+}
+
+fn bulk(
+    basis: Basis<'_>,
+    items: &[v1::CheckBulkPermissionsRequestItem],
+    questions: &[CheckQuery],
+    answers: &[Result<Answer, CheckError>],
+) -> v1::CheckBulkPermissionsResponse {
+    let results = items.iter().zip(questions).zip(answers);
+    let pairs = results.map(|((item, question), answer)| v1::CheckBulkPermissionsPair {
+        request: Some(item.clone()),
+        response: Some(pair(basis, question, answer)),
+    });
+    let mut response = v1::CheckBulkPermissionsResponse { checked_at: token(basis.token()), pairs: pairs.collect() };
+    // Pairs are in the order of the request, so its copies are dispensable.
+    if !size::fits(&response) {
+        for pair in &mut response.pairs {
+            pair.request = None;
+        }
+    }
+    if !size::fits(&response) {
+        for pair in &mut response.pairs {
+            if let Some(Pair::Error(error)) = &mut pair.response {
+                error.details.clear();
+                error.message.truncate(error.message.floor_char_boundary(size::BATCH_ERROR_BYTES_MAX));
+            }
+        }
+    }
+    response
 }
 
 fn pair(basis: Basis<'_>, question: &CheckQuery, answer: &Result<Answer, CheckError>) -> Pair {
@@ -116,6 +153,7 @@ fn missing(answer: &Answer) -> Option<v1::PartialCaveatInfo> {
 fn failed(status: &Status) -> Pair {
     let mut answered = Pair::Error(Default::default());
     if let Pair::Error(error) = &mut answered {
+        error.merge(status.details()).expect("INVARIANT: the details are an encoded `google.rpc.Status`");
         error.code = status.code() as i32;
         status.message().clone_into(&mut error.message);
     }

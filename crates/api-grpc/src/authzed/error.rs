@@ -3,17 +3,25 @@
 
 use portcullis_machine::Refusal;
 use portcullis_model::{Object, RelationName, Subject, TypeName};
-use portcullis_schema::Schema;
+use portcullis_schema::{ProblemKind, Problems, Schema};
 use portcullis_service::error::Cause;
 use portcullis_service::{Code, CursorError, Error};
 use tonic::Status;
 
 /// The `ErrorInfo` domain.
 const DOMAIN: &str = "authzed.com";
+/// Maximum length of a value in the `ErrorInfo` metadata, in bytes.
+const METADATA_VALUE_BYTES_MAX: usize = 512;
 
 /// Creates an error with one of SpiceDB's reasons.
 pub(super) fn new(code: Code, reason: &str, message: String) -> Error {
     Error::new(code, &format!("ERROR_REASON_{reason}"), message).with(|details| details.domain = DOMAIN)
+}
+
+/// Adds `ErrorInfo` metadata, under SpiceDB's keys. Long values are left out, because clients limit the size of a status.
+pub(super) fn with_metadata(error: Error, entries: &[(&str, String)]) -> Error {
+    let entries = entries.iter().filter(|(_, value)| value.len() <= METADATA_VALUE_BYTES_MAX);
+    error.with(|details| details.metadata.extend(entries.map(|(key, value)| ((*key).to_owned(), value.clone()))))
 }
 
 /// Encodes an error, in SpiceDB's terms if its cause has an equivalent there.
@@ -31,7 +39,7 @@ pub(super) fn status(error: Error) -> Status {
 }
 
 /// Converts the refusal of a write, or returns `None` if SpiceDB has no equivalent.
-fn refused(refusal: &Refusal) -> Option<Error> {
+pub(super) fn refused(refusal: &Refusal) -> Option<Error> {
     let (code, reason) = match refusal {
         Refusal::RelationshipExists(_) => (Code::AlreadyExists, "ATTEMPT_TO_RECREATE_RELATIONSHIP"),
         Refusal::PreconditionFailed { .. } => (Code::FailedPrecondition, "WRITE_OR_DELETE_PRECONDITION_FAILURE"),
@@ -53,7 +61,55 @@ fn refused(refusal: &Refusal) -> Option<Error> {
         | Refusal::ParentNotObject(_) => (Code::FailedPrecondition, "UNKNOWN_DEFINITION"),
         _ => return None,
     };
-    Some(new(code, reason, refusal.to_string()))
+    Some(with_metadata(new(code, reason, refusal.to_string()), &metadata(refusal)))
+}
+
+fn metadata(refusal: &Refusal) -> Vec<(&'static str, String)> {
+    match refusal {
+        Refusal::RelationshipExists(relationship) => vec![("relationship", relationship.to_string())],
+        Refusal::NotARelation { object_type, permission } => {
+            vec![("definition_name", object_type.to_string()), ("permission_name", permission.to_string())]
+        }
+        Refusal::SubjectNotAllowed { tuple, .. } => vec![
+            ("definition_name", tuple.relationship.resource.object_type.to_string()),
+            ("relation_name", tuple.relationship.relation.to_string()),
+        ],
+        Refusal::CaveatContext { caveat, .. } => vec![("caveat_name", caveat.to_string())],
+        Refusal::FilterTooWide { most } => vec![("limit", most.to_string())],
+        _ => Vec::new(),
+    }
+}
+
+/// Converts the problems of a schema. SpiceDB parses a schema before it checks the types, so any syntax error wins.
+pub(super) fn schema(problems: &Problems) -> Error {
+    if let Some(first) = problems.iter().find(|problem| !is_type_error(&problem.kind)) {
+        // SpiceDB counts from 0.
+        let start = [("start_line_number", first.line), ("start_column_position", first.column)];
+        let start = start.map(|(key, number)| (key, number.saturating_sub(1).to_string()));
+        return with_metadata(new(Code::InvalidArgument, "SCHEMA_PARSE_ERROR", problems.to_string()), &start);
+    }
+    let error = new(Code::FailedPrecondition, "SCHEMA_TYPE_ERROR", problems.to_string());
+    match problems.iter().next().map(|problem| &problem.kind) {
+        Some(ProblemKind::UnknownType { name, .. }) => with_metadata(error, &[("definition_name", name.clone())]),
+        _ => error,
+    }
+}
+
+fn is_type_error(kind: &ProblemKind) -> bool {
+    matches!(
+        kind,
+        ProblemKind::UnknownType { .. }
+            | ProblemKind::UnknownMember { .. }
+            | ProblemKind::UnknownCaveat { .. }
+            | ProblemKind::DuplicateMember { .. }
+            | ProblemKind::DuplicateSubject { .. }
+            | ProblemKind::ArrowOverPermission { .. }
+            | ProblemKind::ArrowOverWildcard { .. }
+            | ProblemKind::UsersetOfWildcard { .. }
+            | ProblemKind::CyclicPermission { .. }
+            | ProblemKind::UndeclaredTypes { .. }
+            | ProblemKind::UnusedParameter { .. }
+    )
 }
 
 /// Converts the error of a cursor that is malformed or belongs to another query.
@@ -105,11 +161,13 @@ pub(super) fn check_subject(schema: Option<&Schema>, subject: &Subject) -> Resul
 
 fn unknown_definition(object_type: &TypeName) -> Error {
     let message = format!("object definition `{object_type}` not found: correct the type, or add a definition");
-    new(Code::FailedPrecondition, "UNKNOWN_DEFINITION", message)
+    let names = [("definition_name", object_type.to_string())];
+    with_metadata(new(Code::FailedPrecondition, "UNKNOWN_DEFINITION", message), &names)
 }
 
 fn unknown_member(object_type: &TypeName, name: &str) -> Error {
     let message =
         format!("relation/permission `{name}` not found under definition `{object_type}`: correct the name, or add it");
-    new(Code::FailedPrecondition, "UNKNOWN_RELATION_OR_PERMISSION", message)
+    let names = [("definition_name", object_type.to_string()), ("relation_or_permission_name", name.to_owned())];
+    with_metadata(new(Code::FailedPrecondition, "UNKNOWN_RELATION_OR_PERMISSION", message), &names)
 }

@@ -1,7 +1,9 @@
 //! `SchemaService`.
 
+use portcullis_machine::Refusal;
 use portcullis_model::TenantId;
-use portcullis_schema::{Schema, compile, diff};
+use portcullis_schema::{Schema, compile, diff, has_spicedb_layout, print};
+use portcullis_service::error::Cause;
 use portcullis_service::{Call, Code, Error, error as native};
 use portcullis_wire::authzed::server::schema_service_server::SchemaService;
 use portcullis_wire::authzed::v1;
@@ -50,12 +52,21 @@ impl SchemaService for Front {
 
 async fn read_schema(call: Call<v1::ReadSchemaRequest>, tenant: TenantId) -> Result<v1::ReadSchemaResponse, Error> {
     let (text, read_at) = call.read_schema(&tenant, freshness(None)?).await?;
-    let schema_text = text.ok_or_else(none)?;
+    let text = text.ok_or_else(none)?;
+    // SpiceDB's tools parse the text that they read.
+    let schema_text = if has_spicedb_layout(&text) { text } else { print(&stored(&text)) };
     Ok(v1::ReadSchemaResponse { schema_text, read_at: token(read_at) })
 }
 
 async fn write_schema(call: Call<v1::WriteSchemaRequest>, tenant: TenantId) -> Result<v1::WriteSchemaResponse, Error> {
-    let written = call.write_schema(tenant, call.message.schema.clone()).await?;
+    let written = call.write_schema(tenant, call.message.schema.clone()).await;
+    let written = written.map_err(|refused| match refused.details().cause {
+        // The refusal has the text of the problems, but not their kinds.
+        Some(Cause::Refused(Refusal::SchemaInvalid(_))) => {
+            compile(&call.message.schema).err().map_or(refused, |problems| error::schema(&problems))
+        }
+        _ => refused,
+    })?;
     Ok(v1::WriteSchemaResponse { written_at: token(written) })
 }
 
@@ -114,8 +125,7 @@ async fn dependent_relations(
 
 async fn diff_schema(call: Call<v1::DiffSchemaRequest>, tenant: TenantId) -> Result<v1::DiffSchemaResponse, Error> {
     let (schema, read_at) = compiled(&call, call.message.consistency.as_ref(), &tenant).await?;
-    let other = compile(&call.message.comparison_schema)
-        .map_err(|problems| error::new(Code::InvalidArgument, "SCHEMA_PARSE_ERROR", problems.to_string()))?;
+    let other = compile(&call.message.comparison_schema).map_err(|problems| error::schema(&problems))?;
     let changes = diff(&schema, &other);
     let diffs = changes.iter().filter_map(|change| reflect::change(&schema, &other, &change.kind)).collect();
     Ok(v1::DiffSchemaResponse { diffs, read_at })
@@ -127,8 +137,11 @@ async fn compiled<T>(
     tenant: &TenantId,
 ) -> Result<(Schema, Option<v1::ZedToken>), Error> {
     let (text, read_at) = call.read_schema(tenant, freshness(consistency)?).await?;
-    let schema = compile(&text.ok_or_else(none)?).expect("INVARIANT: only valid schemas are stored");
-    Ok((schema, token(read_at)))
+    Ok((stored(&text.ok_or_else(none)?), token(read_at)))
+}
+
+fn stored(text: &str) -> Schema {
+    compile(text).expect("INVARIANT: only valid schemas are stored")
 }
 
 fn none() -> Error {

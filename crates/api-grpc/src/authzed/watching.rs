@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures::{StreamExt, TryStreamExt, stream};
 use portcullis_machine::Effect;
-use portcullis_model::{GroupId, TenantId, Token, limit};
+use portcullis_model::{GroupId, Revision, TenantId, Token, limit};
 use portcullis_service::{
-    Call, ChangeKind, Commit, Error, Service, Stream, WatchEvent, WatchFilter, Watched, error as native,
+    Call, ChangeKind, Commit, Error, Service, Stream, WatchEvent, WatchFilter, Watched, error as native, size,
 };
 use portcullis_wire::FieldError;
 use portcullis_wire::authzed::server::watch_service_server::WatchService;
@@ -41,24 +42,21 @@ async fn watch(
     };
     let kinds: BTreeSet<WatchKind> =
         message.optional_update_kinds.iter().enumerate().map(kind).collect::<Result<_, _>>()?;
-    let since = message.optional_start_cursor.as_ref();
+    let since = message.optional_start_cursor.as_ref().filter(|since| !since.token.is_empty());
     let since = since.map(|since| portcullis_wire::field::<Token>("optional_start_cursor", &since.token)).transpose();
     let since = since.map_err(native::field)?;
     let wanted = wanted(message, &kinds).map_err(native::field)?;
     let watched = Watched { tenant, wanted, checkpoint_every: Duration::from_millis(limit::CHECKPOINT_MS) };
     let with_checkpoints = kinds.contains(&WatchKind::IncludeCheckpoints);
     let messages = service.stream_changes(&call, watched, since, move |group, told| {
-        (with_checkpoints || matches!(told, WatchEvent::Commit(_))).then(|| Ok(response(group, told)))
+        (with_checkpoints || matches!(told, WatchEvent::Commit(_))).then(|| Ok(responses(group, told)))
     });
-    messages.await
+    Ok(messages.await?.map_ok(|parts| stream::iter(parts).map(Ok::<_, Error>)).try_flatten().boxed())
 }
 
 fn wanted(message: &v1::WatchRequest, kinds: &BTreeSet<WatchKind>) -> Result<WatchFilter, FieldError> {
-    let mut changes = BTreeSet::new();
-    // A request without update kinds receives relationship updates.
-    if kinds.is_empty() || kinds.contains(&WatchKind::IncludeRelationshipUpdates) {
-        changes.insert(ChangeKind::Relationship);
-    }
+    // SpiceDB sends relationship updates whichever kinds are requested, and `zed` relies on that.
+    let mut changes = BTreeSet::from([ChangeKind::Relationship]);
     if kinds.contains(&WatchKind::IncludeSchemaUpdates) {
         changes.insert(ChangeKind::Schema);
     }
@@ -73,6 +71,22 @@ fn wanted(message: &v1::WatchRequest, kinds: &BTreeSet<WatchKind>) -> Result<Wat
             .map(filter)
             .collect::<Result<_, _>>()?,
     })
+}
+
+/// Converts an event. A commit that a stock client could not receive is split, and only its last message advances the
+/// token, so that a client that resumes misses nothing.
+fn responses(group: GroupId, event: WatchEvent) -> Vec<v1::WatchResponse> {
+    let before = wire::zed_token(group, Revision(event.position().0.saturating_sub(1)));
+    let mut whole = response(group, event);
+    if size::fits(&whole) {
+        return vec![whole];
+    }
+    let mut parts = size::split(std::mem::take(&mut whole.updates));
+    let last = parts.pop().unwrap_or_default();
+    let part = |updates| v1::WatchResponse { updates, changes_through: Some(before.clone()), ..whole.clone() };
+    let mut responses: Vec<_> = parts.into_iter().map(part).collect();
+    responses.push(v1::WatchResponse { updates: last, ..whole });
+    responses
 }
 
 fn response(group: GroupId, told: WatchEvent) -> v1::WatchResponse {

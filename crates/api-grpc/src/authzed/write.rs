@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use portcullis_machine::command::{DeleteTuples, Update};
-use portcullis_machine::{Precondition, Target};
+use portcullis_machine::{Precondition, Refusal, Target};
 use portcullis_model::{Context, TenantId, TupleFilter, limit};
+use portcullis_service::error::Cause;
 use portcullis_service::{Call, Code, Error, Transaction, error as native};
 use portcullis_wire::FieldError;
 use portcullis_wire::authzed::{self as wire, v1};
@@ -20,10 +21,10 @@ pub(super) async fn relationships(
     tenant: TenantId,
 ) -> Result<v1::WriteRelationshipsResponse, Error> {
     let message = &call.message;
-    if message.updates.len() > limit::UPDATES_MAX {
-        let message =
-            format!("{} updates exceed the limit of {}: split the request", message.updates.len(), limit::UPDATES_MAX);
-        return Err(error::new(Code::InvalidArgument, "TOO_MANY_UPDATES_IN_REQUEST", message));
+    let count = message.updates.len();
+    if count > limit::UPDATES_MAX {
+        let message = format!("{count} updates exceed the limit of {}: split the request", limit::UPDATES_MAX);
+        return Err(too_many("TOO_MANY_UPDATES_IN_REQUEST", message, ("update_count", count)));
     }
     let parse = |(nth, given)| update(given).map_err(|error| error.within(&format!("updates[{nth}]")));
     let updates: Result<Vec<Update>, FieldError> = message.updates.iter().enumerate().map(parse).collect();
@@ -31,7 +32,9 @@ pub(super) async fn relationships(
     let mut named = BTreeSet::new();
     if let Some(twice) = updates.iter().map(Update::relationship).find(|relationship| !named.insert(*relationship)) {
         let message = format!("`{twice}` is updated more than once: send one update per relationship");
-        return Err(error::new(Code::InvalidArgument, "UPDATES_ON_SAME_RELATIONSHIP", message));
+        let about = [("definition_name", twice.resource.object_type.to_string()), ("relationship", twice.to_string())];
+        let error = error::new(Code::InvalidArgument, "UPDATES_ON_SAME_RELATIONSHIP", message);
+        return Err(error::with_metadata(error, &about));
     }
     let transaction = transaction(&message.optional_preconditions, message.optional_transaction_metadata.as_ref())?;
     let written = call.update_relationships(tenant, updates, transaction).await?;
@@ -55,14 +58,33 @@ pub(super) async fn delete(
     let (most, partly) = (message.optional_limit, message.optional_allow_partial_deletions);
     let most = if most == 0 { limit::ENDED_BY_FILTER_MAX as u64 } else { u64::from(most) };
     let transaction = transaction(&message.optional_preconditions, message.optional_transaction_metadata.as_ref())?;
-    let (written, deleted, more) =
-        call.delete_relationships(tenant, DeleteTuples { filter, most, partly }, transaction).await?;
+    let deleted = call.delete_relationships(tenant, DeleteTuples { filter, most, partly }, transaction).await;
+    let (written, deleted, more) = deleted.map_err(|error| with_filter(error, message.relationship_filter.as_ref()))?;
     let progress = if more { DeletionProgress::Partial } else { DeletionProgress::Complete };
     Ok(v1::DeleteRelationshipsResponse {
         deleted_at: token(written),
         deletion_progress: progress.into(),
         relationships_deleted_count: deleted,
     })
+}
+
+/// Adds the filter to the refusal of a deletion that exceeds its limit.
+fn with_filter(error: Error, filter: Option<&v1::RelationshipFilter>) -> Error {
+    let translated = match &error.details().cause {
+        Some(Cause::Refused(refusal @ Refusal::FilterTooWide { .. })) => error::refused(refusal),
+        _ => None,
+    };
+    let (Some(translated), Some(filter)) = (translated, filter) else { return error };
+    let mut names = vec![("filter_resource_type", filter.resource_type.clone())];
+    let optional =
+        [("filter_resource_id", &filter.optional_resource_id), ("filter_relation", &filter.optional_relation)];
+    names.extend(optional.into_iter().filter(|(_, value)| !value.is_empty()).map(|(key, value)| (key, value.clone())));
+    error::with_metadata(translated, &names)
+}
+
+fn too_many(reason: &str, message: String, (key, count): (&str, usize)) -> Error {
+    let counts = [(key, count.to_string()), ("maximum_updates_allowed", limit::UPDATES_MAX.to_string())];
+    error::with_metadata(error::new(Code::InvalidArgument, reason, message), &counts)
 }
 
 fn update(given: &v1::RelationshipUpdate) -> Result<Update, FieldError> {
@@ -84,7 +106,7 @@ fn transaction(conditions: &[v1::Precondition], given: Option<&wire::Struct>) ->
 fn preconditions(given: &[v1::Precondition]) -> Result<Vec<Precondition>, Error> {
     if given.len() > limit::UPDATES_MAX {
         let message = format!("{} preconditions exceed the limit of {}", given.len(), limit::UPDATES_MAX);
-        return Err(error::new(Code::InvalidArgument, "TOO_MANY_PRECONDITIONS_IN_REQUEST", message));
+        return Err(too_many("TOO_MANY_PRECONDITIONS_IN_REQUEST", message, ("precondition_count", given.len())));
     }
     let parse =
         |(nth, given)| precondition(given).map_err(|error| error.within(&format!("optional_preconditions[{nth}]")));

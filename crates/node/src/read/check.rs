@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use portcullis_eval::{self as eval, Bounds, Budget, Error, EvaluationContext, Query, Scratch};
 use portcullis_model::{
@@ -19,6 +20,9 @@ use crate::read::view::{Freshness, Served};
 
 /// The maximum number of tuples that an inline check visits, which takes a fraction of a millisecond.
 const SHORT_VISITED_MAX: u64 = 2_000;
+/// How long a batch waits for an expiry to become visible, and how often it is evaluated meanwhile.
+const BATCH_WAIT_MAX: Duration = Duration::from_secs(1);
+const BATCH_RETRY: Duration = Duration::from_millis(50);
 
 thread_local! {
     /// Scratch memory that checks on this thread reuse. A check runs to completion on one thread.
@@ -258,17 +262,39 @@ impl Node {
         deadline: Instant,
     ) -> Result<(Vec<Result<Answer, CheckError>>, Served), DecideError> {
         self.charge(tenant, Load::Checks(questions.len() as u64))?;
+        let evaluate = |ground: &ReadContext<'_>| {
+            (questions.iter().map(|question| self.judge(ground, tenant, question, deadline)).collect::<Vec<_>>(), ())
+        };
+        let ((answers, ()), served) = self.decide_batch(freshness, tenant, deadline, evaluate).await?;
+        Ok((answers, served))
+    }
+
+    /// Decides a batch. If a result depends on an expiry that is about to become visible, waits briefly for it; after
+    /// that, only the undecided checks fail.
+    pub(crate) async fn decide_batch<T>(
+        &self,
+        freshness: Freshness,
+        tenant: &TenantId,
+        deadline: Instant,
+        evaluate: impl Fn(&ReadContext<'_>) -> (Vec<Result<Answer, CheckError>>, T),
+    ) -> Result<((Vec<Result<Answer, CheckError>>, T), Served), DecideError> {
         let judge = |ground: &ReadContext<'_>| {
-            let answers: Vec<_> =
-                questions.iter().map(|question| self.judge(ground, tenant, question, deadline)).collect();
-            let is_undecided = |answer: &Result<Answer, CheckError>| matches!(answer, Err(CheckError::Undecided));
+            let (answers, extra) = evaluate(ground);
             if !ground.is_certain() && answers.iter().any(is_undecided) {
                 return Err(CheckError::Undecided);
             }
             let allows = answers.iter().any(|answer| answer.as_ref().is_ok_and(Answer::is_guarded));
-            Ok(Evaluated { value: answers, allows })
+            Ok(Evaluated { value: (answers, extra), allows })
         };
-        self.decide(freshness, tenant, deadline, judge).await
+        let now = Instant::now();
+        let wait_until = now + BATCH_WAIT_MAX.min(deadline.saturating_duration_since(now) / 2);
+        loop {
+            let (value, served) = self.decide(freshness, tenant, deadline, judge).await?;
+            if !value.0.iter().any(is_undecided) || Instant::now() + BATCH_RETRY >= wait_until {
+                return Ok((value, served));
+            }
+            tokio::time::sleep(BATCH_RETRY).await;
+        }
     }
 
     /// Evaluates one check and explains the decision.
@@ -396,6 +422,10 @@ impl Node {
         })?;
         answer(ground, outcome)
     }
+}
+
+fn is_undecided(answer: &Result<Answer, CheckError>) -> bool {
+    matches!(answer, Err(CheckError::Undecided))
 }
 
 pub(crate) fn query(question: &CheckQuery) -> Query<'_> {

@@ -6,10 +6,13 @@ use tokio::time::Instant;
 
 use crate::node::Node;
 use crate::quotas::quota::Load;
-use crate::read::check::{Answer, CheckQuery, answer, circumstances, query};
+use crate::read::check::{Answer, CheckError, CheckQuery, answer, circumstances, query};
 use crate::read::decide::{DecideError, Evaluated, ReadContext};
 use crate::read::over::over;
 use crate::read::view::{Freshness, Served};
+
+/// Maximum number of steps in all the traces of one batch.
+const BATCH_STEPS_MAX: usize = 50_000;
 
 /// A decision with its evaluation trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,15 +36,59 @@ impl Node {
     ) -> Result<(Traced, Served), DecideError> {
         self.charge(tenant, Load::Checks(1))?;
         let judge = |ground: &ReadContext<'_>| {
-            let (stored, doubts) = ground.tenant(tenant)?;
-            let is_late = || Instant::now() >= deadline;
-            let (now, budget) = (circumstances(ground.now(self), &question.context), Budget::new(&is_late));
-            let traced = over!(stored, doubts, |snapshot| eval::trace(snapshot, query(question), now, &budget));
-            let eval::Traced { outcome, step, truncated } = traced?;
-            let answer = answer(ground, outcome)?;
-            let allows = answer.is_guarded();
-            Ok(Evaluated { value: Traced { answer, step, truncated }, allows })
+            let traced = self.evaluate_traced(ground, tenant, question, deadline)?;
+            Ok(Evaluated { allows: traced.answer.is_guarded(), value: traced })
         };
         self.decide(freshness, tenant, deadline, judge).await
     }
+
+    /// Evaluates a batch like [`Node::check_all`], and returns the trace of each check that succeeded. Returns `None`
+    /// if a trace is incomplete, or if all together are too large.
+    pub async fn trace_all(
+        &self,
+        freshness: Freshness,
+        tenant: &TenantId,
+        questions: &[CheckQuery],
+        deadline: Instant,
+    ) -> Result<Option<(Vec<Result<Answer, CheckError>>, Vec<Option<Step>>, Served)>, DecideError> {
+        self.charge(tenant, Load::Checks(questions.len() as u64))?;
+        let evaluate = |ground: &ReadContext<'_>| {
+            let (mut answers, mut steps, mut count) = (Vec::new(), Vec::new(), 0);
+            for question in questions {
+                let (answer, step) = match self.evaluate_traced(ground, tenant, question, deadline) {
+                    Ok(Traced { truncated: true, .. }) => return (Vec::new(), None),
+                    Ok(Traced { answer, step, .. }) => (Ok(answer), Some(step)),
+                    Err(error) => (Err(error), None),
+                };
+                count += step.as_ref().map_or(0, count_steps);
+                if count > BATCH_STEPS_MAX {
+                    return (Vec::new(), None);
+                }
+                answers.push(answer);
+                steps.push(step);
+            }
+            (answers, Some(steps))
+        };
+        let ((answers, steps), served) = self.decide_batch(freshness, tenant, deadline, evaluate).await?;
+        Ok(steps.map(|steps| (answers, steps, served)))
+    }
+
+    fn evaluate_traced(
+        &self,
+        ground: &ReadContext<'_>,
+        tenant: &TenantId,
+        question: &CheckQuery,
+        deadline: Instant,
+    ) -> Result<Traced, CheckError> {
+        let (stored, doubts) = ground.tenant(tenant)?;
+        let is_late = || Instant::now() >= deadline;
+        let (now, budget) = (circumstances(ground.now(self), &question.context), Budget::new(&is_late));
+        let traced = over!(stored, doubts, |snapshot| eval::trace(snapshot, query(question), now, &budget));
+        let eval::Traced { outcome, step, truncated } = traced?;
+        Ok(Traced { answer: answer(ground, outcome)?, step, truncated })
+    }
+}
+
+fn count_steps(step: &Step) -> usize {
+    1 + step.steps.iter().map(count_steps).sum::<usize>()
 }

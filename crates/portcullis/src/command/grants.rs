@@ -150,22 +150,25 @@ pub(crate) async fn create(client: &Client, output: Output, grant: Grant) -> any
 pub(crate) async fn revoke(client: &Client, output: Output, revoke: Revoke) -> anyhow::Result<()> {
     let options = Some(write_options(revoke.write));
     let tenant = String::new();
-    let answer = if revoke.ids.is_empty() {
+    let summary = |count: u64, position: Option<&v1::Position>| {
+        let ended = if count == 1 { "1 grant" } else { &format!("{count} grants") };
+        format!("{ended} ended at revision {}", revision(position))
+    };
+    if revoke.ids.is_empty() {
         let filter = Some(v1::GrantFilter {
             session: revoke.session.map(|session| session.to_string()).unwrap_or_default(),
             tag: revoke.tag.map(|tag| tag.to_string()).unwrap_or_default(),
             ..filter(revoke.subject.as_ref(), revoke.role.as_ref(), revoke.scope.as_ref())
         });
-        let request = v1::RevokeGrantsByFilterRequest { tenant, filter, options };
-        let answer = client.revoke_grants_by_filter(request).await?;
-        v1::RevokeGrantsResponse { ids: answer.ids, position: answer.position }
+        let answer =
+            client.revoke_grants_by_filter(v1::RevokeGrantsByFilterRequest { tenant, filter, options }).await?;
+        output::one(output, &answer, |answer| {
+            summary(answer.ids.len() as u64 + answer.ids_omitted, answer.position.as_ref())
+        });
     } else {
-        client.revoke_grants(v1::RevokeGrantsRequest { tenant, ids: revoke.ids, options }).await?
-    };
-    output::one(output, &answer, |answer| {
-        let ended = if answer.ids.len() == 1 { "1 grant" } else { &format!("{} grants", answer.ids.len()) };
-        format!("{ended} ended at revision {}", revision(answer.position.as_ref()))
-    });
+        let answer = client.revoke_grants(v1::RevokeGrantsRequest { tenant, ids: revoke.ids, options }).await?;
+        output::one(output, &answer, |answer| summary(answer.ids.len() as u64, answer.position.as_ref()));
+    }
     Ok(())
 }
 

@@ -6,6 +6,7 @@ use portcullis_model::{GrantId, Right, TenantId, Token};
 use portcullis_node::{Action, Concern, Freshness, Written};
 use portcullis_wire::{self as wire, v1};
 
+use super::Derived;
 use crate::call::{Call, position};
 use crate::{Error, error};
 
@@ -69,8 +70,9 @@ async fn changed<T>(call: &Call<T>, tenant: &TenantId, written: Written) -> Resu
     let Outcome::Grant(grant) = written.outcome else { return Err(error::unexpected(&written.outcome)) };
     // The write may be acknowledged before this node has applied it.
     let token = Token { group: call.node.group_id(), revision: written.revision };
-    let source =
-        call.node.source(Freshness::AtLeast(token), call.deadline).await.map_err(|error| error::view(&error))?;
-    let terms = call.node.terms(&source, tenant, &grant.id).map_err(|error| error::view(&error))?.found;
-    Ok((Some(wire::wire_grant_under(&grant, terms.as_ref())), Some(position)))
+    // The write was applied, so a failure to read the constraints must not fail the call.
+    let source = call.node.source(Freshness::AtLeast(token), call.deadline).await;
+    let terms = source.and_then(|source| call.node.terms(&source, tenant, &grant.id)).ok().and_then(|read| read.found);
+    let derived = Derived::of_write(&call.node, tenant, &grant, call.deadline).await;
+    Ok((Some(derived.add_to(&grant, wire::wire_grant_under(&grant, terms.as_ref()))), Some(position)))
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures::stream::{self, StreamExt};
+use futures::stream::{self, StreamExt, TryStreamExt};
 use portcullis_model::{GroupId, Subject};
 use portcullis_node::{AccessInterval, Asked, Held, Lookback, Point, When};
 use portcullis_wire::{self as wire, Freshness, v1};
@@ -12,7 +12,7 @@ use portcullis_wire::{self as wire, Freshness, v1};
 use crate::auth::Handle;
 use crate::call::Call;
 use crate::lookup::{names, subject_kind};
-use crate::{Error, Stream, error};
+use crate::{Error, Stream, error, size};
 
 pub(crate) async fn past_subjects(
     call: Call<v1::LookupPastSubjectsRequest>,
@@ -34,10 +34,12 @@ pub(crate) async fn past_subjects(
     let next = async |(node, mut lookback): (Handle, Lookback)| {
         let found = node.spells(&mut lookback).await.map_err(|problem| error::lookback(&problem))?;
         let subject = |spell| past_subject(node.group_id(), spell);
-        let subjects = found.map(|spells| spells.into_iter().map(subject).collect());
-        Ok(subjects.map(|subjects| (v1::LookupPastSubjectsResponse { subjects }, (node, lookback))))
+        let parts = found.map(|spells| size::split(spells.into_iter().map(subject).collect()));
+        Ok::<_, Error>(parts.map(|parts| (parts, (node, lookback))))
     };
-    Ok(stream::try_unfold((call.node.clone(), lookback), next).boxed())
+    let response = |subjects| Ok::<_, Error>(v1::LookupPastSubjectsResponse { subjects });
+    let parts = stream::try_unfold((call.node.clone(), lookback), next);
+    Ok(parts.map_ok(move |parts| stream::iter(parts).map(response)).try_flatten().boxed())
 }
 
 /// Parses an endpoint of the interval: a past revision or time, or the present.
@@ -59,7 +61,8 @@ fn past_subject(group: GroupId, AccessInterval { subject, held, since, until }: 
         missing: names(missing.iter()),
         excluded: Vec::new(),
     };
-    let Held { missing, excluded, steps, truncated } = held;
+    let Held { missing, excluded, mut steps, mut truncated } = held;
+    truncated |= size::truncate(&mut steps, size::PART_BYTES_MAX) > 0;
     let excluded = excluded.iter().map(|(subject, missing)| found(subject, missing)).collect();
     let moment = |point: Point| v1::Moment {
         time: Some(wire::wire_timestamp(point.time)),

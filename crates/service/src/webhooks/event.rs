@@ -11,7 +11,7 @@ use portcullis_wire::v1::event_data;
 
 /// A webhook event.
 pub struct Event<'a> {
-    tenant: &'a TenantId,
+    pub(super) tenant: &'a TenantId,
     /// The type of the event.
     pub kind: EventKind,
     /// The object that changed.

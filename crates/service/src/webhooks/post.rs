@@ -17,7 +17,8 @@ use portcullis_webhook::send::{Message, SendError, Sender};
 use portcullis_wire::{self as wire, v1};
 use serde_json::json;
 
-use super::event::event;
+use super::event::{About, event};
+use crate::grants::Derived;
 
 /// Prefix of every event type.
 const TYPE: &str = "portcullis";
@@ -104,6 +105,13 @@ impl EventSender {
         terms: Option<&Terms>,
     ) -> Result<(), SendError> {
         let event = event(change, effect).expect("INVARIANT: only events are queued for delivery");
+        let mut object = event.about.object(terms);
+        if let (About::Grant(grant), v1::event_data::Object::Grant(shown), Some(node)) =
+            (&event.about, &mut object, self.node.upgrade())
+        {
+            let derived = Derived::of_change(&node, event.tenant, change.revision, std::slice::from_ref(*grant)).await;
+            **shown = derived.add_to(grant, std::mem::take(&mut **shown));
+        }
         let letter = OutgoingEvent {
             tenant,
             id: id(cluster, EventPlace { revision: change.revision, effect }),
@@ -112,7 +120,7 @@ impl EventSender {
             actor: &change.actor,
             reason: change.reason.as_ref(),
             revision: change.revision,
-            object: Some(event.about.object(terms)),
+            object: Some(object),
         };
         self.send(webhook, secret, letter).await
     }
