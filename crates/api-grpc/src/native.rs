@@ -74,6 +74,10 @@ services! {
     }
     audit_server::{Audit, AuditServer} {
         type ReadLeavesStream = ReadLeavesResponse;
+        type ReadRecordsStream = ReadRecordsResponse;
+        type ListRefusedCallsStream = ListRefusedCallsResponse;
+        fn read_records(v1::ReadRecordsRequest) -> Self::ReadRecordsStream;
+        fn list_refused_calls(v1::ListRefusedCallsRequest) -> Self::ListRefusedCallsStream;
         fn get_tree_head(v1::GetTreeHeadRequest) -> v1::GetTreeHeadResponse;
         fn read_leaves(v1::ReadLeavesRequest) -> Self::ReadLeavesStream;
         fn prove_inclusion(v1::ProveInclusionRequest) -> v1::ProveInclusionResponse;

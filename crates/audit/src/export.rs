@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Opening;
 use crate::head::{Head, HeadError, PublicKey};
+use crate::record::{self, Counts, Describe};
 use crate::tree::{self, Hash, Span};
 
 /// The prefix of a leaf line. `HASH` separates the leaf from its hash, and `END` closes the line.
@@ -25,8 +26,8 @@ const OPENING: &[u8] = br#"{"stands":"#;
 const INDEX: &[u8] = br#"{"index":"#;
 /// The length of a hash in base64.
 const HASH_DIGITS: usize = 44;
-/// The maximum line length in bytes, which exceeds the size of any leaf.
-const LINE_BYTES_MAX: u64 = 4 * 1_024 * 1_024;
+/// The maximum line length in bytes, which exceeds the size of any record.
+const LINE_BYTES_MAX: u64 = 4 * 1_024 * 1_024 * 1_024;
 
 /// The last line.
 #[derive(Debug, Serialize, Deserialize)]
@@ -63,6 +64,20 @@ pub enum VerifyError {
         index: u64,
         /// The line number, starting at 1.
         line: u64,
+    },
+    /// A record does not match its leaf.
+    #[error("the record of leaf {index}, on line {line}, was changed: it does not match the leaf")]
+    RecordChanged {
+        /// The leaf index.
+        index: u64,
+        /// The line number, starting at 1.
+        line: u64,
+    },
+    /// A record is absent, or is omitted as erased although no erasure follows it.
+    #[error("the record of leaf {index} was removed")]
+    RecordMissing {
+        /// The leaf index.
+        index: u64,
     },
     /// A name or reason does not match its commitment.
     #[error(
@@ -156,7 +171,18 @@ pub fn last_line(signed_head: &str, before: &[Hash]) -> Vec<u8> {
 
 /// Verifies that the leaves match a head signed by one of `keys` and, if an earlier head is given, that the tree is an
 /// append-only extension of it.
-pub fn verify(mut export: impl BufRead, keys: &[PublicKey], earlier: Option<Head>) -> Result<Verified, VerifyError> {
+pub fn verify(export: impl BufRead, keys: &[PublicKey], earlier: Option<Head>) -> Result<Verified, VerifyError> {
+    verify_with_records(export, keys, earlier, &|_, _| None).map(|(verified, _)| verified)
+}
+
+/// Like [`verify`], for an export that may also contain [records](record). Returns their counts if it does.
+pub fn verify_with_records(
+    mut export: impl BufRead,
+    keys: &[PublicKey],
+    earlier: Option<Head>,
+    describe: Describe<'_>,
+) -> Result<(Verified, Option<Counts>), VerifyError> {
+    let mut records = record::Verifier::default();
     let mut read = Read { span: None, from: None, earlier: earlier.map(|head| (head, None)) };
     let (mut number, mut line) = (0, Vec::new());
     loop {
@@ -168,7 +194,10 @@ pub fn verify(mut export: impl BufRead, keys: &[PublicKey], earlier: Option<Head
         }
         let text = line.strip_suffix(b"\n").ok_or(VerifyError::Malformed(number))?;
         if let Some((leaf, hash)) = split(text) {
-            read.leaf(number, leaf, hash)?;
+            records.leaf(read.leaf(number, leaf, hash)?, leaf);
+            continue;
+        }
+        if records.line(number, text, keys, describe)? {
             continue;
         }
         if text.starts_with(OPENING) {
@@ -179,7 +208,11 @@ pub fn verify(mut export: impl BufRead, keys: &[PublicKey], earlier: Option<Head
         let before: Option<Vec<Hash>> = last.before.iter().map(|hash| parse(hash.as_bytes())).collect();
         let verified = read.last(keys, &last.head, &before.ok_or(VerifyError::Malformed(number))?)?;
         // Data after the head is not covered by the signature.
-        return if export.fill_buf()?.is_empty() { Ok(verified) } else { Err(VerifyError::Malformed(number + 1)) };
+        return if export.fill_buf()?.is_empty() {
+            Ok((verified, records.finish()?))
+        } else {
+            Err(VerifyError::Malformed(number + 1))
+        };
     }
 }
 
@@ -200,7 +233,8 @@ struct Read {
 }
 
 impl Read {
-    fn leaf(&mut self, line: u64, leaf: &[u8], hash: &[u8]) -> Result<(), VerifyError> {
+    /// Verifies a leaf, and returns its index.
+    fn leaf(&mut self, line: u64, leaf: &[u8], hash: &[u8]) -> Result<u64, VerifyError> {
         let index = index(leaf).ok_or(VerifyError::Malformed(line))?;
         let expected = self.span.as_ref().map_or(index, Span::size);
         let found = tree::leaf_hash(leaf);
@@ -216,7 +250,7 @@ impl Read {
         });
         self.earlier.iter_mut().for_each(|earlier| note(earlier, span));
         span.push(found);
-        Ok(())
+        Ok(index)
     }
 
     fn last(self, keys: &[PublicKey], signed: &str, before: &[Hash]) -> Result<Verified, VerifyError> {

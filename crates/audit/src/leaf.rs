@@ -40,7 +40,7 @@ pub struct Leaf {
     pub changes: Vec<String>,
     /// The total number of changed items.
     pub changed: u64,
-    /// The SHA-256 of the whole stored change record, in hexadecimal.
+    /// The SHA-256 of the evidence of the whole [record](crate::record), in hexadecimal.
     pub record: String,
 }
 

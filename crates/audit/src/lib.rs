@@ -15,6 +15,7 @@ pub mod export;
 mod head;
 mod leaf;
 mod opening;
+pub mod record;
 pub mod tree;
 pub mod witness;
 

@@ -613,6 +613,14 @@ impl Client {
         read_leaves: AuditClient, ReadLeavesRequest => stream ReadLeavesResponse
     );
     method!(
+        /// Streams the audit records that match a filter. An empty tenant means all, for an auditor of the cluster.
+        read_records: AuditClient, ReadRecordsRequest => stream ReadRecordsResponse
+    );
+    method!(
+        /// Streams the calls that one node refused for lack of rights. An empty tenant means all, for an auditor of the cluster.
+        list_refused_calls: AuditClient, ListRefusedCallsRequest => stream ListRefusedCallsResponse
+    );
+    method!(
         /// Returns a proof that a leaf is in the audit log.
         prove_inclusion: AuditClient, ProveInclusionRequest => ProveInclusionResponse, call
     );

@@ -61,7 +61,7 @@ pub use crate::webhooks::redeliver_events::RedeliverEvents;
 pub use annotated::Annotated;
 
 /// A command of the state machine.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::VariantNames)]
 pub enum Command {
     /// Sets the cluster id and creates the built-in tenants.
     Initialise(Initialise),
@@ -344,6 +344,13 @@ impl Command {
             Self::Elevate(step) => step.into(),
             command => command.into(),
         }
+    }
+
+    /// Returns every name that [`Command::name`] can return.
+    pub fn names() -> std::collections::BTreeSet<&'static str> {
+        use strum::VariantNames;
+        let names = Self::VARIANTS.iter().chain(Elevation::VARIANTS).copied();
+        names.filter(|name| !matches!(*name, "Annotated" | "Elevate")).collect()
     }
 
     /// Returns whether the command creates the tenant that it runs in.

@@ -58,7 +58,7 @@ use crate::command::{Context, Decided, Stop};
 use crate::{State, Touch, WriteSet};
 
 /// An elevation command. In the audit log, each is named after its API call.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::VariantNames)]
 pub enum Elevation {
     /// Creates or updates an entitlement.
     PutEntitlement(Box<PutEntitlement>),

@@ -19,6 +19,7 @@ use tokio::sync::{SetOnce, watch};
 use crate::admin::identity::Identity;
 use crate::admin::recovery::Pending;
 use crate::auth::credential_status::Uses;
+use crate::auth::refused_calls::RefusedCalls;
 use crate::config::Config;
 use crate::entropy::Entropy;
 use crate::internal::{About, Answer, Message};
@@ -54,6 +55,8 @@ pub struct Node {
     pub(crate) recovery: Pending,
     /// When keys were last used.
     pub(crate) uses: Uses,
+    /// The calls that were recently refused for lack of rights.
+    pub(crate) refused: RefusedCalls,
     /// Per-tenant usage counters.
     pub(crate) accounts: Accounts,
     /// The worker pool for expensive evaluations.

@@ -2,6 +2,7 @@
 
 pub(crate) mod access_reviews;
 pub(crate) mod audit_log;
+pub(crate) mod audit_records;
 pub(crate) mod check;
 pub(crate) mod deactivations;
 pub(crate) mod decide;

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use crate::admin::identity::Identity;
 use crate::admin::recovery::Pending;
 use crate::auth::credential_status::Uses;
+use crate::auth::refused_calls::RefusedCalls;
 use crate::config::{Config, Databases};
 use crate::entropy::{Entropy, SystemEntropy};
 use crate::node::Node;
@@ -159,6 +160,7 @@ impl Node {
                 health: Health::default(),
                 time: Time::new(config.max_clock_error_ms),
                 uses: Uses::read(&config.data_dir),
+                refused: RefusedCalls::default(),
                 recovery: Pending::read(&config.data_dir),
                 config,
                 remade: HistoricalViewCache::default(),

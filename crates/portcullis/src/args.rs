@@ -44,6 +44,9 @@ pub(crate) struct Global {
     /// Tenant to operate on. If it is not given, the API key's default tenant takes the place of `default`.
     #[arg(long, global = true, env = "PORTCULLIS_TENANT", value_name = "TENANT", default_value = "default")]
     pub tenant: String,
+    /// Whether the tenant was given on the command line.
+    #[arg(skip)]
+    pub has_tenant_flag: bool,
     /// Output format.
     #[arg(long, short, global = true, value_name = "FORMAT", default_value = "table")]
     pub output: Output,

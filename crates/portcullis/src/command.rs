@@ -117,7 +117,7 @@ async fn run_with(client: Client, global: &Global, command: Command) -> anyhow::
         Command::Report(command) => report::run(&client, output, command).await?,
         Command::Watch(watch) => watch::run(&client, output, watch).await?,
         Command::Webhook(command) => webhook::run(&client, output, command).await?,
-        Command::Audit(command) => audit::run(&client, output, command).await?,
+        Command::Audit(command) => audit::run(&client, global, command).await?,
         Command::Key(command) => key::run(&client, output, command).await?,
         Command::NotBefore(command) => key::set_not_before(&client, output, command).await?,
         Command::Whoami => key::who_am_i(&client, output).await?,

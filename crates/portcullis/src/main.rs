@@ -57,6 +57,7 @@ fn main() -> ExitCode {
     if matches.value_source("tenant") == Some(clap::parser::ValueSource::DefaultValue) {
         cli.global.tenant.clear();
     }
+    cli.global.has_tenant_flag = matches.value_source("tenant") == Some(clap::parser::ValueSource::CommandLine);
     match unused_flags::refuse(&matches).and_then(|()| run(cli)) {
         Ok(code) => code,
         Err(error) => {

@@ -1,6 +1,7 @@
 //! `portcullis.v1.Audit`.
 
 mod erasure;
+mod records;
 mod signing;
 mod witnessing;
 

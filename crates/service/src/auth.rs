@@ -10,6 +10,7 @@ pub(crate) mod default_tenant;
 mod escalation;
 pub(crate) mod hide_existence;
 mod jwks_refresh;
+pub(crate) mod refusals;
 pub(crate) mod required_permissions;
 
 use std::net::{IpAddr, Ipv4Addr};
@@ -172,7 +173,7 @@ impl Service {
         let needed = needed()?;
         let RequiredPermissions { rights, tenant } = needed.clone();
         let asked = portcullis_node::Request { claim, on_behalf_of: named, needs: rights, tenant };
-        match self.node.admit(asked, deadline).await {
+        match self.node.admit(asked.clone(), deadline).await {
             Ok(admission) => {
                 if let Some(familiar) = familiar {
                     familiar.remember(presented, needed, &admission);
@@ -182,7 +183,11 @@ impl Service {
             Err(problem @ (RightsError::KeyUnknown(_) | RightsError::Outdated(_) | RightsError::Expired(_))) => {
                 Err(authentication.failed(source, problem.to_string()))
             }
-            Err(problem) => Err(error::rights(&problem)),
+            Err(problem) => {
+                let (error, origin) = (error::rights(&problem), refusals::Origin::of(request));
+                origin.not_admitted(&self.node, asked, (problem, &error), deadline).await;
+                Err(error)
+            }
         }
     }
 

@@ -14,8 +14,10 @@ use portcullis_transport::{DEADLINE_MAX, asked_timeout};
 use portcullis_wire::{self as wire, FieldError, v1};
 use tokio::time::Instant;
 
+use crate::auth::refusals::Origin;
 use crate::auth::required_permissions::{self, RequiresPermissions};
 use crate::auth::{Handle, RequestedGrant};
+use crate::check::denials::Denials;
 use crate::{Code, Error, Guarded, Request, Service, Stream, error, meter};
 
 /// The header in which a caller sets its timeout.
@@ -39,6 +41,8 @@ pub struct Call<T> {
     /// The requested grant, if the caller must itself hold what it grants.
     pub(crate) gives: Option<RequestedGrant>,
     pub(crate) decisions: Log,
+    pub(crate) denials: Option<Arc<Denials>>,
+    origin: Origin,
 }
 
 impl<T: RequiresPermissions> Call<T> {
@@ -52,7 +56,8 @@ impl<T: RequiresPermissions> Call<T> {
         let admission =
             service.admit(&request, needed, deadline).await.map_err(|error| hinted(&service.node, error))?;
         let (node, decisions) = (service.node.clone(), service.decisions.clone());
-        Ok(Self { node, admission, deadline, message: request.message, gives: None, decisions })
+        let (denials, origin) = (service.denials.clone(), Origin::of(&request));
+        Ok(Self { node, admission, deadline, message: request.message, gives: None, denials, origin, decisions })
     }
 
     /// Like [`Call::new`], for streaming methods, which have a longer default deadline.
@@ -69,13 +74,23 @@ impl<T> Call<T> {
     pub(crate) fn unauthenticated(node: &Handle, request: Request<T>, caller: Subject) -> Self {
         let (deadline, admission) = (deadline(&request), Admission::assumed(caller));
         let (node, decisions) = (node.clone(), Log::default());
-        Self { node, admission, deadline, message: request.message, gives: None, decisions }
+        let origin = Origin::of(&request);
+        Self { node, admission, deadline, message: request.message, gives: None, denials: None, origin, decisions }
     }
 
     /// Returns a copy of the call with a different message.
     pub(crate) fn with<U>(&self, message: U) -> Call<U> {
         let (node, admission, deadline) = (self.node.clone(), self.admission.clone(), self.deadline);
-        Call { node, admission, deadline, message, gives: self.gives.clone(), decisions: self.decisions.clone() }
+        Call {
+            node,
+            admission,
+            deadline,
+            message,
+            gives: self.gives.clone(),
+            decisions: self.decisions.clone(),
+            denials: self.denials.clone(),
+            origin: self.origin,
+        }
     }
 
     /// Separates the call context from its message.
@@ -120,7 +135,11 @@ impl<T> Call<T> {
     /// Authorizes the call again with a different set of required permissions.
     pub(crate) async fn needing(mut self, rights: &'static [Right], tenant: &TenantId) -> Result<Self, Error> {
         let admitted = self.node.admit_to(&self.admission, rights, tenant.clone(), self.deadline).await;
-        self.admission = admitted.map_err(|problem| self.hinted(error::rights(&problem)))?;
+        self.admission = admitted.map_err(|problem| {
+            let error = error::rights(&problem);
+            self.origin.refused(&self.node, &self.admission.actor, Some(tenant), &error);
+            hinted(&self.node, error)
+        })?;
         Ok(self)
     }
 
@@ -253,13 +272,19 @@ impl<T> Call<T> {
             return Ok(());
         }
         let who = actor.person();
-        Err(error::denied(format!(
+        Err(self.denied(format!(
             "`{who}` lacks the `read` permission in tenant `{tenant}`, which preconditions require: omit them"
         )))
     }
 
-    /// Adds the leader's address to an `UNAVAILABLE` error.
+    /// Records that the caller lacks a right, and returns the error.
+    pub(crate) fn denied(&self, message: String) -> Error {
+        self.hinted(error::denied(message))
+    }
+
+    /// Adds the leader's address to an `UNAVAILABLE` error, and records a refusal for lack of rights.
     pub(crate) fn hinted(&self, error: Error) -> Error {
+        self.origin.refused(&self.node, &self.admission.actor, self.admission.tenant(), &error);
         hinted(&self.node, error)
     }
 }

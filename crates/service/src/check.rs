@@ -51,7 +51,7 @@ impl Service {
         let answered = call.node.check(freshness, &tenant, &query, call.deadline).await;
         let (answer, served) = call.metered(&tenant, answered)?;
         let response = respond(call.basis(&tenant, &served), &answer);
-        self.note_denial(&tenant, &query, &answer, &served);
+        call.note_denial(&tenant, &query, &answer, &served);
         Ok(call.record_and_guard(response, tenant, query, answer, served))
     }
 
@@ -80,18 +80,8 @@ impl Service {
             (answer, served, (!truncated).then_some(step))
         };
         let response = respond(call.basis(&tenant, &served), &query, &answer, step.as_ref())?;
-        self.note_denial(&tenant, &query, &answer, &served);
+        call.note_denial(&tenant, &query, &answer, &served);
         Ok(call.record_and_guard(response, tenant, query, answer, served))
-    }
-
-    /// Queues a denial for the detection rules. Never blocks, and costs one comparison for an allow.
-    fn note_denial(&self, tenant: &TenantId, query: &CheckQuery, answer: &Answer, served: &Served) {
-        if answer.decision == Decision::Deny
-            && let Some(denials) = &self.denials
-            && served.as_of().is_none()
-        {
-            denials.note(tenant, &query.subject, &query.resource);
-        }
     }
 
     /// Runs `batch`, which parses and decides `checks` checks. A long batch runs in the worker pool, so that it does not
@@ -152,6 +142,11 @@ impl<T> Call<T> {
         meter::served(served.by);
         answers.iter().for_each(meter::checked);
         self.record_all(&tenant, queries.iter().zip(&answers), &served);
+        for (query, answer) in queries.iter().zip(&answers) {
+            if let Ok(answer) = answer {
+                self.note_denial(&tenant, query, answer, &served);
+            }
+        }
         let decided = queries.into_iter().zip(answers).filter_map(|(query, answer)| Some((query, answer.ok()?)));
         let decided = decided.filter(|(_, answer)| answer.is_guarded());
         let decided: Vec<_> = decided.map(|(query, answer)| (query, answer.decision)).collect();
@@ -169,6 +164,16 @@ impl<T> Call<T> {
         let (expanded, served) = expanded.map_err(|error| self.undecided(&tenant, &error))?;
         let response = respond(self.basis(&tenant, &served), expanded.as_ref())?;
         Ok(self.guard(response, move |node, _| node.revalidate_expansion(&served, &tenant)))
+    }
+
+    /// Queues a denial for the detection rules. Never blocks, and costs one comparison for an allow.
+    fn note_denial(&self, tenant: &TenantId, query: &CheckQuery, answer: &Answer, served: &Served) {
+        if answer.decision == Decision::Deny
+            && let Some(denials) = &self.denials
+            && served.as_of().is_none()
+        {
+            denials.note(tenant, &query.subject, &query.resource);
+        }
     }
 
     /// Records a decision in the decision log, and guards its response unless it is a denial.

@@ -51,12 +51,12 @@ impl Service {
         if (who.is_none() || who != own) && !call.has(&[Right::Read], &tenant).await? {
             let caller = call.admission.actor.person();
             if who.is_some() {
-                return Err(error::denied(format!(
+                return Err(call.denied(format!(
                     "`{caller}` lacks the `read` permission in tenant `{tenant}`, which `who` requires for another \
                      subject: omit the field"
                 )));
             }
-            who = Some(own.ok_or_else(|| error::denied(format!("`{caller}` may not read tenant `{tenant}`")))?);
+            who = Some(own.ok_or_else(|| call.denied(format!("`{caller}` may not read tenant `{tenant}`")))?);
         }
         let (most, after) = paging::parse("entitlements", message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;

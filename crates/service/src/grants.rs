@@ -1,5 +1,6 @@
 //! `portcullis.v1.Grants`.
 
+mod delegation;
 mod derived;
 mod grant_holder;
 
@@ -52,23 +53,25 @@ impl Service {
     }
 
     pub async fn get_grant(&self, request: Request<v1::GetGrantRequest>) -> Result<v1::GetGrantResponse, Error> {
-        let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let id: GrantId = wire::field("id", &call.message.id).map_err(error::field)?;
-        let source = call.source(call.message.consistency.as_ref()).await?;
+        let (call, message) = Call::new(self, request).await?.split();
+        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let (call, reader) = delegation::may_get(call, &tenant, &message.id).await?;
+        let id: GrantId = wire::field("id", &message.id).map_err(error::field)?;
+        let source = call.source(message.consistency.as_ref()).await?;
         let read = call.node.grant(&source, &tenant, &id).map_err(|error| error::view(&error))?;
         let grant = read.found.ok_or_else(|| {
             error::not_found("GRANT_NOT_FOUND", format!("grant `{id}` does not exist: see `grants list`"))
         })?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
-        let grant = shown(&call, &source, &tenant, &[grant]).await?.pop();
+        let grant = reader.restrict(shown(&call, &source, &tenant, &[grant]).await?).pop();
         Ok(v1::GetGrantResponse { grant, position })
     }
 
     pub async fn list_grants(&self, request: Request<v1::ListGrantsRequest>) -> Result<v1::ListGrantsResponse, Error> {
-        let call = Call::new(self, request).await?;
-        let message = &call.message;
+        let (call, message) = Call::new(self, request).await?.split();
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let about = message.filter.as_ref().map(|filter| (filter.subject.parse().ok(), filter.scope.parse().ok()));
+        let (call, reader) = delegation::may_list(call, &tenant, about.unwrap_or_default()).await?;
         let filter = wire::grant_filter(message.filter.as_ref()).map_err(error::field)?;
         let labels = LabelFilter::parse(message.filter.as_ref()).map_err(error::field)?;
         let (most, after) = paging::parse("grants", message.page_size, &message.page_token)?;
@@ -85,7 +88,7 @@ impl Service {
             };
             let page = read.map_err(|error| error::view(&error))?.found;
             examined += page.items.len().max(1);
-            for grant in page.items {
+            for grant in page.items.into_iter().filter(|grant| reader.sees(grant)) {
                 if labels.selects(&call.node, &source, &tenant, &grant.id).map_err(|error| error::view(&error))? {
                     grants.push(grant);
                 }
@@ -97,7 +100,7 @@ impl Service {
             tokio::task::yield_now().await;
         }
         Ok(v1::ListGrantsResponse {
-            grants: shown(&call, &source, &tenant, &grants).await?,
+            grants: reader.restrict(shown(&call, &source, &tenant, &grants).await?),
             next_page_token: paging::token(&call, "grants", next.as_deref()),
             position: Some(wire::position(call.node.group_id(), source.revision())),
         })
@@ -107,9 +110,10 @@ impl Service {
         &self,
         request: Request<v1::RevokeGrantsRequest>,
     ) -> Result<v1::RevokeGrantsResponse, Error> {
-        let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let given = &call.message.ids;
+        let (call, message) = Call::new(self, request).await?.split();
+        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let given = &message.ids;
+        let call = delegation::may_revoke(call, &tenant, given).await?;
         if given.is_empty() {
             return Err(error::invalid("ids", "at least one grant id is required"));
         }
@@ -117,8 +121,7 @@ impl Service {
             return Err(error::too_many("grant ids", given.len(), limit::UPDATES_MAX));
         }
         let ids: BTreeSet<GrantId> = wire::fields("ids", given).map_err(error::field)?;
-        let options = call.message.options.clone();
-        let written = call.write(tenant, options.as_ref(), Action::RevokeGrants(ids)).await?;
+        let written = call.write(tenant, message.options.as_ref(), Action::RevokeGrants(ids)).await?;
         let position = Some(position(&self.node, &written));
         Ok(v1::RevokeGrantsResponse { ids: revoked(written.outcome)?, position })
     }

@@ -88,6 +88,11 @@ pub(crate) fn not_authenticated() {
     counter!("portcullis_authentication_failures_total").increment(1);
 }
 
+/// Counts a call that was refused for lack of rights.
+pub(crate) fn not_authorized(method: &'static str) {
+    counter!("portcullis_authorization_failures_total", "method" => method).increment(1);
+}
+
 /// Counts a check and how it was served.
 pub(crate) fn decided(answered: &Result<(Answer, Served), DecideError>) {
     match answered {

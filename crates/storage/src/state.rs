@@ -7,6 +7,7 @@
 //!
 //! INVARIANT: the log is never purged beyond the position that this store has flushed (see [`Store::snapshot`]).
 
+mod audit_record;
 mod batch;
 mod changes;
 mod compaction;
@@ -37,6 +38,7 @@ mod sum;
 mod table;
 mod tables;
 
+pub use audit_record::{AuditRecord, Evidence};
 pub use changes::{ReadLimits, Record, Records};
 pub use compaction::CompactionRange;
 pub use erasure::SubjectRows;

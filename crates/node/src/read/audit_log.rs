@@ -13,7 +13,7 @@ use crate::type_erased::TypeErased;
 /// A snapshot of the audit log. Its methods block on a few disk reads.
 #[derive(Clone, Debug)]
 pub struct AuditLog {
-    rows: TypeErased<LatestReader>,
+    pub(super) rows: TypeErased<LatestReader>,
     size: u64,
     signing_keys: SigningKeys,
 }

@@ -1,47 +1,39 @@
 //! `portcullis audit`.
 
-use std::collections::{HashMap, HashSet};
-use std::io::{BufWriter, Write as _};
+mod export;
+mod records;
+
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
-use futures::TryStreamExt;
-use portcullis_audit::export::{self, Verified, VerifyError};
-use portcullis_audit::{Hash, Head, Leaf, Opening, PublicKey, tree};
+use portcullis_audit::export::{Verified, VerifyError, verify_with_records};
+use portcullis_audit::record::Counts;
+use portcullis_audit::{Hash, Head, PublicKey, tree};
 use portcullis_client::{Client, v1};
 use portcullis_model::Object;
-use portcullis_wire::wire_timestamp;
-use tempfile::NamedTempFile;
-use v1::read_leaves_request::From;
+use portcullis_storage::state::AuditRecord;
 
-use super::{decisions, token, witness, write_options};
-use crate::args::{Output, Write};
-use crate::{output, values};
+use super::{decisions, witness, write_options};
+use crate::args::{Global, Output, Write};
+use crate::output;
 
-/// Number of leaves that `tail` prints by default.
-const TAIL: u64 = 10;
-/// Number of written openings (names and reasons) that `export` tracks to skip duplicates.
-const OPENED_MAX: usize = 100_000;
-/// Poll interval of `tail --follow`.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
 /// The exit status of `verify` when it detects tampering.
 pub(super) const NOT_INTACT: u8 = 1;
 
 /// `portcullis audit`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Print recent audit log entries: the last 10 commands, or those since a given point.
-    Tail {
-        /// Starting point: a leaf index, a write's consistency token, or a time such as `2026-12-01T09:00:00Z`.
-        #[arg(long, value_name = "INDEX|TOKEN|TIME")]
-        since: Option<String>,
-        /// Continuous output of new entries, until Ctrl-C.
-        #[arg(long, short)]
-        follow: bool,
+    /// Print audit log entries: the last 10, or those that match. With `--tenant`, only that tenant's.
+    Tail(records::Tail),
+    /// Print the whole record of a command, with the values before and after each change.
+    Show {
+        /// Index of the leaf, as printed by `audit tail`.
+        index: u64,
     },
+    /// List the recent calls that the nodes in `--endpoint` refused for lack of rights.
+    Refused(records::Refused),
     /// Print the log's signed head (leaf count and root hash). Store it where it cannot be modified.
     Head,
     /// Print the public key that signs heads.
@@ -58,17 +50,7 @@ pub(crate) enum Command {
     /// Prove that a leaf is in the log, or that the log has only been appended to.
     Prove(Prove),
     /// Export leaves, followed by the signed head, to a file that `verify` can check.
-    Export {
-        /// Output file, which must not exist.
-        #[arg(long, value_name = "FILE")]
-        out: PathBuf,
-        /// Index of the first leaf.
-        #[arg(long, value_name = "INDEX", default_value_t = 0)]
-        from: u64,
-        /// Index to stop before; by default the end of the log.
-        #[arg(long, value_name = "INDEX")]
-        to: Option<u64>,
-    },
+    Export(export::Export),
     /// Erase a person who has no remaining grants, relationships, locks or other records. The log keeps its leaves, but
     /// they cannot be linked to the person.
     Erase {
@@ -131,9 +113,12 @@ pub(crate) struct Verify {
 }
 
 /// Runs the command.
-pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
+pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> anyhow::Result<()> {
+    let output = global.output;
     match command {
-        Command::Tail { since, follow } => tail(client, output, since.as_deref(), follow).await,
+        Command::Tail(flags) => records::tail(client, global, flags).await,
+        Command::Show { index } => records::show(client, global, index).await,
+        Command::Refused(flags) => records::refused(client, global, flags).await,
         Command::Head => {
             output::one(output, &head(client).await?, |head| head.checkpoint.trim_end().to_owned());
             Ok(())
@@ -164,7 +149,14 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         }
         Command::Prove(Prove { index: Some(index), .. }) => prove_leaf(client, output, index).await,
         Command::Prove(Prove { from, to, .. }) => prove_growth(client, output, from.unwrap_or_default(), to).await,
-        Command::Export { out, from, to } => export(client, &out, from, to).await,
+        Command::Export(flags) => {
+            if global.has_tenant_flag && global.tenant != "system" {
+                eprintln!(
+                    "warning: an export covers all tenants; for one, use `audit tail --since 0 --records -o json`"
+                );
+            }
+            export::run(client, flags).await
+        }
         Command::Erase { subject, reason, forget_not_before } => {
             let options = v1::WriteOptions { reason: reason.unwrap_or_default(), ..Default::default() };
             let subject = subject.to_string();
@@ -179,71 +171,6 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 
 async fn head(client: &Client) -> anyhow::Result<v1::TreeHead> {
     Ok(client.get_tree_head(v1::GetTreeHeadRequest::default()).await?.head.unwrap_or_default())
-}
-
-async fn tail(client: &Client, output: Output, since: Option<&str>, follow: bool) -> anyhow::Result<()> {
-    let mut from = match since {
-        Some(since) => moment(since)?,
-        None => From::Index(head(client).await?.tree_size.saturating_sub(TAIL)),
-    };
-    if matches!(output, Output::Csv) {
-        output::csv_row(&["index", "time", "tenant", "caller", "on behalf of", "command", "changes", "reason"]);
-    }
-    loop {
-        let mut leaves = client.read_leaves(v1::ReadLeavesRequest { from: Some(from), ..Default::default() }).await?;
-        while let Some(some) = leaves.try_next().await? {
-            let known: HashMap<&str, &str> =
-                some.openings.iter().map(|opening| (&*opening.stands, &*opening.value)).collect();
-            for leaf in &some.leaves {
-                let leaf = Leaf::from_bytes(leaf.as_bytes())?.told(|stands| known.get(stands).copied());
-                match output {
-                    Output::Json => output::line(String::from_utf8(leaf.to_bytes())?),
-                    Output::Table => output::line(words(&leaf)),
-                    Output::Csv => output::csv_row(&cells(&leaf).each_ref().map(String::as_str)),
-                }
-            }
-            from = From::Index(some.next_index);
-        }
-        if !follow {
-            return Ok(());
-        }
-        tokio::time::sleep(LOOK_AGAIN).await;
-    }
-}
-
-/// Parses the starting point of `tail`.
-fn moment(since: &str) -> anyhow::Result<From> {
-    if let Ok(index) = since.parse::<u64>() {
-        values::warn_of_unix_time(index, "a leaf index");
-        return Ok(From::Index(index));
-    }
-    if let Ok(token) = token(since) {
-        return Ok(From::Revision(token.revision.0));
-    }
-    let time = values::time(since).map_err(|cause| {
-        anyhow!("`{since}` is not a leaf index, token or time: use a number, a write's consistency token, or a time; {cause}")
-    })?;
-    Ok(From::Time(wire_timestamp(time)))
-}
-
-/// Formats a leaf for display.
-fn words(leaf: &Leaf) -> String {
-    let [index, time, tenant, caller, _, command, changes, _] = cells(leaf);
-    let whom = leaf.on_behalf_of.as_ref().map(|whom| format!(" for {whom}")).unwrap_or_default();
-    let reason = leaf.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
-    format!("{index}  {time}  {tenant}  {caller}{whom}  {command}  {changes}{reason}")
-}
-
-fn cells(leaf: &Leaf) -> [String; 8] {
-    let Leaf { index, time, tenant, caller, on_behalf_of, command, changed, reason, .. } = leaf.clone();
-    let named = leaf.changes.join("; ");
-    let changes = match (leaf.refused, changed.saturating_sub(leaf.changes.len() as u64)) {
-        (true, _) => "refused".to_owned(),
-        (false, 0) => named,
-        (false, more) => format!("{named}; and {more} more"),
-    };
-    let [on_behalf_of, reason] = [on_behalf_of, reason].map(Option::unwrap_or_default);
-    [index.to_string(), time, tenant, caller, on_behalf_of, command, changes, reason]
 }
 
 /// Erases a subject and prints the number of affected records.
@@ -316,67 +243,38 @@ fn lines(path: &[Vec<u8>]) -> String {
     path.iter().map(|hash| tree::hex(hash)).collect::<Vec<_>>().join("\n")
 }
 
-async fn export(client: &Client, out: &Path, from: u64, to: Option<u64>) -> anyhow::Result<()> {
-    let request = v1::ReadLeavesRequest { from: Some(From::Index(from)), to, consistency: None };
-    let mut messages = client.read_leaves(request).await?;
-    let unmade = || format!("cannot create `{}`", out.display());
-    ensure!(!out.exists(), "{}: the file exists, so choose another name", unmade());
-    // The file gets its final name only once it is complete.
-    let folder = out.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let mut file = BufWriter::new(NamedTempFile::new_in(folder).with_context(unmade)?);
-    let (mut count, mut opened) = (0, HashSet::new());
-    while let Some(message) = messages.try_next().await? {
-        for v1::Opening { stands, salt, value } in message.openings {
-            // Duplicates are harmless, and the full set may not fit in memory.
-            if opened.len() == OPENED_MAX {
-                opened.clear();
-            }
-            if opened.insert(stands.clone()) {
-                let opening = Opening { stands: stands.into(), salt: salt.into(), value: value.into() };
-                file.write_all(&export::opening_line(&opening))?;
-                file.write_all(b"\n")?;
-            }
-        }
-        for leaf in &message.leaves {
-            file.write_all(&export::leaf_line(leaf.as_bytes()))?;
-            file.write_all(b"\n")?;
-            count += 1;
-        }
-        if let Some(head) = message.head {
-            file.write_all(&export::last_line(&head.checkpoint, &path(&message.before)?))?;
-            file.write_all(b"\n")?;
-            let file = file.into_inner()?;
-            file.as_file().sync_all()?;
-            file.persist_noclobber(out).with_context(unmade)?;
-            output::line(format!("{count} leaves, signed by key {}", head.key_id));
-            return Ok(());
-        }
-    }
-    Err(anyhow!("the stream ended before the last leaf: retry the export"))
-}
-
 /// Runs `portcullis audit verify`.
 pub(crate) fn verify(output: Output, verify: &Verify) -> anyhow::Result<ExitCode> {
     let Verify { file, keys, previous_head } = verify;
     let earlier = previous_head.as_ref().map(|path| kept_head(path, keys)).transpose()?;
     let opened = portcullis_input::open(file).with_context(|| format!("cannot read `{}`", file.display()))?;
-    let found = match export::verify(opened.with_one_final_newline(), keys, earlier) {
+    let describe = |index: u64, evidence: &[u8]| Some(AuditRecord::from_evidence(evidence)?.to_json(index, None));
+    let (found, records) = match verify_with_records(opened.with_one_final_newline(), keys, earlier, &describe) {
         Err(VerifyError::Unreadable(error)) => {
             return Err(error).with_context(|| format!("cannot read `{}`", file.display()));
         }
-        found => found,
+        Err(flaw) => (Err(flaw), None),
+        Ok((verified, records)) => (Ok(verified), records),
     };
     match output {
         Output::Json => output::line(serde_json::json!({
             "intact": found.is_ok(),
             "from": found.as_ref().ok().map(|verified| verified.from),
             "treeSize": found.as_ref().ok().map(|verified| verified.head.size),
+            "records": records.map(|Counts { verified, erased, secret }| {
+                serde_json::json!({ "verified": verified, "erased": erased, "secret": secret })
+            }),
             "problem": found.as_ref().err().map(ToString::to_string),
         })),
         Output::Table | Output::Csv => match &found {
             Ok(Verified { from, head, key }) => {
                 let count = head.size - from;
                 output::line(format!("intact: {count} leaves from {from} on, signed by key {key:08x}"));
+                if let Some(Counts { verified, erased, secret }) = records {
+                    output::line(format!(
+                        "{verified} records match their leaves; omitted: {erased} erased, {secret} with a secret"
+                    ));
+                }
             }
             Err(flaw) => output::line(format!("NOT INTACT: {flaw}")),
         },

@@ -8,7 +8,7 @@ use portcullis_model::{Right, TenantId};
 use portcullis_node::Concern;
 
 use crate::call::Call;
-use crate::{Error, entitlements, error};
+use crate::{Error, entitlements};
 
 /// Error reasons that reveal whether something exists.
 const REVEALING_REASONS: [&str; 9] = [
@@ -58,6 +58,6 @@ impl<T> Call<T> {
 
     fn nothing_there(&self, tenant: &TenantId) -> Error {
         let who = self.admission.actor.person();
-        error::denied(format!("the resource does not exist in tenant `{tenant}`, or `{who}` has no access to it"))
+        self.denied(format!("the resource does not exist in tenant `{tenant}`, or `{who}` has no access to it"))
     }
 }

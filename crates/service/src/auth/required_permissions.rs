@@ -84,9 +84,10 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     v1::WriteSchemaRequest: [Define, Escalate];
     v1::ReadSchemaRequest: [Read];
 
-    v1::GetGrantRequest: [Read];
-    v1::ListGrantsRequest: [Read];
-    v1::RevokeGrantsRequest: [Revoke];
+    // The required rights depend on the grants, so `grants/delegation.rs` checks them.
+    v1::GetGrantRequest: [];
+    v1::ListGrantsRequest: [];
+    v1::RevokeGrantsRequest: [];
 
     // Creating a lock removes access like a revocation; deleting it restores access like a grant.
     v1::CreateLockRequest: [Revoke];
@@ -166,6 +167,12 @@ needs! { |message, _| over_scope(&message.tenant, &message.scope), |message| Som
 needs! { |message, _| over_scope(&message.tenant, message.filter.as_ref().map_or("", |filter| &filter.scope)),
     |message| Some(&mut message.tenant) =>
     v1::RevokeGrantsByFilterRequest: [Revoke];
+}
+
+// Without a tenant, these read whatever the caller may audit, so the handler checks `audit`.
+needs! { |message, _| Cow::Borrowed(if message.tenant.is_empty() { SYSTEM } else { message.tenant.as_str() }) =>
+    v1::ReadRecordsRequest: [];
+    v1::ListRefusedCallsRequest: [];
 }
 
 needs! { |message, _| Cow::Borrowed(&message.id) =>

@@ -11,8 +11,12 @@ use serde::de::DeserializeOwned;
 
 mod audit;
 mod erase;
+mod previous;
 mod pseudonyms;
 
+pub(super) use audit::is_listed_in_leaf;
+
+use super::audit_record::Previous;
 use super::keys::{Key, Keys};
 use super::moment::TimeResets;
 use super::reads::{Reads, StoreError, WriterState};
@@ -42,18 +46,32 @@ pub(super) struct Batch<'a> {
     pub(super) sum: Sum,
     /// The subject that the change erases, if any.
     erasure: Option<Erasure>,
+    /// The rows that the current effect has replaced.
+    replaced: previous::Replaced,
+    /// The values that the change has replaced.
+    previous: Previous,
 }
 
 impl<'a> Batch<'a> {
     pub(super) fn new(reads: &'a mut Reads, revision: Revision, sum: Sum) -> Self {
-        Self { keys: reads.keys, reads, revision, totals: BTreeMap::new(), sum, erasure: None }
+        Self {
+            keys: reads.keys,
+            reads,
+            revision,
+            totals: BTreeMap::new(),
+            sum,
+            erasure: None,
+            replaced: previous::Replaced::default(),
+            previous: Vec::new(),
+        }
     }
 
     /// Writes the rows of a change, its record included.
     pub(super) fn change(&mut self, change: &Change) -> Result<(), StoreError> {
         self.note_erasure(change)?;
-        for effect in &change.effects {
+        for (position, effect) in (0..).zip(&change.effects) {
             self.effect(effect)?;
+            self.note_previous(position, effect)?;
         }
         self.set(&STAMP, &change.at.0)?;
         if change.resets_time() {
@@ -146,6 +164,9 @@ impl<'a> Batch<'a> {
         old: Option<&[u8]>,
         value: Option<Vec<u8>>,
     ) -> Result<(), StoreError> {
+        if let Some(old) = old {
+            self.replaced.push(&key, old);
+        }
         if let Some(old) = old.filter(|_| table.keeps_history()) {
             let created = row::revision(old).map_err(|error| StoreError::damaged(&key, error))?;
             // A version written by this same change was never visible, so it needs no history.

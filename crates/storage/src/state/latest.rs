@@ -100,6 +100,13 @@ impl LatestReader {
     }
 }
 
+impl Latest {
+    /// Returns a row as it is stored.
+    pub(super) fn raw(&self, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
+        Ok(self.snapshot.get(key)?.map(|row| row.to_vec()))
+    }
+}
+
 impl Source for Latest {
     type Error = StoreError;
 

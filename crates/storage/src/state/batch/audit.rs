@@ -8,10 +8,11 @@ use sha2::{Digest, Sha256};
 
 use super::Batch;
 use super::pseudonyms::{self, Names};
+use crate::state::audit_record;
 use crate::state::reads::StoreError;
 use crate::state::source::Source;
 use crate::state::table::Global;
-use crate::state::tables::audit::{LEAF, LEAF_REASON, TREE_HASH, TREE_SIZE};
+use crate::state::tables::audit::{LEAF, LEAF_REASON, PREVIOUS, TREE_HASH, TREE_SIZE};
 use crate::state::tables::cluster::CHANGE;
 
 /// The maximum number of effects that a leaf lists. The change record holds all of them.
@@ -21,9 +22,7 @@ impl Batch<'_> {
     /// Appends the leaf for a change after its record has been written.
     pub(in crate::state) fn evidence(&mut self, change: &Change, version: u32) -> Result<(), StoreError> {
         let index = self.reads.get(&TREE_SIZE, Global, ())?.unwrap_or_default();
-        let record = CHANGE.key(self.keys, Global, change.revision);
-        let record = self.reads.raw(&record)?.ok_or_else(|| StoreError::malformed(record.as_bytes()))?;
-        let record = Sha256::digest(&*record);
+        let record = self.commit_to_record(change, version)?;
         let leaf = self.leaf(index, change, &record, version < since::PSEUDONYMS)?.to_bytes();
         let kept = |place| self.reads.require(&TREE_HASH, Global, place);
         for (place, hash) in tree::append(index, tree::leaf_hash(&leaf), kept)? {
@@ -31,6 +30,21 @@ impl Batch<'_> {
         }
         self.put(&LEAF, Global, index, &leaf)?;
         self.set(&TREE_SIZE, &(index + 1))
+    }
+
+    /// Stores the values that the change replaced, and returns the hash of the record's evidence.
+    fn commit_to_record(&mut self, change: &Change, version: u32) -> Result<[u8; 32], StoreError> {
+        let key = CHANGE.key(self.keys, Global, change.revision);
+        let stored = self.reads.raw(&key)?.ok_or_else(|| StoreError::malformed(key.as_bytes()))?;
+        if version < since::PREVIOUS_VALUES {
+            return Ok(Sha256::digest(&*stored).into());
+        }
+        let digest = audit_record::digest(change, &key, &stored, &self.previous)?;
+        let previous = std::mem::take(&mut self.previous);
+        if !previous.is_empty() {
+            self.put(&PREVIOUS, Global, change.revision, &previous)?;
+        }
+        Ok(digest)
     }
 
     fn leaf(&mut self, index: u64, change: &Change, record: &[u8], tells: bool) -> Result<Leaf, StoreError> {
@@ -73,7 +87,7 @@ impl Batch<'_> {
 }
 
 /// Whether an effect is listed in the leaf. The state machine's internal bookkeeping is not.
-fn is_listed_in_leaf(effect: &Effect) -> bool {
+pub(in crate::state) fn is_listed_in_leaf(effect: &Effect) -> bool {
     !matches!(
         effect,
         Effect::RightsReduced(_) | Effect::HoldingsReduced(..) | Effect::Remember { .. } | Effect::Forget { .. }

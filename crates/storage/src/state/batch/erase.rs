@@ -52,7 +52,10 @@ impl Batch<'_> {
             match self.reads.erasure_action(&erasure, key.as_bytes(), &old)? {
                 ErasureAction::Stays | ErasureAction::InUse(_) | ErasureAction::Reactivate(_) => {}
                 ErasureAction::Goes => self.remove(&key, &old)?,
-                ErasureAction::Becomes(renamed, new) => self.rename((&key, &old), (renamed, new))?,
+                ErasureAction::Becomes(renamed, new) => {
+                    self.rename((&key, &old), (renamed, new))?;
+                    self.clear_record_salt(&key)?;
+                }
             }
         }
         if last {

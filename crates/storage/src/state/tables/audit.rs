@@ -2,10 +2,11 @@
 
 use memchr::memmem;
 use portcullis_audit::{Hash, Opening, Salt};
-use portcullis_model::{Object, SigningKeys, WitnessedHead, limit};
+use portcullis_model::{Object, Revision, SigningKeys, WitnessedHead, limit};
 
 use super::cluster::CLUSTER;
-use crate::state::erasure::{ErasureAction, Row};
+use crate::state::audit_record::Previous;
+use crate::state::erasure::{ErasureAction, Row, rename_value};
 use crate::state::keys::suffix;
 use crate::state::latest::LatestReader;
 use crate::state::reads::{StoreError, decode};
@@ -24,6 +25,9 @@ tables! {
     /// The reasons that leaves commit to, by leaf.
     LEAF_REASON: Table<Global, u64, (Salt, String)> =
         Table::new(0x82, Kind::Hashed, Erase::With(erase_reason)).written_once();
+    /// The values that each change replaced, by revision. A change that replaced none has no row.
+    PREVIOUS: Table<Global, Revision, Previous> =
+        Table::new(0x8a, Kind::Hashed, Erase::With(rename_value::<Previous>)).written_once();
     /// The last witnessed head of each external audit log, by log name.
     WITNESSED_HEAD: Table<Global, String, WitnessedHead> = Table::new(0x7a, Kind::Hashed, Erase::Skip);
 }

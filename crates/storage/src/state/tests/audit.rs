@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 
 use super::commands::Commands;
 use super::*;
-use crate::state::tables::cluster::CHANGE;
+use crate::state::{AuditRecord, Evidence};
 
 #[test]
 fn every_change_has_a_matching_leaf_in_the_merkle_tree() {
@@ -31,10 +31,17 @@ fn every_change_has_a_matching_leaf_in_the_merkle_tree() {
             let leaf = Leaf::from_bytes(bytes).unwrap();
             assert_eq!((leaf.index, leaf.revision), (nth as u64, change.revision.0));
             let opening = present.opening(leaf.index, &leaf.caller).unwrap();
-            let caller = opening.map_or(leaf.caller, |opening| opening.value.into_owned());
+            let caller = opening.map_or(leaf.caller.clone(), |opening| opening.value.into_owned());
             assert_eq!((leaf.refused, caller), (change.result.is_err(), change.actor.caller.to_string()));
-            let record = bench.store.reads.raw(&CHANGE.key(KEYS, Global, change.revision)).unwrap().unwrap();
-            assert_eq!(leaf.record, tree::hex(&Sha256::digest(&*record)));
+            let (record, evidence) = present.audit_record(&leaf).unwrap();
+            let json: serde_json::Value = serde_json::from_str(&record.to_json(leaf.index, None)).unwrap();
+            assert_eq!(json["changes"].as_array().unwrap().len() as u64, leaf.changed);
+            if let Evidence::Bytes(evidence) = evidence {
+                assert_eq!(leaf.record, tree::hex(&Sha256::digest(&evidence)));
+                assert_eq!(AuditRecord::from_evidence(&evidence), Some(record));
+            } else {
+                assert_eq!((evidence, &json["beforeRecorded"]), (Evidence::Secret, &false.into()));
+            }
             span.push(tree::leaf_hash(bytes));
             let root = tree::root(span.size(), |place| present.tree_hash(place)).unwrap();
             assert_eq!(span.root(&[]), Some(root), "{} leaves", span.size());

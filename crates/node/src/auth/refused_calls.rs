@@ -1,0 +1,144 @@
+//! The calls that this node refused for lack of rights.
+//!
+//! They are not replicated, because an unauthorized caller must not be able to write to the Raft log. Each caller has its
+//! own rate limit, so that one flood does not hide other callers.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::IpAddr;
+use std::sync::{Mutex, MutexGuard};
+
+use portcullis_model::{Revision, TenantId, Timestamp};
+
+use crate::node::Node;
+
+/// The number of calls that a node retains.
+const RETAINED_MAX: usize = 10_000;
+/// The period of the rate limits.
+const WINDOW_MS: u64 = 60_000;
+/// The maximum number of calls recorded per period, for one caller and for all.
+const PER_CALLER_MAX: u32 = 60;
+const PER_WINDOW_MAX: u32 = 1_000;
+
+/// A call that was refused for lack of rights.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RefusedCall {
+    /// The time on this node's clock.
+    pub time: Timestamp,
+    /// The visible revision, which tells apart tenants of the same name.
+    pub revision: Revision,
+    /// The tenant in which rights were required.
+    pub tenant: TenantId,
+    /// The caller, or its API key if the owner is unknown.
+    pub caller: String,
+    /// The subject that the caller tried to act for.
+    pub on_behalf_of: Option<String>,
+    /// How the caller was authenticated.
+    pub verified: String,
+    /// The caller's address.
+    pub source: Option<IpAddr>,
+    /// The name of the method.
+    pub method: &'static str,
+    /// The error that the caller received.
+    pub message: String,
+    /// The number of later calls by this caller in this tenant that the rate limit kept from being recorded.
+    pub suppressed: u64,
+}
+
+#[derive(Default)]
+pub(crate) struct RefusedCalls(Mutex<Recent>);
+
+#[derive(Default)]
+struct Recent {
+    calls: VecDeque<RefusedCall>,
+    /// The number of calls ever recorded.
+    recorded: usize,
+    window_start: Timestamp,
+    in_window: u32,
+    by_caller: BTreeMap<String, u32>,
+    /// The sequence number of the last call in this period, by caller and tenant.
+    last: BTreeMap<(String, TenantId), usize>,
+}
+
+impl Node {
+    /// Records a refused call, and returns `false` if the rate limit suppressed it.
+    pub fn record_refused_call(&self, call: &RefusedCall) -> bool {
+        self.recent_refusals().record(call)
+    }
+
+    /// Returns the retained refused calls that satisfy `is_wanted`, oldest first.
+    pub fn refused_calls(&self, is_wanted: impl Fn(&RefusedCall) -> bool) -> Vec<RefusedCall> {
+        self.recent_refusals().calls.iter().filter(|call| is_wanted(call)).cloned().collect()
+    }
+
+    fn recent_refusals(&self) -> MutexGuard<'_, Recent> {
+        self.refused.0.lock().expect("INVARIANT: nothing panics while holding the refused calls")
+    }
+}
+
+impl Recent {
+    fn record(&mut self, call: &RefusedCall) -> bool {
+        if call.time.0.abs_diff(self.window_start.0) >= WINDOW_MS {
+            (self.window_start, self.in_window) = (call.time, 0);
+            self.by_caller.clear();
+            self.last.clear();
+        }
+        let key = (call.caller.clone(), call.tenant.clone());
+        if self.in_window == PER_WINDOW_MAX || self.by_caller.get(&call.caller) == Some(&PER_CALLER_MAX) {
+            let evicted = self.recorded - self.calls.len();
+            let position = self.last.get(&key).and_then(|last| last.checked_sub(evicted));
+            if let Some(last) = position.and_then(|position| self.calls.get_mut(position)) {
+                last.suppressed += 1;
+            }
+            return false;
+        }
+        self.in_window += 1;
+        *self.by_caller.entry(call.caller.clone()).or_default() += 1;
+        self.last.insert(key, self.recorded);
+        self.recorded += 1;
+        if self.calls.len() == RETAINED_MAX {
+            self.calls.pop_front();
+        }
+        self.calls.push_back(call.clone());
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn call(caller: &str, time_ms: i64) -> RefusedCall {
+        RefusedCall {
+            time: Timestamp(time_ms),
+            revision: Revision(1),
+            tenant: TenantId::default_tenant(),
+            caller: caller.to_owned(),
+            on_behalf_of: None,
+            verified: "token".to_owned(),
+            source: None,
+            method: "CreateRole",
+            message: String::new(),
+            suppressed: 0,
+        }
+    }
+
+    #[test]
+    fn a_flood_is_counted_and_hides_no_other_caller() {
+        let mut recent = Recent::default();
+        assert_eq!((0..5_000).filter(|_| recent.record(&call("user:eve", 1))).count(), 60);
+        assert_eq!(recent.calls.back().unwrap().suppressed, 4_940);
+        assert!(recent.record(&call("user:bob", 2)));
+        assert!(recent.record(&call("user:eve", 60_000)));
+    }
+
+    #[test]
+    fn memory_is_bounded_with_many_callers() {
+        let mut recent = Recent::default();
+        for minute in 1..=12 {
+            let recorded = (0..1_500).filter(|nth| recent.record(&call(&format!("user:{nth}"), minute * 60_000)));
+            assert_eq!(recorded.count(), 1_000);
+        }
+        assert_eq!((recent.calls.len(), recent.by_caller.len()), (RETAINED_MAX, 1_000));
+        assert_eq!(recent.calls[0].time, Timestamp(180_000));
+    }
+}

@@ -1,0 +1,191 @@
+//! `ReadRecords` and `ListRefusedCalls`: the parts of the audit log that a tenant's auditor may read.
+
+use futures::{StreamExt, TryStreamExt, stream};
+use portcullis_machine::{Command, Refusal};
+use portcullis_model::{Revision, Right, Subject, TenantId};
+use portcullis_node::{Evidence, RecordFilter, RefusedCall, SelectedRecord, Since};
+use portcullis_wire::v1::audit_record::Verification;
+use portcullis_wire::v1::read_records_request::From;
+use portcullis_wire::{self as wire, v1};
+
+use super::refused;
+use crate::call::Call;
+use crate::{Error, Request, Service, Stream, error};
+
+/// The maximum size of the JSON, and of the evidence, in one part of a record.
+const PART_BYTES: usize = 512 * 1_024;
+/// The size that a message exceeds only if it has a single part.
+const MESSAGE_BYTES: usize = 2 * 1_024 * 1_024;
+/// The number of refused calls per message.
+const CALLS_PER_MESSAGE: usize = 200;
+
+#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
+impl Service {
+    pub async fn read_records(
+        &self,
+        request: Request<v1::ReadRecordsRequest>,
+    ) -> Result<Stream<v1::ReadRecordsResponse>, Error> {
+        let default = self.default_tenant(&request).await?;
+        let (call, message) = Call::streamed(self, request).await?.split();
+        let (call, tenant, floor) = scope(call, &message.tenant, &default).await?;
+        call.source_of_now(message.consistency.as_ref()).await?;
+        let log = call.node.evidence().map_err(|problem| refused(&problem))?;
+        if message.evidence && tenant.is_some() {
+            let problem = "evidence may contain the changes of several tenants: omit `tenant` or `evidence`";
+            return Err(error::invalid("evidence", problem));
+        }
+        let filter = RecordFilter {
+            tenant,
+            floor,
+            actor: wire::optional("actor", &message.actor).map_err(error::field)?,
+            subject: wire::optional("subject", &message.subject).map_err(error::field)?,
+            command: command(&message.command)?,
+        };
+        let first = |since| log.first(since).map_err(|problem| refused(&problem));
+        let from = first(match message.from {
+            None => Since::Index(0),
+            Some(From::Index(index)) => Since::Index(index),
+            Some(From::Revision(revision)) => Since::Revision(Revision(revision)),
+            Some(From::Time(time)) => Since::Time(wire::timestamp("time", &time).map_err(error::field)?),
+        })?;
+        let mut to = log.size_of(message.to).map_err(|problem| refused(&problem))?;
+        if let Some(until) = &message.until {
+            to = to.min(first(Since::Time(wire::timestamp("until", until).map_err(error::field)?))?);
+        }
+        if from > to {
+            let field = if message.until.is_some() { "until" } else { "to" };
+            return Err(error::invalid(field, "the end is before the first requested record: specify a later end"));
+        }
+        let from = from.max(first(Since::Revision(floor))?).min(to);
+        let (last, has_evidence) = (message.last as usize, message.evidence);
+        let is_whole = message.whole || has_evidence;
+        // The search begins once the stream is polled, so that a long one does not look like a node that fails to respond.
+        let steps = stream::try_unfold(None, move |next: Option<u64>| {
+            let (log, filter) = (log.clone(), filter.clone());
+            async move {
+                let at = match next {
+                    Some(next) if next == to => return Ok(None),
+                    Some(next) => next,
+                    None if last == 0 => from,
+                    None => log.start_of_last(&filter, from..to, last).await.map_err(|problem| refused(&problem))?,
+                };
+                let (found, next) = log.select(&filter, at..to, is_whole).await.map_err(|problem| refused(&problem))?;
+                let messages = messages(found, has_evidence, next).into_iter().map(Ok::<_, Error>);
+                Ok::<_, Error>(Some((stream::iter(messages), Some(next))))
+            }
+        });
+        Ok(call.while_admitted(steps.try_flatten().boxed()))
+    }
+
+    pub async fn list_refused_calls(
+        &self,
+        request: Request<v1::ListRefusedCallsRequest>,
+    ) -> Result<Stream<v1::ListRefusedCallsResponse>, Error> {
+        let default = self.default_tenant(&request).await?;
+        let (call, message) = Call::streamed(self, request).await?.split();
+        let (call, tenant, floor) = scope(call, &message.tenant, &default).await?;
+        let actor: Option<Subject> = wire::optional("actor", &message.actor).map_err(error::field)?;
+        let actor = actor.map(|actor| actor.to_string());
+        let since = message.since.map(|since| wire::timestamp("since", &since)).transpose().map_err(error::field)?;
+        let calls = call.node.refused_calls(|refused| {
+            tenant.as_ref().is_none_or(|tenant| *tenant == refused.tenant)
+                && refused.revision >= floor
+                && since.is_none_or(|since| refused.time >= since)
+                && actor
+                    .as_ref()
+                    .is_none_or(|actor| *actor == refused.caller || refused.on_behalf_of.as_ref() == Some(actor))
+        });
+        let node = call.node.id().0;
+        let messages = stream::iter(calls).map(wire_refused_call).chunks(CALLS_PER_MESSAGE);
+        Ok(call.while_admitted(messages.map(move |calls| Ok(v1::ListRefusedCallsResponse { node, calls })).boxed()))
+    }
+}
+
+/// Returns the tenant to read, if it is only one, and the first revision that the caller may see. Only an auditor of
+/// the whole cluster sees deleted tenants of the same name.
+async fn scope(call: Call<()>, given: &str, default: &str) -> Result<(Call<()>, Option<TenantId>, Revision), Error> {
+    let tenant: Option<TenantId> = wire::optional("tenant", given).map_err(error::field)?;
+    if call.has(&[Right::Audit], &TenantId::system()).await? {
+        return Ok((call.needing(&[Right::Audit], &TenantId::system()).await?, tenant, Revision::default()));
+    }
+    let tenant = tenant.map_or_else(|| wire::tenant(default), Ok).map_err(error::field)?;
+    let call = call.needing(&[Right::Audit], &tenant).await?;
+    let source = call.source(None).await?;
+    let found = call.node.tenant(&source, &tenant).map_err(|problem| error::view(&problem))?.found;
+    let found = found.ok_or_else(|| error::refused(&Refusal::TenantMissing(tenant.clone())))?;
+    Ok((call, Some(tenant), found.created))
+}
+
+/// Parses a command's name, ignoring case and hyphens.
+fn command(given: &str) -> Result<Option<&'static str>, Error> {
+    if given.is_empty() {
+        return Ok(None);
+    }
+    let (names, wanted) = (Command::names(), given.replace(['-', '_'], ""));
+    if let Some(name) = names.iter().copied().find(|name| name.eq_ignore_ascii_case(&wanted)) {
+        return Ok(Some(name));
+    }
+    let names = names.into_iter().collect::<Vec<_>>().join(", ");
+    Err(error::invalid("command", &format!("`{given}` is not a command of the audit log: use one of {names}")))
+}
+
+/// Packs records into at least one message.
+fn messages(found: Vec<SelectedRecord>, has_evidence: bool, next_index: u64) -> Vec<v1::ReadRecordsResponse> {
+    let (mut messages, mut records, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for part in found.into_iter().flat_map(|selected| parts(selected, has_evidence)) {
+        let size = part.leaf.len() + part.json.len() + part.evidence.len();
+        if bytes + size > MESSAGE_BYTES && !records.is_empty() {
+            messages.push(v1::ReadRecordsResponse { records: std::mem::take(&mut records), next_index: part.index });
+            bytes = 0;
+        }
+        bytes += size;
+        records.push(part);
+    }
+    messages.push(v1::ReadRecordsResponse { records, next_index });
+    messages
+}
+
+/// Splits a record into parts of limited size.
+fn parts(SelectedRecord { leaf, whole }: SelectedRecord, has_evidence: bool) -> Vec<v1::AuditRecord> {
+    let (json, verification, evidence) = match whole {
+        None => (String::new(), Verification::Unspecified, Vec::new()),
+        Some((json, Evidence::Bytes(bytes))) => {
+            (json, Verification::Verifiable, if has_evidence { bytes } else { Vec::new() })
+        }
+        Some((json, Evidence::Erased)) => (json, Verification::Erased, Vec::new()),
+        Some((json, Evidence::Secret)) => (json, Verification::Secret, Vec::new()),
+    };
+    let (mut json, mut evidence, mut parts) = (json.as_str(), evidence.as_slice(), Vec::new());
+    loop {
+        let end = (0..=PART_BYTES.min(json.len())).rfind(|end| json.is_char_boundary(*end)).unwrap_or_default();
+        let (text, bytes);
+        (text, json) = json.split_at(end);
+        (bytes, evidence) = evidence.split_at(PART_BYTES.min(evidence.len()));
+        let continued = !json.is_empty() || !evidence.is_empty();
+        parts.push(v1::AuditRecord {
+            index: leaf.index,
+            leaf: if parts.is_empty() { super::text(leaf.to_bytes()) } else { String::new() },
+            json: text.to_owned(),
+            evidence: bytes.to_vec(),
+            verification: verification.into(),
+            continued,
+        });
+        if !continued {
+            return parts;
+        }
+    }
+}
+
+fn wire_refused_call(call: RefusedCall) -> v1::RefusedCall {
+    v1::RefusedCall {
+        time: Some(wire::wire_timestamp(call.time)),
+        tenant: call.tenant.to_string(),
+        caller: call.caller,
+        on_behalf_of: call.on_behalf_of.unwrap_or_default(),
+        verified: call.verified,
+        source: call.source.map(|source| source.to_string()).unwrap_or_default(),
+        method: call.method.to_owned(),
+        message: call.message,
+        suppressed: call.suppressed,
+    }
+}

@@ -1,0 +1,108 @@
+//! Access to grants without rights over the tenant that stores them.
+//!
+//! A holder reads its own grants. Rights over a tenant are grants in `system`, which the callers who may revoke in that
+//! tenant read and revoke. Every other caller gets the same error, whether or not the grant exists.
+
+use portcullis_model::{Grant, GrantId, Object, Revision, Right, Subject, TenantId, limit};
+use portcullis_wire::v1;
+
+use crate::call::Call;
+use crate::{Error, error};
+
+/// The rights over a tenant with which a caller reads the rights granted over it.
+const MANAGES_RIGHTS: &[Right] = &[Right::Read, Right::Revoke];
+
+/// Why a caller may read grants.
+#[derive(Clone, Copy)]
+pub(super) enum Reader {
+    /// It has `read` over their tenant.
+    Tenant,
+    /// It holds them.
+    Holder,
+    /// They are rights over a tenant that it manages, and that was created at this revision.
+    Manager(Revision),
+}
+
+impl Reader {
+    /// Returns `false` for a right over a deleted tenant of the same name.
+    pub(super) fn sees(self, grant: &Grant) -> bool {
+        match self {
+            Self::Tenant | Self::Holder => true,
+            Self::Manager(created) => grant.modified >= created || grant.state.is_live(),
+        }
+    }
+
+    /// Removes the state of the tenant's webhooks, unless the caller may read them.
+    pub(super) fn restrict(self, mut grants: Vec<v1::Grant>) -> Vec<v1::Grant> {
+        if !matches!(self, Self::Tenant) {
+            for grant in &mut grants {
+                grant.confirmations.clear();
+            }
+        }
+        grants
+    }
+}
+
+/// Authorizes reading the grants that have a subject and a scope.
+pub(super) async fn may_list(
+    call: Call<()>,
+    tenant: &TenantId,
+    (subject, scope): (Option<Subject>, Option<Object>),
+) -> Result<(Call<()>, Reader), Error> {
+    if !call.has(&[Right::Read], tenant).await? {
+        if let Some(over) = scope.and_then(|scope| managed(tenant, &scope))
+            && call.has(MANAGES_RIGHTS, &over).await?
+        {
+            let source = call.source(None).await?;
+            if let Some(found) = call.node.tenant(&source, &over).map_err(|problem| error::view(&problem))?.found {
+                return Ok((call.needing(MANAGES_RIGHTS, &over).await?, Reader::Manager(found.created)));
+            }
+        }
+        if subject.as_ref() == Some(call.admission.actor.person()) {
+            return Ok((call, Reader::Holder));
+        }
+    }
+    Ok((call.needing(&[Right::Read], tenant).await?, Reader::Tenant))
+}
+
+/// Authorizes reading one grant.
+pub(super) async fn may_get(call: Call<()>, tenant: &TenantId, id: &str) -> Result<(Call<()>, Reader), Error> {
+    let grant = if call.has(&[Right::Read], tenant).await? { None } else { find(&call, tenant, id).await? };
+    let about = grant.clone().map(|grant| (grant.subject, grant.scope)).unzip();
+    let (delegated, reader) = may_list(call.with(()), tenant, about).await?;
+    if grant.is_none_or(|grant| reader.sees(&grant)) {
+        return Ok((delegated, reader));
+    }
+    Ok((call.needing(&[Right::Read], tenant).await?, Reader::Tenant))
+}
+
+/// Authorizes revoking grants by id. The scope of a grant never changes, and its id is never reused.
+pub(super) async fn may_revoke(call: Call<()>, tenant: &TenantId, ids: &[String]) -> Result<Call<()>, Error> {
+    let mut over = None;
+    if *tenant == TenantId::system() && ids.len() <= limit::UPDATES_MAX && !call.has(&[Right::Revoke], tenant).await? {
+        for id in ids {
+            let of = find(&call, tenant, id).await?.and_then(|grant| managed(tenant, &grant.scope));
+            if of.is_none() || (over.is_some() && over != of) {
+                over = None;
+                break;
+            }
+            over = of;
+        }
+    }
+    match over {
+        Some(over) if call.has(&[Right::Revoke], &over).await? => call.needing(&[Right::Revoke], &over).await,
+        Some(_) | None => call.needing(&[Right::Revoke], tenant).await,
+    }
+}
+
+async fn find(call: &Call<()>, tenant: &TenantId, id: &str) -> Result<Option<Grant>, Error> {
+    let Ok(id) = id.parse::<GrantId>() else { return Ok(None) };
+    let source = call.source(None).await?;
+    Ok(call.node.grant(&source, tenant, &id).map_err(|problem| error::view(&problem))?.found)
+}
+
+/// Returns the tenant over which a grant in `tenant` on `scope` gives rights.
+fn managed(tenant: &TenantId, scope: &Object) -> Option<TenantId> {
+    let is_right = *tenant == TenantId::system() && scope.object_type == Right::object_type();
+    scope.key.as_str().parse().ok().filter(|_| is_right)
+}

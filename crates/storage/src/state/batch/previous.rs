@@ -1,0 +1,136 @@
+//! Collects the values that a change replaces, for its audit record.
+
+use portcullis_machine::elevation::Put;
+use portcullis_machine::{Change, Effect, WebhookEffect};
+use portcullis_model::{Revision, TenantId};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::Batch;
+use crate::state::audit_record::blanked;
+use crate::state::keys::{self, Key};
+use crate::state::reads::{StoreError, decode};
+use crate::state::row;
+use crate::state::table::{Global, Table};
+use crate::state::tables::relationships::{SCHEMA, TUPLE, whole_tuple};
+use crate::state::tables::{
+    access_reviews, audit, cluster, constraints, deactivations, entitlements, externals, grants, locks, requests, risk,
+    roles, tenants, webhooks,
+};
+
+/// The rows that one effect replaced or deleted.
+#[derive(Default)]
+pub(super) struct Replaced(Vec<(Key, Vec<u8>)>);
+
+impl Replaced {
+    pub(super) fn push(&mut self, key: &Key, old: &[u8]) {
+        self.0.push((key.clone(), old.to_vec()));
+    }
+
+    fn row(&self, tag: u8) -> Option<(&[u8], &[u8])> {
+        let (key, old) = self.0.iter().find(|(key, _)| keys::tag(key.as_bytes()) == Some(tag))?;
+        Some((key.as_bytes(), old.as_slice()))
+    }
+
+    fn of<S, K, V: Serialize + DeserializeOwned>(&self, table: &Table<S, K, V>) -> Result<Option<V>, StoreError> {
+        self.row(table.info.tag).map(|(key, old)| decode(key, old)).transpose()
+    }
+
+    /// Returns the effect that would write the value that `effect` replaced. The result is hashed into audit leaves, so
+    /// it must never change for an existing effect.
+    fn previous(&self, effect: &Effect) -> Result<Option<Effect>, StoreError> {
+        Ok(match effect {
+            Effect::PutRelationship { tenant, .. }
+            | Effect::PutTuple { tenant, .. }
+            | Effect::DeleteRelationship { tenant, .. } => {
+                let tuple = self.row(TUPLE.info.tag).map(|(key, old)| whole_tuple(key, old)).transpose()?;
+                tuple.map(|tuple| Effect::put(tenant.clone(), tuple))
+            }
+            Effect::PutRole { tenant, .. } | Effect::DeleteRole { tenant, .. } => {
+                self.of(&roles::ROLE)?.map(|role| Effect::PutRole { tenant: tenant.clone(), role })
+            }
+            Effect::PutGrant { tenant, .. } => {
+                self.of(&grants::GRANT)?.map(|grant| Effect::PutGrant { tenant: tenant.clone(), grant: grant.into() })
+            }
+            Effect::PutSchema { tenant, .. } => {
+                self.of(&SCHEMA)?.map(|schema| Effect::PutSchema { tenant: tenant.clone(), schema: schema.into() })
+            }
+            Effect::PutLock { tenant, .. } | Effect::DeleteLock { tenant, .. } => {
+                self.of(&locks::LOCK)?.map(|lock| Effect::PutLock { tenant: tenant.clone(), lock: lock.into() })
+            }
+            Effect::PutRisk { tenant, .. } | Effect::DeleteRisk { tenant, .. } => {
+                self.of(&risk::RISK)?.map(|risk| Effect::PutRisk { tenant: tenant.clone(), risk: risk.into() })
+            }
+            Effect::PutDeactivation { tenant, .. } | Effect::DeleteDeactivation { tenant, .. } => self
+                .of(&deactivations::DEACTIVATION)?
+                .map(|old| Effect::PutDeactivation { tenant: tenant.clone(), deactivation: old.into() }),
+            Effect::PutQuotas { tenant, .. } => {
+                self.of(&tenants::QUOTAS)?.map(|quotas| Effect::PutQuotas { tenant: tenant.clone(), quotas })
+            }
+            Effect::PutNotBefore { subject, .. } => {
+                self.of(&cluster::NOT_BEFORE)?.map(|time| Effect::PutNotBefore { subject: subject.clone(), time })
+            }
+            Effect::Webhook { tenant, id, effect: WebhookEffect::Put(_) | WebhookEffect::Delete } => {
+                self.of(&webhooks::WEBHOOK)?.map(|old| Effect::webhook(tenant, id, WebhookEffect::Put(old.into())))
+            }
+            Effect::Elevation { tenant, put } => self.previous_elevation(tenant, put)?,
+            Effect::DropTenant(_) => self.of(&tenants::TENANT)?.map(Effect::PutTenant),
+            Effect::ActiveVersion(_) => self.of(&cluster::VERSION)?.map(Effect::ActiveVersion),
+            Effect::Leases(_) => self.of(&cluster::LEASES)?.map(|old| Effect::Leases(old.into())),
+            Effect::Trust(_) => self.of(&cluster::TRUST)?.map(|old| Effect::Trust(old.into())),
+            Effect::LeaderPreference(_) => self.of(&cluster::LEADER_PREFERENCE)?.map(Effect::LeaderPreference),
+            Effect::SigningKeys(_) => self.of(&audit::SIGNING_KEYS)?.map(|old| Effect::SigningKeys(old.into())),
+            Effect::WitnessHead(_) => self.of(&audit::WITNESSED_HEAD)?.map(|old| Effect::WitnessHead(old.into())),
+            _ => None,
+        })
+    }
+
+    fn previous_elevation(&self, tenant: &TenantId, put: &Put) -> Result<Option<Effect>, StoreError> {
+        let previous = match put {
+            Put::Entitlement(_) | Put::NoEntitlement(_) => {
+                self.of(&entitlements::ENTITLEMENT)?.map(|old| Put::Entitlement(old.into()))
+            }
+            Put::Request(_) => self.of(&requests::ACCESS_REQUEST)?.map(|old| Put::Request(old.into())),
+            Put::Terms(_) => self.of(&constraints::TERMS)?.map(|old| Put::Terms(old.into())),
+            Put::Separation(_) | Put::NoSeparation(_) => {
+                self.of(&constraints::SEPARATION)?.map(|old| Put::Separation(old.into()))
+            }
+            Put::ElevatedOnly(role) | Put::NotElevatedOnly(role) => {
+                self.row(constraints::ELEVATED_ONLY.info.tag).map(|_| Put::ElevatedOnly(role.clone()))
+            }
+            Put::External(_) | Put::NoExternal(_) => {
+                self.of(&externals::EXTERNAL)?.map(|old| Put::External(old.into()))
+            }
+            Put::AccessReview(_) => self.of(&access_reviews::ACCESS_REVIEW)?.map(|old| Put::AccessReview(old.into())),
+            Put::ReviewedGrant(_) => {
+                self.of(&access_reviews::REVIEWED_GRANT)?.map(|old| Put::ReviewedGrant(old.into()))
+            }
+        };
+        Ok(previous.map(|put| Effect::Elevation { tenant: tenant.clone(), put }))
+    }
+}
+
+impl Batch<'_> {
+    /// Records the value that the effect at `position` has just replaced, if any.
+    pub(super) fn note_previous(&mut self, position: u64, effect: &Effect) -> Result<(), StoreError> {
+        if let Some(previous) = std::mem::take(&mut self.replaced).previous(effect)? {
+            self.previous.push((position, blanked(previous)));
+        }
+        Ok(())
+    }
+
+    /// Clears the salt of a change record if `erased` is the row of its previous values. The leaf's hash covers both,
+    /// so with the salt, it could confirm a guess of the erased name.
+    pub(super) fn clear_record_salt(&mut self, erased: &Key) -> Result<(), StoreError> {
+        if keys::tag(erased.as_bytes()) != Some(audit::PREVIOUS.info.tag) {
+            return Ok(());
+        }
+        let malformed = || StoreError::malformed(erased.as_bytes());
+        let revision =
+            Revision(u64::from_be_bytes(keys::suffix(erased.as_bytes()).try_into().map_err(|_| malformed())?));
+        let key = cluster::CHANGE.key(self.keys, Global, revision);
+        let old = self.reads.raw(&key)?.ok_or_else(malformed)?.into_owned();
+        let change = Change { salt: [0; 16], ..decode::<Change>(key.as_bytes(), &old)? };
+        self.swap(None, &cluster::CHANGE.info, key, Some(old.as_slice()), Some(row::encode(revision, &change)))
+    }
+}
