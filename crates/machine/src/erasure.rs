@@ -9,7 +9,7 @@
 
 use std::borrow::Cow;
 
-use portcullis_model::Object;
+use portcullis_model::{Object, ObjectKey};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_content::{Data, Deserializer, Number, Serializer, Value};
@@ -37,15 +37,15 @@ pub struct Erasure {
     stand_in: Object,
     /// The subject and the pseudonym as strings.
     texts: (String, String),
-    /// Whether IDs may contain escapes.
-    has_escapes: bool,
+    /// The active cluster version.
+    version: u32,
 }
 
 impl Erasure {
     /// Creates an erasure that replaces `subject` with `stand_in`, by the rules of the active cluster `version`.
     pub fn new(subject: Object, stand_in: Object, version: u32) -> Self {
         let texts = (subject.to_string(), stand_in.to_string());
-        Self { subject, stand_in, texts, has_escapes: version >= since::ESCAPED_IDS }
+        Self { subject, stand_in, texts, version }
     }
 
     /// Returns the erased subject.
@@ -60,18 +60,27 @@ impl Erasure {
 
     /// Returns the value with the subject erased, or `None` if it does not contain the subject.
     pub fn of<T: Serialize + DeserializeOwned>(&self, value: &T) -> Option<T> {
-        let mut content = Serializer::new().serialize(value).expect("INVARIANT: values of the model can be written");
-        if !self.rename(&mut content) {
-            return None;
-        }
-        clear_identifying_fields(&mut content);
-        let erased = Deserializer::new(content).deserialize();
-        Some(erased.expect("INVARIANT: what stands for a name is one, and what goes could have been left out"))
+        let erase = |keeps_ids| {
+            let mut content =
+                Serializer::new().serialize(value).expect("INVARIANT: values of the model can be written");
+            self.rename(&mut content, keeps_ids).then(|| {
+                clear_identifying_fields(&mut content);
+                Deserializer::new(content).deserialize::<T>()
+            })
+        };
+        let erased = match erase(false)? {
+            // The name is part of a label or of another object's ID, such as `profile:user:al`, which cannot hold a pseudonym.
+            Err(_) if self.version >= since::ERASURE_BESIDE_IDS => erase(true)?,
+            erased => erased,
+        };
+        Some(erased.expect("INVARIANT: a pseudonym is a valid name, and the cleared fields are optional"))
     }
 
-    /// Replaces the subject with the pseudonym, and returns whether it occurred.
-    fn rename(&self, value: &mut Value<'_>) -> bool {
+    /// Replaces the subject with the pseudonym, and returns whether it occurred. With `keeps_ids`, a string that could be
+    /// an ID or a label is not searched.
+    fn rename(&self, value: &mut Value<'_>, keeps_ids: bool) -> bool {
         match value {
+            Value::String(text) if keeps_ids && ObjectKey::new(text).is_ok() => false,
             Value::String(text) => match self.in_text(text) {
                 Some(renamed) => {
                     *text = Cow::Owned(renamed);
@@ -82,7 +91,7 @@ impl Erasure {
             Value::Struct(of) if SCHEMAS.contains(&&*of.name) => false,
             _ => {
                 let mut found = if let Value::Struct(of) = value { self.rename_key(&mut of.data) } else { false };
-                each(value, &mut |_, inner| found |= self.rename(inner));
+                each(value, &mut |_, inner| found |= self.rename(inner, keeps_ids));
                 found
             }
         }
@@ -111,7 +120,7 @@ impl Erasure {
         // A dot after the name may end a sentence, or be part of a longer name.
         let goes_on = |behind: &str| {
             let next = behind.trim_start_matches(['.', ':']);
-            next.starts_with(continues) || (self.has_escapes && starts_with_escape(next))
+            next.starts_with(continues) || (self.version >= since::ESCAPED_IDS && starts_with_escape(next))
         };
         let (mut renamed, mut rest, mut found) = (String::new(), text, false);
         while let Some(at) = rest.find(name.as_str()) {
@@ -183,7 +192,7 @@ fn each_of(data: &mut Data<'_>, show: &mut dyn FnMut(&str, &mut Value<'_>)) {
 
 #[cfg(test)]
 mod tests {
-    use portcullis_model::{ObjectKey, Revision, Subject, TupleFilter};
+    use portcullis_model::{Revision, Subject, TupleFilter};
 
     use super::*;
     use crate::memory::Memory;
@@ -204,6 +213,14 @@ mod tests {
         let old = Erasure::new(new.subject().clone(), new.stand_in().clone(), since::ESCAPED_IDS - 1);
         assert_eq!(old.of(&text), Some(format!("{}%27brien", old.stand_in())));
         assert_eq!(erasure(&text).of(&text), Some(old.stand_in().to_string()));
+    }
+
+    #[test]
+    fn an_id_that_contains_the_name_belongs_to_another_object() {
+        let (erasure, profile) = (erasure("user:al"), "profile:user:al".parse::<Object>().unwrap());
+        assert_eq!(erasure.of(&profile), None);
+        let both = (profile.clone(), erasure.subject().clone());
+        assert_eq!(erasure.of(&both), Some((profile, erasure.stand_in().clone())));
     }
 
     #[test]
