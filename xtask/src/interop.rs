@@ -2,6 +2,8 @@
 //!
 //! Each suite installs pinned versions into the cache, and fails if it cannot.
 
+mod oidc;
+
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -15,8 +17,12 @@ struct Suite {
     run: fn(&Cargo) -> Result<()>,
 }
 
-const SUITES: &[Suite] =
-    &[Suite { name: "authzed-python", run: authzed_python }, Suite { name: "spicedb", run: spicedb }];
+const SUITES: &[Suite] = &[
+    Suite { name: "authzed-python", run: authzed_python },
+    Suite { name: "spicedb", run: spicedb },
+    Suite { name: "oidc-provider", run: oidc::oidc_provider },
+    Suite { name: "keycloak", run: oidc::keycloak },
+];
 
 /// Runs the suite with this name, or all of them.
 pub(crate) fn run(root: &Path, name: Option<&str>) -> Result<()> {

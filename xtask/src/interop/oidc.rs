@@ -1,0 +1,50 @@
+//! Authentication with tokens from real `OpenID` Connect providers. The tests are the scripts in `tests/interop/oidc`.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use super::installed;
+use crate::cargo::{self, Cargo};
+use crate::files;
+
+const SCRIPTS: &str = "tests/interop/oidc";
+const KEYCLOAK_VERSION: &str = "26.7.3";
+
+/// Tests against the npm package `oidc-provider`.
+pub(super) fn oidc_provider(cargo: &Cargo) -> Result<()> {
+    let scripts = cargo.root().join(SCRIPTS);
+    let folder = installed("oidc-provider", &files::read(&scripts.join("package-lock.json"))?, |folder| {
+        for name in ["package.json", "package-lock.json"] {
+            files::copy(&scripts.join(name), &folder.join(name))?;
+        }
+        let mut npm = Command::new("npm");
+        npm.args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"]).current_dir(folder);
+        cargo::finish(npm)
+    })
+    .context("cannot install `oidc-provider`; it needs Node.js 20 or later, and access to npm")?;
+    run_script(cargo, "oidc-provider.mjs", &folder)
+}
+
+/// Tests against Keycloak.
+pub(super) fn keycloak(cargo: &Cargo) -> Result<()> {
+    let folder = installed("keycloak", KEYCLOAK_VERSION.as_bytes(), |folder| {
+        let mut maven = Command::new("mvn");
+        maven.args(["--quiet", "--batch-mode", "dependency:copy", "-DoutputDirectory=."]).current_dir(folder);
+        maven.arg(format!("-Dartifact=org.keycloak:keycloak-quarkus-dist:{KEYCLOAK_VERSION}:tar.gz"));
+        cargo::finish(maven)?;
+        let mut tar = Command::new("tar");
+        tar.arg("-xzf").arg(format!("keycloak-quarkus-dist-{KEYCLOAK_VERSION}.tar.gz")).current_dir(folder);
+        cargo::finish(tar)
+    })
+    .context("cannot install Keycloak; it needs Maven, and access to Maven Central")?;
+    run_script(cargo, "keycloak.mjs", &folder.join(format!("keycloak-{KEYCLOAK_VERSION}")))
+}
+
+fn run_script(cargo: &Cargo, script: &str, provider: &Path) -> Result<()> {
+    cargo.build(&["--bin", "portcullis"])?;
+    let mut node = Command::new("node");
+    node.arg(cargo.root().join(SCRIPTS).join(script)).arg(cargo.binary("portcullis")).arg(provider);
+    cargo::finish(node)
+}
