@@ -350,6 +350,7 @@ async fn a_caller_without_the_preshared_key_is_rejected() -> anyhow::Result<()> 
         (Some("Basic sesame"), Code::Unauthenticated),
         (Some("Bearer sesam"), Code::PermissionDenied),
         (Some("Bearer sesame"), Code::NotFound),
+        (Some("bearer sesame"), Code::NotFound),
     ] {
         let mut request = Request::new(v1::ReadSchemaRequest {});
         if let Some(given) = given {
