@@ -61,6 +61,7 @@ services! {
         fn get_access_request(v1::GetAccessRequestRequest) -> v1::GetAccessRequestResponse;
         fn list_access_requests(v1::ListAccessRequestsRequest) -> v1::ListAccessRequestsResponse => requests;
         fn review_access_request(v1::ReviewAccessRequestRequest) -> v1::ReviewAccessRequestResponse;
+        fn retract_review(v1::RetractReviewRequest) -> v1::RetractReviewResponse;
         fn withdraw_access_request(v1::WithdrawAccessRequestRequest) -> v1::WithdrawAccessRequestResponse;
         fn cancel_access_request(v1::CancelAccessRequestRequest) -> v1::CancelAccessRequestResponse;
     }
@@ -136,6 +137,7 @@ services! {
         fn get_entitlement(v1::GetEntitlementRequest) -> v1::GetEntitlementResponse;
         fn list_entitlements(v1::ListEntitlementsRequest) -> v1::ListEntitlementsResponse => entitlements;
         fn update_entitlement(v1::UpdateEntitlementRequest) -> v1::UpdateEntitlementResponse;
+        fn edit_entitlement(v1::EditEntitlementRequest) -> v1::EditEntitlementResponse;
         fn delete_entitlement(v1::DeleteEntitlementRequest) -> v1::DeleteEntitlementResponse;
     }
     external_subjects_server::{ExternalSubjects, ExternalSubjectsServer} {
@@ -201,6 +203,7 @@ services! {
         fn get_role(v1::GetRoleRequest) -> v1::GetRoleResponse;
         fn list_roles(v1::ListRolesRequest) -> v1::ListRolesResponse => roles;
         fn update_role(v1::UpdateRoleRequest) -> v1::UpdateRoleResponse;
+        fn edit_role(v1::EditRoleRequest) -> v1::EditRoleResponse;
         fn delete_role(v1::DeleteRoleRequest) -> v1::DeleteRoleResponse;
     }
     schemas_server::{Schemas, SchemasServer} {

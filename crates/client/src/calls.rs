@@ -226,6 +226,10 @@ impl Client {
         update_role: RolesClient, UpdateRoleRequest => UpdateRoleResponse, write, tenant, key
     );
     method!(
+        /// Changes some fields of a role.
+        edit_role: RolesClient, EditRoleRequest => EditRoleResponse, write, tenant, key
+    );
+    method!(
         /// Deletes a role.
         delete_role: RolesClient, DeleteRoleRequest => DeleteRoleResponse, write, tenant, key
     );
@@ -285,6 +289,10 @@ impl Client {
         UpdateEntitlementRequest => UpdateEntitlementResponse, write, tenant, key
     );
     method!(
+        /// Changes the named fields of an entitlement.
+        edit_entitlement: EntitlementsClient, EditEntitlementRequest => EditEntitlementResponse, write, tenant, key
+    );
+    method!(
         /// Deletes an entitlement.
         delete_entitlement: EntitlementsClient,
         DeleteEntitlementRequest => DeleteEntitlementResponse, write, tenant, key
@@ -339,6 +347,10 @@ impl Client {
         /// Lists access requests.
         list_access_requests: AccessRequestsClient,
         ListAccessRequestsRequest => ListAccessRequestsResponse, call, tenant
+    );
+    method!(
+        /// Takes back the caller's review of an open access request.
+        retract_review: AccessRequestsClient, RetractReviewRequest => RetractReviewResponse, write, tenant, key
     );
     method!(
         /// Approves or denies an access request.

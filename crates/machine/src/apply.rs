@@ -139,6 +139,8 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
     let undeclared = footprint.first_not_covered(&effects);
     assert!(undeclared.is_none(), "INVARIANT: {command:?} touches what it did not declare: {undeclared:?}");
     restriction::check(context, &effects)?;
+    let ineligible = crate::elevation::end_ineligible(context, &footprint, &effects)?;
+    effects.extend(ineligible);
     if *version >= since::CALLERS {
         for reduced in rights::reduced_in(state, tenant, &effects)? {
             if reduced != TenantId::system() {

@@ -11,7 +11,10 @@ pub mod access_review;
 mod approval;
 mod close;
 mod condition;
+mod edit_entitlement;
+mod edit_role;
 mod elevated_role;
+mod eligibility;
 mod end;
 mod entitle;
 mod expire;
@@ -22,10 +25,15 @@ mod labelled;
 mod locked;
 mod membership;
 mod refusal;
+mod renewal;
 mod request;
+mod retract;
 mod review;
 mod rules;
 mod separation;
+mod strict;
+mod weakening;
+mod wording;
 
 use portcullis_model::{
     AccessRequest, AccessReview, AccessReviewId, Entitlement, EntitlementId, External, GrantId, Label, Object,
@@ -36,10 +44,13 @@ use serde::{Deserialize, Serialize};
 use access_review::{CompleteReview, CreateReview, DecideReview, EndReview};
 pub use approval::asked;
 pub use close::CloseRequest;
+pub use edit_entitlement::{EditEntitlement, Setting};
+pub use edit_role::{EditRole, SetEdit};
 pub use elevated_role::{RoleContents, WriteRole, is_elevated_only};
 pub(crate) use elevated_role::{check_direct_grant, check_inheritance, kept};
+pub(crate) use eligibility::end_ineligible;
 pub use end::{EndGrant, Ending};
-pub use entitle::{DeleteEntitlement, PutEntitlement};
+pub use entitle::{DeleteEntitlement, PutEntitlement, WriteEntitlement};
 pub use expire::{DueRequest, ExpireRequests};
 pub use extend::{ExtendGrant, Extension};
 pub use external::{ChangeContract, RegisterExternal, RemoveExternal};
@@ -47,15 +58,18 @@ pub(crate) use external::{contract_end, within_contract};
 pub use labelled::{GrantLabelled, RevokeLabelled};
 pub use membership::{Memberships, memberships};
 pub use refusal::Refusal;
+pub use renewal::ReviewRenewal;
 pub use request::RequestAccess;
+pub use retract::RetractReview;
 pub use review::ReviewRequest;
 pub use rules::{Preview, preview};
 pub(crate) use separation::separates;
 pub use separation::{CreateSeparation, DeleteSeparation};
 pub(crate) use separation::{check_grant, check_role};
+pub use strict::{StrictRequest, effective_permissions};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{State, Touch, WriteSet};
+use crate::{State, Touch, WriteSet, since};
 
 /// An elevation command. In the audit log, each is named after its API call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::VariantNames)]
@@ -117,6 +131,18 @@ pub enum Elevation {
     /// Completes an access review that is due.
     #[strum(serialize = "CompleteAccessReview")]
     CompleteReview(CompleteReview),
+    /// Creates or updates an entitlement, and sets whether it is strict.
+    #[strum(serialize = "PutEntitlement")]
+    WriteEntitlement(Box<WriteEntitlement>),
+    /// Changes some fields of an entitlement.
+    EditEntitlement(EditEntitlement),
+    /// Changes some fields of a role.
+    EditRole(Box<EditRole>),
+    /// Approves or denies the renewal of a grant.
+    #[strum(serialize = "ReviewAccessRequest")]
+    ReviewRenewal(Box<ReviewRenewal>),
+    /// Takes back the caller's review of an open request.
+    RetractReview(RetractReview),
 }
 
 /// A change to elevation state.
@@ -146,6 +172,12 @@ pub enum Put {
     AccessReview(Box<AccessReview>),
     /// Adds a grant to an access review, or records the decision on it.
     ReviewedGrant(Box<ReviewedGrant>),
+    /// Marks an entitlement for this role as strict.
+    Strict(EntitlementId, RoleId),
+    /// Removes the strict mark from an updated or deleted entitlement.
+    NotStrict(EntitlementId),
+    /// Sets the additional state of a request under a strict entitlement.
+    StrictRequest(Box<StrictRequest>),
 }
 
 /// The fields of a grant that checks read. Commands that create a grant include them, so that readers know what may be
@@ -195,6 +227,11 @@ macro_rules! each {
             Elevation::DecideReview($step) => $body,
             Elevation::EndReview($step) => $body,
             Elevation::CompleteReview($step) => $body,
+            Elevation::WriteEntitlement($step) => $body,
+            Elevation::EditEntitlement($step) => $body,
+            Elevation::EditRole($step) => $body,
+            Elevation::ReviewRenewal($step) => $body,
+            Elevation::RetractReview($step) => $body,
         }
     };
 }
@@ -215,6 +252,15 @@ impl Elevation {
 }
 
 impl Elevation {
+    /// Returns the cluster version that introduced this step.
+    pub fn since(&self) -> u32 {
+        match self {
+            Self::WriteEntitlement(_) | Self::ReviewRenewal(_) => since::STRICT_ENTITLEMENTS,
+            Self::EditEntitlement(_) | Self::EditRole(_) | Self::RetractReview(_) => since::EDITS,
+            _ => since::ELEVATION,
+        }
+    }
+
     /// Sets the id of the object that this step creates. The leader calls it if the caller gave no id.
     #[must_use]
     pub fn named(mut self, id: GrantId) -> Self {
@@ -240,6 +286,11 @@ impl Elevation {
             | Self::RemoveExternal(_)
             | Self::DecideReview(_)
             | Self::EndReview(_)
+            | Self::WriteEntitlement(_)
+            | Self::EditEntitlement(_)
+            | Self::EditRole(_)
+            | Self::ReviewRenewal(_)
+            | Self::RetractReview(_)
             | Self::CompleteReview(_) => {}
         }
         self

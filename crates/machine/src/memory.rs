@@ -12,7 +12,7 @@ use portcullis_model::{
 };
 use portcullis_schema::{Schema, compile};
 
-use crate::elevation::{Group, Put};
+use crate::elevation::{Group, Put, StrictRequest};
 use crate::{
     Change, Effect, IdempotencyRecord, IdempotencyRecordKey, Read, RoleUser, State, StoredSchema, WebhookEffect,
 };
@@ -52,6 +52,8 @@ struct Contents {
     terms: BTreeMap<GrantId, Terms>,
     separations: BTreeMap<SeparationId, Separation>,
     elevated_only: BTreeSet<RoleId>,
+    strict: BTreeSet<EntitlementId>,
+    strict_requests: BTreeMap<RequestId, StrictRequest>,
     externals: BTreeMap<Object, External>,
     access_reviews: BTreeMap<AccessReviewId, AccessReview>,
     reviewed_grants: BTreeMap<(AccessReviewId, GrantId), ReviewedGrant>,
@@ -170,6 +172,8 @@ impl Contents {
             terms: BTreeMap::new(),
             separations: BTreeMap::new(),
             elevated_only: BTreeSet::new(),
+            strict: BTreeSet::new(),
+            strict_requests: BTreeMap::new(),
             externals: BTreeMap::new(),
             access_reviews: BTreeMap::new(),
             reviewed_grants: BTreeMap::new(),
@@ -221,6 +225,9 @@ impl Contents {
             Put::NotElevatedOnly(role) => {
                 self.elevated_only.remove(role);
             }
+            Put::Strict(id, _) => drop(self.strict.insert(id.clone())),
+            Put::NotStrict(id) => drop(self.strict.remove(id)),
+            Put::StrictRequest(state) => drop(self.strict_requests.insert(state.request.clone(), (**state).clone())),
             Put::AccessReview(review) => drop(self.access_reviews.insert(review.id.clone(), (**review).clone())),
             Put::ReviewedGrant(item) => {
                 self.reviewed_grants.insert((item.review.clone(), item.grant.clone()), (**item).clone());
@@ -421,6 +428,22 @@ impl State for Memory {
 
     fn entitlement(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<Option<Entitlement>> {
         Ok(self.contents(tenant).and_then(|contents| contents.entitlements.get(entitlement).cloned()))
+    }
+
+    fn is_strict(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<bool> {
+        Ok(self.contents(tenant).is_some_and(|contents| contents.strict.contains(entitlement)))
+    }
+
+    fn has_strict_entitlements(&self, tenant: &TenantId) -> Read<bool> {
+        Ok(self.contents(tenant).is_some_and(|contents| !contents.strict.is_empty()))
+    }
+
+    fn strict_entitlements(&self, tenant: &TenantId) -> Read<Vec<EntitlementId>> {
+        Ok(self.contents(tenant).into_iter().flat_map(|contents| contents.strict.iter().cloned()).collect())
+    }
+
+    fn strict_request(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<StrictRequest>> {
+        Ok(self.contents(tenant).and_then(|contents| contents.strict_requests.get(request).cloned()))
     }
 
     fn separations(&self, tenant: &TenantId) -> Read<Vec<Separation>> {

@@ -10,7 +10,7 @@ use portcullis_model::{
 use portcullis_schema::Schema;
 
 use crate::IdempotencyRecord;
-use crate::elevation::Group;
+use crate::elevation::{Group, StrictRequest};
 
 /// The result of reading the state.
 pub type Read<T> = Result<T, Unreadable>;
@@ -130,6 +130,14 @@ pub trait State {
     }
     /// An entitlement.
     fn entitlement(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<Option<Entitlement>>;
+    /// Whether an entitlement is strict.
+    fn is_strict(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<bool>;
+    /// Whether a tenant has a strict entitlement. Every deletion of a relationship asks, so this must be cheap.
+    fn has_strict_entitlements(&self, tenant: &TenantId) -> Read<bool>;
+    /// The strict entitlements of a tenant, in the order of their ids.
+    fn strict_entitlements(&self, tenant: &TenantId) -> Read<Vec<EntitlementId>>;
+    /// The additional state of a request under a strict entitlement, if it has any.
+    fn strict_request(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<StrictRequest>>;
     /// A request for access, open or not.
     fn access_request(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<AccessRequest>>;
     /// A grant's constraints other than its window, if it has any.

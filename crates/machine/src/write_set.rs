@@ -65,6 +65,19 @@ pub enum Touch {
     Risk(TenantId, Object),
     /// A subject's deactivation: every check of that subject. Inverted, like a lock.
     Deactivation(TenantId, Object),
+    /// Every grant under a strict entitlement.
+    StrictGrants(TenantId),
+}
+
+/// The holders of grants under strict entitlements that a removal may affect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StrictHolders<'a> {
+    /// No holder.
+    None,
+    /// One holder.
+    One(&'a Object),
+    /// Any holder in the tenant.
+    All,
 }
 
 impl Touch {
@@ -79,6 +92,7 @@ impl Touch {
             | Self::Relationship(tenant, _)
             | Self::Relationships(tenant, _)
             | Self::Schema(tenant)
+            | Self::StrictGrants(tenant)
             | Self::Lock(tenant, _)
             | Self::Risk(tenant, _)
             | Self::Deactivation(tenant, _)
@@ -86,9 +100,21 @@ impl Touch {
         }
     }
 
+    /// Returns the holders whose grants under strict entitlements may end if this item is removed. Removing a relationship can take
+    /// its subject, or the members of its subject, out of an eligible group.
+    pub fn strict_holders(&self) -> StrictHolders<'_> {
+        match self {
+            Self::Relationship(_, Relationship { subject: Subject::Object(holder), .. }) => StrictHolders::One(holder),
+            Self::Tenant(_) | Self::Relationship(..) | Self::Relationships(..) | Self::StrictGrants(_) => {
+                StrictHolders::All
+            }
+            _ => StrictHolders::None,
+        }
+    }
+
     fn covers_grant(&self, owner: &TenantId, grant: &Grant) -> bool {
         match self {
-            Self::Tenant(tenant) => tenant == owner,
+            Self::Tenant(tenant) | Self::StrictGrants(tenant) => tenant == owner,
             Self::Grant(tenant, id) => tenant == owner && *id == grant.id,
             Self::WholeGrant { tenant, id, subject, role, scope } => {
                 tenant == owner
@@ -117,6 +143,7 @@ impl Touch {
             Self::Role(..)
             | Self::Grant(..)
             | Self::WholeGrant { .. }
+            | Self::StrictGrants(_)
             | Self::Grants(..)
             | Self::Schema(_)
             | Self::Lock(..)
@@ -132,6 +159,7 @@ impl Touch {
             Self::Role(tenant, role) => tenant == owner && role == wanted,
             Self::Grant(..)
             | Self::WholeGrant { .. }
+            | Self::StrictGrants(_)
             | Self::Grants(..)
             | Self::Relationship(..)
             | Self::Relationships(..)
@@ -151,6 +179,7 @@ impl Touch {
             Self::Role(..)
             | Self::Grant(..)
             | Self::WholeGrant { .. }
+            | Self::StrictGrants(_)
             | Self::Grants(..)
             | Self::Relationship(..)
             | Self::Relationships(..)
@@ -167,6 +196,7 @@ impl Touch {
             Self::Role(..)
             | Self::Grant(..)
             | Self::WholeGrant { .. }
+            | Self::StrictGrants(_)
             | Self::Grants(..)
             | Self::Relationship(..)
             | Self::Relationships(..)
@@ -212,6 +242,12 @@ impl WriteSet {
     /// Returns whether an effect was declared. Effects that no decision depends on need no declaration.
     pub fn covers(&self, effect: &Effect) -> bool {
         self.first_not_covered(std::slice::from_ref(effect)).is_none()
+    }
+
+    /// Returns whether the command may end a grant that `holder` has under a strict entitlement.
+    pub fn covers_strict_holder(&self, tenant: &TenantId, holder: &Object) -> bool {
+        let mut touches = self.may_remove.iter().filter(|touch| touch.tenant() == tenant);
+        touches.any(|touch| [StrictHolders::All, StrictHolders::One(holder)].contains(&touch.strict_holders()))
     }
 
     /// Returns the first undeclared effect.

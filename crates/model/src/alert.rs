@@ -24,6 +24,8 @@ pub enum AlertRule {
     ElevationHours,
     /// A subject acts after a long period of inactivity.
     Dormant,
+    /// An update weakens the approval rules of an entitlement. The update itself raises the alert, so the rule has no setting.
+    ApprovalWeakened,
 }
 
 /// An alert raised by a detection rule.
@@ -40,7 +42,7 @@ pub struct Alert {
 }
 
 impl AlertRule {
-    /// All rules.
+    /// The rules that have a setting.
     pub const ALL: [Self; 7] = [
         Self::DenialBurst,
         Self::Probing,

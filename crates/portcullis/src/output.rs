@@ -27,6 +27,13 @@ pub(crate) fn line(text: impl Display) {
     }
 }
 
+/// Prints the server's warnings to standard error.
+pub(crate) fn warnings(warnings: &[String]) {
+    for warning in warnings {
+        eprintln!("warning: {warning}");
+    }
+}
+
 /// Prints a message as JSON, or exits if it cannot be encoded.
 fn json<M: Document>(message: &M) {
     match to_json(message) {

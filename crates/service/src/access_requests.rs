@@ -1,9 +1,13 @@
 //! `portcullis.v1.AccessRequests`.
 
+mod details;
+
 use portcullis_machine::Outcome;
-use portcullis_machine::elevation::{CloseRequest, Elevation, RequestAccess, ReviewRequest};
+use portcullis_machine::elevation::{
+    CloseRequest, Elevation, RequestAccess, RetractReview, ReviewRenewal, ReviewRequest,
+};
 use portcullis_model::{
-    AccessRequest, Close, EntitlementId, Object, RequestFilter, RequestId, Right, Subject, TenantId,
+    AccessRequest, Close, EntitlementId, Object, RequestFilter, RequestId, RequestState, Right, Subject, TenantId,
 };
 use portcullis_node::{Action, Concern, Written};
 use portcullis_wire::{self as wire, v1};
@@ -11,6 +15,7 @@ use portcullis_wire::{self as wire, v1};
 use crate::auth::hide_existence::LOCKED;
 use crate::call::{Call, check_dry_run, position};
 use crate::{Error, Request, Service, entitlements, error, paging};
+pub(crate) use details::detailed;
 
 /// Placeholder for the id that the leader generates.
 pub(crate) const TO_BE_MADE: &str = "new";
@@ -40,9 +45,13 @@ impl Service {
         let source = call.source(call.message.consistency.as_ref()).await?;
         let read = call.node.access_request(&source, &tenant, &id).map_err(|error| error::view(&error))?;
         let own = RequestFilter { of: Some(call.admission.actor.person().clone()), ..RequestFilter::default() };
-        let found = read.found.filter(|request| sees_all || own.matches(request)).ok_or_else(|| missing(&id))?;
+        let is_reviewer = |request: &AccessRequest| {
+            call.node.reviewer(&tenant, call.admission.actor.person()).is_ok_and(|reviewer| reviewer.may_read(request))
+        };
+        let found = read.found.filter(|request| sees_all || own.matches(request) || is_reviewer(request));
+        let found = found.ok_or_else(|| missing(&id))?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
-        Ok(v1::GetAccessRequestResponse { request: Some(wire::wire_access_request(&found)), position })
+        Ok(v1::GetAccessRequestResponse { request: Some(detailed(&call.node, &source, &tenant, &found)?), position })
     }
 
     pub async fn list_access_requests(
@@ -70,8 +79,15 @@ impl Service {
         let wanted = (&filter, reviewer.as_ref());
         let read = call.node.access_requests(&source, &tenant, wanted, &is_wanted, after.as_deref(), most);
         let read = read.map_err(|error| error::view(&error))?;
+        let show = |request: &AccessRequest| {
+            if message.to_review {
+                detailed(&call.node, &source, &tenant, request)
+            } else {
+                Ok(wire::wire_access_request(request))
+            }
+        };
         Ok(v1::ListAccessRequestsResponse {
-            requests: read.found.items.iter().map(wire::wire_access_request).collect(),
+            requests: read.found.items.iter().map(show).collect::<Result<_, _>>()?,
             next_page_token: paging::token(&call, "access-requests", read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         })
@@ -88,12 +104,38 @@ impl Service {
         let shorter_ms = wire::optional_ms("duration", call.message.duration.as_ref()).map_err(error::field)?;
         let source = call.source(None).await?;
         let found = call.node.access_request(&source, &tenant, &id).map_err(|error| error::view(&error))?.found;
-        let AccessRequest { id, beneficiary, role, scope, .. } = found.ok_or_else(|| missing(&id))?;
-        let step = Elevation::Review(ReviewRequest { request: id, beneficiary, role, scope, verdict, shorter_ms });
+        let AccessRequest { id, beneficiary, role, scope, reviews, entitlement, modified, .. } =
+            found.ok_or_else(|| missing(&id))?;
+        let is_strict = call.node.is_strict(&source, &tenant, &entitlement).map_err(|error| error::view(&error))?;
+        let renews = call.node.renewed_by(&source, &tenant, &id).map_err(|error| error::view(&error))?;
+        let review = ReviewRequest { request: id, beneficiary, role, scope, verdict, shorter_ms };
+        let step = match renews {
+            None => Elevation::Review(review),
+            Some(grant) => Elevation::ReviewRenewal(Box::new(ReviewRenewal { review, grant })),
+        };
         let options = call.message.options.clone();
-        let written = call.write(tenant, options.as_ref(), named(step)).await?;
+        let written = call.write(tenant.clone(), options.as_ref(), named(step)).await?;
+        let usable_for = usable_for(&call.with(()), &tenant, &written).await;
+        let warnings = match &written.outcome {
+            // A retry is answered with the first outcome, which may be older than the reviews that were read.
+            Outcome::Request(after) if is_strict && modified < after.modified => details::discarded(&reviews, after),
+            _ => Vec::new(),
+        };
         let (request, position) = decided(&call, written)?;
-        Ok(v1::ReviewAccessRequestResponse { request, position })
+        Ok(v1::ReviewAccessRequestResponse { request, position, usable_for, warnings })
+    }
+
+    pub async fn retract_review(
+        &self,
+        request: Request<v1::RetractReviewRequest>,
+    ) -> Result<v1::RetractReviewResponse, Error> {
+        let (call, message) = Call::new(self, request).await?.split();
+        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let step =
+            Elevation::RetractReview(RetractReview { request: wire::field("id", &message.id).map_err(error::field)? });
+        let written = call.write(tenant, message.options.as_ref(), named(step)).await?;
+        let (request, position) = decided(&call, written)?;
+        Ok(v1::RetractReviewResponse { request, position })
     }
 
     pub async fn withdraw_access_request(
@@ -143,8 +185,9 @@ async fn create(
     let is_named = !message.id.is_empty();
     let action = Action::Elevate { step: Box::new(Elevation::Request(Box::new(asked))), is_named };
     let written = call.write(tenant.clone(), message.options.as_ref(), action).await?;
+    let usable_for = usable_for(&call.with(()), tenant, &written).await;
     let (request, position) = decided(call, written)?;
-    Ok(v1::CreateAccessRequestResponse { request, position, ..v1::CreateAccessRequestResponse::default() })
+    Ok(v1::CreateAccessRequestResponse { request, position, usable_for, ..v1::CreateAccessRequestResponse::default() })
 }
 
 /// Parses the request and fills in the role and default scope from the entitlement.
@@ -199,7 +242,21 @@ async fn preview(
         objections: preview.objections.iter().map(objection).collect(),
         reviewers: preview.reviewers.iter().map(ToString::to_string).collect(),
         position: None,
+        usable_for: None,
     })
+}
+
+/// Returns the usable window of the grant that a write created for a request, if it did and the grant can be read.
+async fn usable_for(call: &Call<()>, tenant: &TenantId, written: &Written) -> Option<wire::Duration> {
+    let Outcome::Request(request) = &written.outcome else { return None };
+    if !matches!(request.state, RequestState::Approved { .. }) {
+        return None;
+    }
+    let source = call.source_after(written.revision).await.ok()?;
+    let grant =
+        call.node.grant(&source, tenant, &request.id).ok()?.found.filter(|grant| grant.created == written.revision)?;
+    let terms = call.node.terms(&source, tenant, &request.id).ok()?.found;
+    call.node.usable_ms(&grant, terms.as_ref()).map(wire::wire_duration)
 }
 
 fn named(step: Elevation) -> Action {

@@ -111,6 +111,20 @@ impl<T> Call<T> {
         self.node.source(freshness, self.deadline).await.map_err(|error| self.hinted(error::view(&error)))
     }
 
+    /// Waits for a read source that includes a write, which may be acknowledged before this node has applied it.
+    pub(crate) async fn source_after(&self, revision: Revision) -> Result<Source, Error> {
+        self.node
+            .source(Freshness::AtLeast(self.token(revision)), self.deadline)
+            .await
+            .map_err(|error| error::view(&error))
+    }
+
+    /// Returns a read source for the state that a write replaced.
+    pub(crate) async fn source_before(&self, revision: Revision) -> Result<Source, Error> {
+        let before = self.token(Revision(revision.0.saturating_sub(1)));
+        self.node.source(Freshness::Exactly(before), self.deadline).await.map_err(|error| error::view(&error))
+    }
+
     /// Fails if the tenant does not exist. An empty list would make a misspelt tenant look like one without grants or locks.
     ///
     /// A caller that may not read the tenant must not learn whether it exists, and gets the empty list.

@@ -1,9 +1,12 @@
 //! `portcullis.v1.Entitlements`.
 
+mod edit;
+mod warnings;
+
 use portcullis_machine::Outcome;
-use portcullis_machine::elevation::{DeleteEntitlement, Elevation, PutEntitlement};
-use portcullis_model::{EntitlementId, Object, Right};
-use portcullis_node::{Action, MembershipError};
+use portcullis_machine::elevation::{DeleteEntitlement, Elevation, PutEntitlement, WriteEntitlement};
+use portcullis_model::{Entitlement, EntitlementId, Object, Right, TenantId};
+use portcullis_node::{Action, MembershipError, Source};
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, position};
@@ -17,11 +20,10 @@ impl Service {
     ) -> Result<v1::CreateEntitlementResponse, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let action = put(call.message.entitlement.as_ref(), false)?;
-        let options = call.message.options.clone();
-        let written = call.write(tenant, options.as_ref(), action).await?;
-        let position = Some(position(&self.node, &written));
-        Ok(v1::CreateEntitlementResponse { entitlement: Some(entitlement(written.outcome)?), position })
+        let (call, message) = call.split();
+        let step = put(&call, message.entitlement.as_ref(), false)?;
+        let Stored { entitlement, position, warnings } = write(&call, &tenant, message.options.as_ref(), step).await?;
+        Ok(v1::CreateEntitlementResponse { entitlement, position, warnings })
     }
 
     pub async fn get_entitlement(
@@ -35,7 +37,7 @@ impl Service {
         let read = call.node.entitlement(&source, &tenant, &id).map_err(|error| error::view(&error))?;
         let entitlement = read.found.ok_or_else(|| missing(&id))?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
-        Ok(v1::GetEntitlementResponse { entitlement: Some(wire::wire_entitlement(&entitlement)), position })
+        Ok(v1::GetEntitlementResponse { entitlement: Some(shown(&call, &source, &tenant, &entitlement)?), position })
     }
 
     pub async fn list_entitlements(
@@ -69,7 +71,12 @@ impl Service {
             call.node.entitlements(&source, &tenant, after, most).map_err(|error| error::view(&error))?
         };
         Ok(v1::ListEntitlementsResponse {
-            entitlements: read.found.items.iter().map(wire::wire_entitlement).collect(),
+            entitlements: read
+                .found
+                .items
+                .iter()
+                .map(|one| shown(&call, &source, &tenant, one))
+                .collect::<Result<_, _>>()?,
             next_page_token: paging::token(&call, "entitlements", read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         })
@@ -81,11 +88,22 @@ impl Service {
     ) -> Result<v1::UpdateEntitlementResponse, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let action = put(call.message.entitlement.as_ref(), true)?;
-        let options = call.message.options.clone();
-        let written = call.write(tenant, options.as_ref(), action).await?;
-        let position = Some(position(&self.node, &written));
-        Ok(v1::UpdateEntitlementResponse { entitlement: Some(entitlement(written.outcome)?), position })
+        let (call, message) = call.split();
+        let step = put(&call, message.entitlement.as_ref(), true)?;
+        let Stored { entitlement, position, warnings } = write(&call, &tenant, message.options.as_ref(), step).await?;
+        Ok(v1::UpdateEntitlementResponse { entitlement, position, warnings })
+    }
+
+    pub async fn edit_entitlement(
+        &self,
+        request: Request<v1::EditEntitlementRequest>,
+    ) -> Result<v1::EditEntitlementResponse, Error> {
+        let (call, message) = Call::new(self, request).await?.split();
+        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        check_size(message.entitlement.as_ref())?;
+        let step = Elevation::EditEntitlement(edit::parse(&message).map_err(error::field)?);
+        let Stored { entitlement, position, warnings } = write(&call, &tenant, message.options.as_ref(), step).await?;
+        Ok(v1::EditEntitlementResponse { entitlement, position, warnings })
     }
 
     pub async fn delete_entitlement(
@@ -102,7 +120,7 @@ impl Service {
     }
 }
 
-fn put(given: Option<&v1::Entitlement>, replaces: bool) -> Result<Action, Error> {
+fn check_size(given: Option<&v1::Entitlement>) -> Result<(), Error> {
     // The response repeats the entitlement, and must not fail after the write was applied.
     let (bytes, most) =
         (given.map_or(0, size::of_item), portcullis_model::limit::MESSAGE_BYTES_MAX - size::ENVELOPE_BYTES_MAX);
@@ -110,16 +128,71 @@ fn put(given: Option<&v1::Entitlement>, replaces: bool) -> Result<Action, Error>
         let problem = format!("{bytes} bytes exceed the limit of {most}: name groups instead of their members");
         return Err(error::invalid("entitlement", &problem));
     }
-    let (id, policy) = wire::entitlement(given).map_err(error::field)?;
-    let step = Elevation::PutEntitlement(Box::new(PutEntitlement { id, policy, replaces }));
-    Ok(Action::Elevate { step: Box::new(step), is_named: true })
+    Ok(())
 }
 
-fn entitlement(outcome: Outcome) -> Result<v1::Entitlement, Error> {
-    match outcome {
-        Outcome::Entitlement(entitlement) => Ok(wire::wire_entitlement(&entitlement)),
-        other => Err(error::unexpected(&other)),
+fn put(call: &Call<()>, given: Option<&v1::Entitlement>, replaces: bool) -> Result<Elevation, Error> {
+    check_size(given)?;
+    let (id, policy) = wire::entitlement(given).map_err(error::field)?;
+    let put = PutEntitlement { id, policy, replaces };
+    Ok(match given.and_then(|given| given.strict) {
+        // An older cluster has no strict entitlements, and accepts `false` so that an entitlement can be read and written back.
+        Some(strict) if strict || replaces && call.node.supports_strict() => {
+            Elevation::WriteEntitlement(Box::new(WriteEntitlement { put, strict }))
+        }
+        Some(_) | None => Elevation::PutEntitlement(Box::new(put)),
+    })
+}
+
+/// The response to a write of an entitlement.
+struct Stored {
+    entitlement: Option<v1::Entitlement>,
+    position: Option<v1::Position>,
+    warnings: Vec<String>,
+}
+
+async fn write(
+    call: &Call<()>,
+    tenant: &TenantId,
+    options: Option<&v1::WriteOptions>,
+    step: Elevation,
+) -> Result<Stored, Error> {
+    let is_edit = matches!(step, Elevation::EditEntitlement(_));
+    let written = call.write(tenant.clone(), options, Action::Elevate { step: Box::new(step), is_named: true }).await?;
+    let position = Some(position(&call.node, &written));
+    let Outcome::Entitlement(entitlement) = written.outcome else { return Err(error::unexpected(&written.outcome)) };
+    let (mut message, mut warnings) = (wire::wire_entitlement(&entitlement), Vec::new());
+    let examined = async {
+        let source = call.source_after(written.revision).await?;
+        message = shown(call, &source, tenant, &entitlement)?;
+        if !is_edit && entitlement.created != entitlement.modified {
+            let before = call.source_before(written.revision).await?;
+            let old =
+                call.node.entitlement(&before, tenant, &entitlement.id).map_err(|error| error::view(&error))?.found;
+            warnings.extend(old.and_then(|old| warnings::dropped(&old.policy, &entitlement.policy)));
+        }
+        warnings.extend(warnings::not_strict(&message));
+        warnings.extend(warnings::unreachable_rules(call, &source, tenant, &entitlement.policy).await?);
+        Ok::<(), Error>(())
+    };
+    // The write has committed, so it must not be reported as failed.
+    if examined.await.is_err() {
+        warnings.push(
+            "the entitlement was written, but could not be examined for warnings: see `entitlement get`".to_owned(),
+        );
     }
+    Ok(Stored { entitlement: Some(message), position, warnings })
+}
+
+/// Converts an entitlement read from `source` to its wire form.
+fn shown<T>(
+    call: &Call<T>,
+    source: &Source,
+    tenant: &TenantId,
+    entitlement: &Entitlement,
+) -> Result<v1::Entitlement, Error> {
+    let strict = call.node.is_strict(source, tenant, &entitlement.id).map_err(|error| error::view(&error))?;
+    Ok(v1::Entitlement { strict: Some(strict), ..wire::wire_entitlement(entitlement) })
 }
 
 /// Returns the error for an entitlement that does not exist.

@@ -20,7 +20,7 @@ use crate::auth::required_permissions::RequiresPermissions;
 use crate::call::{Call, position};
 use crate::{Error, Request, Service, error, paging, size};
 pub(crate) use derived::Derived;
-use grant_holder::Change;
+use grant_holder::{Change, Changed};
 
 /// The end of the year 9999, which stands for the end of a permanent grant.
 const END_OF_TIME: Timestamp = Timestamp(253_402_300_800_000);
@@ -47,9 +47,10 @@ impl Service {
         // Tags are a set, and are returned in the order in which they are stored.
         let tags = call.message.tags.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect();
         let session = call.message.session.clone();
+        let usable_for = call.node.usable_ms(&grant, None).map(wire::wire_duration);
         let derived = Derived::of_write(&call.node, &tenant, &grant, call.deadline).await;
         let grant = Some(derived.add_to(&grant, v1::Grant { session, tags, ..wire::wire_grant(&grant) }));
-        Ok(v1::CreateGrantResponse { grant, position })
+        Ok(v1::CreateGrantResponse { grant, position, usable_for })
     }
 
     pub async fn get_grant(&self, request: Request<v1::GetGrantRequest>) -> Result<v1::GetGrantResponse, Error> {
@@ -149,9 +150,9 @@ impl Service {
         let call = Call::new(self, request).await?;
         let asked_ms = wire::optional_ms("duration", call.message.duration.as_ref()).map_err(error::field)?;
         let (message, how) = (&call.message, Change::Extend(Extension::Renew(asked_ms)));
-        let (grant, position) =
+        let Changed { grant, position, request } =
             grant_holder::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
-        Ok(v1::RenewGrantResponse { grant, position })
+        Ok(v1::RenewGrantResponse { grant, position, request })
     }
 
     pub async fn keep_grant_alive(
@@ -160,7 +161,7 @@ impl Service {
     ) -> Result<v1::KeepGrantAliveResponse, Error> {
         let call = Call::new(self, request).await?;
         let (message, how) = (&call.message, Change::Extend(Extension::KeepAlive));
-        let (grant, position) =
+        let Changed { grant, position, .. } =
             grant_holder::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
         Ok(v1::KeepGrantAliveResponse { grant, position })
     }
@@ -171,7 +172,7 @@ impl Service {
     ) -> Result<v1::RelinquishGrantResponse, Error> {
         let call = Call::new(self, request).await?;
         let (message, how) = (&call.message, Change::End(Ending::Relinquish));
-        let (grant, position) =
+        let Changed { grant, position, .. } =
             grant_holder::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
         Ok(v1::RelinquishGrantResponse { grant, position })
     }
@@ -182,7 +183,7 @@ impl Service {
     ) -> Result<v1::ConsumeGrantResponse, Error> {
         let call = Call::new(self, request).await?;
         let (message, how) = (&call.message, Change::End(Ending::Consume));
-        let (grant, position) =
+        let Changed { grant, position, .. } =
             grant_holder::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
         Ok(v1::ConsumeGrantResponse { grant, position })
     }

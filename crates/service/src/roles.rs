@@ -1,11 +1,13 @@
 //! `portcullis.v1.Roles`.
 
+use std::collections::BTreeSet;
+
 use portcullis_machine::Outcome;
 use portcullis_machine::command::{CreateRole, UpdateRole};
-use portcullis_machine::elevation::{Elevation, RoleContents, WriteRole};
-use portcullis_model::{Role, RoleId, TenantId};
+use portcullis_machine::elevation::{EditRole, Elevation, RoleContents, SetEdit, WriteRole};
+use portcullis_model::{Revision, Role, RoleId, TenantId};
 use portcullis_node::{Action, Source};
-use portcullis_wire::{self as wire, v1};
+use portcullis_wire::{self as wire, FieldError, v1};
 
 use crate::call::{Call, position};
 use crate::{Error, Request, Service, error, paging};
@@ -73,10 +75,29 @@ impl Service {
             }
         };
         let options = call.message.options.clone();
-        let written = call.write(tenant, options.as_ref(), action).await?;
+        let written = call.write(tenant.clone(), options.as_ref(), action).await?;
         let position = Some(position(&self.node, &written));
         let (role, dormant_grants) = role(written.outcome)?;
-        Ok(v1::UpdateRoleResponse { role: Some(role), position, dormant_grants })
+        // The write has committed, so it must not be reported as failed.
+        let warning = dropped(&call.with(()), &tenant, &role, written.revision).await;
+        let warning = warning
+            .unwrap_or_else(|_| Some("the role was updated, but its previous version could not be read".to_owned()));
+        Ok(v1::UpdateRoleResponse {
+            role: Some(role),
+            position,
+            dormant_grants,
+            warnings: warning.into_iter().collect(),
+        })
+    }
+
+    pub async fn edit_role(&self, request: Request<v1::EditRoleRequest>) -> Result<v1::EditRoleResponse, Error> {
+        let (call, message) = Call::new(self, request).await?.split();
+        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let step = Box::new(Elevation::EditRole(Box::new(edit(&message).map_err(error::field)?)));
+        let written = call.write(tenant, message.options.as_ref(), Action::Elevate { step, is_named: true }).await?;
+        let position = Some(position(&self.node, &written));
+        let (role, dormant_grants) = role(written.outcome)?;
+        Ok(v1::EditRoleResponse { role: Some(role), position, dormant_grants })
     }
 
     pub async fn delete_role(&self, request: Request<v1::DeleteRoleRequest>) -> Result<v1::DeleteRoleResponse, Error> {
@@ -86,6 +107,90 @@ impl Service {
         let options = call.message.options.clone();
         let written = call.write(tenant, options.as_ref(), action).await?;
         Ok(v1::DeleteRoleResponse { position: Some(position(&self.node, &written)) })
+    }
+}
+
+/// Names the entries that the write at `revision` removed from a role.
+async fn dropped(
+    call: &Call<()>,
+    tenant: &TenantId,
+    new: &v1::Role,
+    revision: Revision,
+) -> Result<Option<String>, Error> {
+    let (id, before): (RoleId, _) =
+        (wire::field("id", &new.id).map_err(error::field)?, call.source_before(revision).await?);
+    let Some(old) = call.node.role(&before, tenant, &id).map_err(|error| error::view(&error))?.found else {
+        return Ok(None);
+    };
+    let old = wire::wire_role(&old, false);
+    let mut flags = Vec::new();
+    for (flag, old, new) in
+        [("--permission", old.permissions, &new.permissions), ("--inherits", old.inherits, &new.inherits)]
+    {
+        let gone: Vec<String> = old.into_iter().filter(|entry| !new.contains(entry)).collect();
+        if !gone.is_empty() {
+            flags.push(format!("{flag} {}", gone.join(" ")));
+        }
+    }
+    Ok((!flags.is_empty())
+        .then(|| format!("the update dropped {}: use `role edit` to change single entries", flags.join(" "))))
+}
+
+fn edit(message: &v1::EditRoleRequest) -> Result<EditRole, FieldError> {
+    let paths = message.update_mask.as_ref().map(|mask| mask.paths.as_slice()).unwrap_or_default();
+    let fields = [
+        ("permissions", !message.permissions.is_empty()),
+        ("inherits", !message.inherits.is_empty()),
+        ("elevated_only", message.elevated_only),
+    ];
+    if let Some(unknown) = paths.iter().find(|path| fields.iter().all(|(name, _)| *name != path.as_str())) {
+        let problem = format!("`{unknown}` is not an editable field: use permissions, inherits or elevated_only");
+        return Err(FieldError::new("update_mask", problem));
+    }
+    let is_named = |name: &str| paths.iter().any(|path| path == name);
+    if let Some((name, _)) = fields.into_iter().find(|(name, is_set)| *is_set && !is_named(name)) {
+        return Err(FieldError::new(
+            name,
+            "the field is set but not named in `update_mask`: name it, or leave it unset",
+        ));
+    }
+    let changes =
+        [&message.add_permissions, &message.remove_permissions, &message.add_inherits, &message.remove_inherits];
+    if paths.is_empty() && changes.iter().all(|entries| entries.is_empty()) {
+        return Err(FieldError::new(
+            "update_mask",
+            "there is nothing to change: name a field, or add or remove an entry",
+        ));
+    }
+    let permissions = set_edit(
+        "permissions",
+        is_named("permissions").then_some(wire::fields("permissions", &message.permissions)?),
+        wire::fields("add_permissions", &message.add_permissions)?,
+        wire::fields("remove_permissions", &message.remove_permissions)?,
+    )?;
+    let inherits = set_edit(
+        "inherits",
+        is_named("inherits").then_some(wire::fields("inherits", &message.inherits)?),
+        wire::fields("add_inherits", &message.add_inherits)?,
+        wire::fields("remove_inherits", &message.remove_inherits)?,
+    )?;
+    let elevated_only = is_named("elevated_only").then_some(message.elevated_only);
+    Ok(EditRole { id: wire::field("id", &message.id)?, permissions, inherits, elevated_only })
+}
+
+fn set_edit<T: Ord + std::fmt::Display>(
+    name: &str,
+    replacement: Option<BTreeSet<T>>,
+    add: BTreeSet<T>,
+    remove: BTreeSet<T>,
+) -> Result<SetEdit<T>, FieldError> {
+    if let Some(both) = add.intersection(&remove).next() {
+        return Err(FieldError::new(format!("add_{name}"), format!("`{both}` is both added and removed: choose one")));
+    }
+    match replacement {
+        None => Ok(SetEdit::Change { add, remove }),
+        Some(entries) if add.is_empty() && remove.is_empty() => Ok(SetEdit::Replace(entries)),
+        Some(_) => Err(FieldError::new(name, "the list is both replaced and added to or removed from: choose one")),
     }
 }
 

@@ -97,6 +97,7 @@ impl Rules {
                 let after = value.map(|value| long(value).ok_or_else(|| RuleError::Duration(rule, value.to_owned())));
                 self.dormant = after.transpose()?;
             }
+            AlertRule::ApprovalWeakened => return Err(RuleError::Unknown(rule.to_string())),
         }
         Ok(())
     }
@@ -111,6 +112,7 @@ impl Rules {
             AlertRule::SelfExpansion => switch(self.self_expansion),
             AlertRule::BreakGlass => switch(self.break_glass),
             AlertRule::ElevationHours => self.elevation_hours.as_ref().map(ToString::to_string),
+            AlertRule::ApprovalWeakened => switch(true),
             AlertRule::Dormant => self.dormant.map(|after| format!("{}d", after.as_secs() / DAY_S)),
         };
         value.unwrap_or_else(|| OFF.to_owned())

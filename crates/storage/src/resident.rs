@@ -16,6 +16,7 @@ mod overlay;
 mod qualifiers;
 mod roles;
 mod set;
+mod strict;
 mod tenant;
 mod usage;
 mod vector;

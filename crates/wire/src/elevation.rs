@@ -115,7 +115,7 @@ pub fn wire_duration(ms: u64) -> prost_types::Duration {
     prost_types::Duration { seconds: i64::try_from(ms / 1_000).unwrap_or(i64::MAX), nanos }
 }
 
-/// Converts an entitlement to its message.
+/// Converts an entitlement to its message. Leaves `strict` unset, because that setting is stored separately.
 pub fn wire_entitlement(entitlement: &Entitlement) -> v1::Entitlement {
     let policy = &entitlement.policy;
     let (on, text) = (|ms| Some(wire_duration(ms)), |text: &Option<String>| text.clone().unwrap_or_default());
@@ -148,6 +148,7 @@ pub fn wire_entitlement(entitlement: &Entitlement) -> v1::Entitlement {
         .into(),
         created_revision: entitlement.created.0,
         modified_revision: entitlement.modified.0,
+        strict: None,
     }
 }
 
@@ -175,6 +176,7 @@ pub fn wire_access_request(request: &AccessRequest) -> v1::AccessRequest {
         r#use: found.into(),
         created_revision: request.created.0,
         modified_revision: request.modified.0,
+        ..v1::AccessRequest::default()
     }
 }
 

@@ -19,7 +19,7 @@ pub use error::{Domain, FieldError};
 pub use from_model::shown as read_position;
 pub use from_model::*;
 pub use prost::Message;
-pub use prost_types::{Duration, Timestamp};
+pub use prost_types::{Duration, FieldMask, Timestamp};
 pub use to_model::*;
 
 /// The metadata key under which an `UNAVAILABLE` error gives the leader's address as `host:port`, if the node knows it.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use portcullis_caveat::{Edition, Program, Type, Verdict, compile_in};
 use portcullis_model::{AccessRequest, Context, Policy, RiskScore, SUBJECT_RISK, Timestamp, Value};
 
-use super::Refusal;
+use super::{Refusal, wording};
 use crate::{Read, State, since};
 
 /// Returns the parameters available to conditions. A claim that the caller did not present is missing, so a condition
@@ -72,10 +72,10 @@ fn answer(version: u32, condition: &str, request: &AccessRequest, now: Timestamp
         Some(Ok(Verdict::Fails)) => Answer::Fails,
         Some(Ok(Verdict::Missing(names))) => {
             let names: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
-            Answer::Unclear(format!("it is not known of the caller: {}", names.join(", ")))
+            Answer::Unclear(format!("{}: {}", wording::MISSING_PARAMETERS.text(version), names.join(", ")))
         }
         Some(Err(error)) => Answer::Unclear(error.message(Edition::of(version))),
-        None => Answer::Unclear("what is known of the request is too much".to_owned()),
+        None => Answer::Unclear(wording::CONTEXT_TOO_LARGE.text(version)),
     }
 }
 

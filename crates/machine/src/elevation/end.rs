@@ -2,7 +2,7 @@ use portcullis_model::{Grant, GrantId, GrantState, TenantId, Terms, Verdict};
 use serde::{Deserialize, Serialize};
 
 use super::extend::is_holder;
-use super::{Put, Refusal, locked};
+use super::{Put, Refusal, locked, wording};
 use crate::command::{Context, Decided, Stop};
 use crate::{Effect, Outcome, State, Touch, WriteSet};
 
@@ -51,11 +51,11 @@ impl EndGrant {
                 locked::check_held(context, &grant.subject, &grant.scope)?;
                 let uses = terms.and_then(|terms| Some((terms.uses_left?, terms)));
                 let Some((left, mut terms)) = uses else {
-                    let what = "may be used as often as one likes: there is nothing to count".to_owned();
+                    let what = wording::NO_USE_LIMIT.text(context.version);
                     return Err(Refusal::NoSuchTerm { grant: grant.id, what }.into());
                 };
                 if grant.state != GrantState::Active {
-                    let what = "has not begun: use it then".to_owned();
+                    let what = wording::NOT_STARTED.text(context.version);
                     return Err(Refusal::NoSuchTerm { grant: grant.id, what }.into());
                 }
                 if left <= 1 {

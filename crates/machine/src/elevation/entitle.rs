@@ -1,14 +1,14 @@
 use portcullis_model::{
-    Entitlement, EntitlementId, Grant, GrantFilter, GrantState, Justification, Narrowed, Policy, Subject, TenantId,
-    limit,
+    Alert, AlertRule, Entitlement, EntitlementId, Grant, GrantFilter, GrantState, Justification, Narrowed, Policy,
+    Subject, TenantId, limit,
 };
 use portcullis_schema::Member;
 use serde::{Deserialize, Serialize};
 
-use super::membership::{Memberships, lies_within};
-use super::{Group, Put, Refusal, condition};
+use super::membership::{Memberships, Written, lies_within};
+use super::{Group, Put, Refusal, condition, eligibility, weakening, wording};
 use crate::command::{Context, Decided, Stop, check_subject, revoke};
-use crate::{Effect, Outcome, State, Touch, WriteSet};
+use crate::{Effect, Outcome, State, Touch, WriteSet, since};
 
 /// Creates or updates an entitlement, which defines who may request a role and how.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +21,15 @@ pub struct PutEntitlement {
     pub replaces: bool,
 }
 
+/// Creates or updates an entitlement, and sets whether it is strict. [`PutEntitlement`] keeps that setting.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriteEntitlement {
+    /// The entitlement.
+    pub put: PutEntitlement,
+    /// Whether it is strict.
+    pub strict: bool,
+}
+
 /// Deletes an entitlement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteEntitlement {
@@ -30,20 +39,43 @@ pub struct DeleteEntitlement {
 
 /// Covers all grants of the tenant. Changing an entitlement may end or shorten its grants, which are known only at
 /// apply time.
-fn any_grant(tenant: &TenantId) -> Vec<Touch> {
+pub(super) fn any_grant(tenant: &TenantId) -> Vec<Touch> {
     vec![Touch::Grants(tenant.clone(), GrantFilter::default())]
+}
+
+impl WriteEntitlement {
+    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+        let mut footprint = self.put.footprint(tenant);
+        // Readers do not know yet that the entitlement's grants are strict.
+        if self.put.replaces && self.strict {
+            footprint.may_remove = any_grant(tenant);
+        }
+        footprint
+    }
+
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        self.put.write(context, Some(self.strict))
+    }
 }
 
 impl PutEntitlement {
     pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
         match (self.replaces, self.policy.narrowed) {
-            (false, _) | (true, Narrowed::Keep) => WriteSet::default(),
+            (false, _) => WriteSet::default(),
+            (true, Narrowed::Keep) => {
+                WriteSet { may_add: Vec::new(), may_remove: vec![Touch::StrictGrants(tenant.clone())] }
+            }
             (true, Narrowed::Revoke) => WriteSet { may_add: Vec::new(), may_remove: any_grant(tenant) },
             (true, Narrowed::Clamp) => WriteSet { may_add: any_grant(tenant), may_remove: any_grant(tenant) },
         }
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        self.write(context, None)
+    }
+
+    /// Writes the entitlement. A `strict` of `None` keeps the setting.
+    pub(super) fn write<S: State>(&self, context: &Context<'_, S>, strict: Option<bool>) -> Result<Decided, Stop> {
         let Context { state, tenant, revision, .. } = context;
         let old = state.entitlement(tenant, &self.id)?;
         match (&old, self.replaces) {
@@ -55,9 +87,23 @@ impl PutEntitlement {
         let created = old.as_ref().map_or(*revision, |old| old.created);
         let entitlement =
             Box::new(Entitlement { id: self.id.clone(), policy: self.policy.clone(), created, modified: *revision });
-        let mut effects = if old.is_some() { narrow(context, &entitlement)? } else { Vec::new() };
-        let put = Put::Entitlement(entitlement.clone());
-        effects.push(Effect::Elevation { tenant: (*tenant).clone(), put });
+        let was_strict = state.is_strict(tenant, &self.id)?;
+        let is_strict = strict.unwrap_or(was_strict);
+        let mut effects = if old.is_some() { narrow(context, &entitlement, is_strict)? } else { Vec::new() };
+        let mut put = |put| effects.push(Effect::Elevation { tenant: (*tenant).clone(), put });
+        put(Put::Entitlement(entitlement.clone()));
+        if is_strict {
+            put(Put::Strict(self.id.clone(), self.policy.role.clone()));
+        } else if was_strict {
+            put(Put::NotStrict(self.id.clone()));
+        }
+        let is_weaker =
+            was_strict && !is_strict || old.is_some_and(|old| weakening::is_weaker(&old.policy, &self.policy));
+        if is_weaker && context.version >= since::STRICT_ENTITLEMENTS {
+            let (subject, with) = (context.actor.person().clone(), format!("entitlement:{}", self.id).parse().ok());
+            let alert = Box::new(Alert { rule: AlertRule::ApprovalWeakened, subject, with, times: 1 });
+            effects.push(Effect::Alert { tenant: (*tenant).clone(), alert });
+        }
         Ok((Outcome::Entitlement(entitlement), effects))
     }
 }
@@ -76,6 +122,14 @@ impl DeleteEntitlement {
         if old.policy.narrowed != Narrowed::Keep {
             effects.extend(revoke(context, holders(context, &self.id)?).1);
         }
+        if context.state.is_strict(context.tenant, &self.id)? {
+            if old.policy.narrowed == Narrowed::Keep {
+                let mut grants = holders(context, &self.id)?;
+                grants.retain(|grant| eligibility::is_under(grant, &old));
+                effects.extend(eligibility::end(context, &self.id, grants));
+            }
+            effects.push(Effect::Elevation { tenant: context.tenant.clone(), put: Put::NotStrict(self.id.clone()) });
+        }
         Ok((Outcome::Done, effects))
     }
 }
@@ -83,37 +137,35 @@ impl DeleteEntitlement {
 /// Refuses a policy that is inconsistent or refers to something that does not exist.
 fn check<S: State>(context: &Context<'_, S>, policy: &Policy) -> Result<(), Stop> {
     let Context { state, tenant, .. } = context;
-    let wrong = |problem: &str| Err(Refusal::EntitlementInvalid(problem.to_owned()).into());
+    let wrong = |problem: wording::Phrase| Err(Refusal::EntitlementInvalid(problem.text(context.version)).into());
     let span = policy.duration;
     if !(1..=span.usual_ms).contains(&span.least_ms) || span.usual_ms > span.most_ms {
-        return wrong(
-            "the shortest, the usual and the longest time have to follow each other, from one millisecond on",
-        );
+        return wrong(wording::DURATIONS_UNORDERED);
     }
     if !(span.most_ms..=limit::ELEVATION_MS_MAX).contains(&policy.total_ms) {
-        return wrong("all the time with renewals is at least the longest time of one, and 366 days at the most");
+        return wrong(wording::TOTAL_OUT_OF_RANGE);
     }
     if policy.request_ttl_ms == 0 || policy.request_ttl_ms > limit::ELEVATION_MS_MAX {
-        return wrong("a request waits for a millisecond at least, and for 366 days at the most");
+        return wrong(wording::TTL_OUT_OF_RANGE);
     }
     if policy.who.is_empty() {
-        return wrong("it names nobody who may ask: give at least one subject");
+        return wrong(wording::NO_ELIGIBLE_SUBJECT);
     }
     if policy.who.len() > limit::ENTITLEMENT_ENTRIES_MAX || policy.steps.len() > limit::REVIEW_STEPS_MAX {
-        return wrong("it names more than 100 who may ask, or has more than 10 steps of review: use groups");
+        return wrong(wording::TOO_MANY_ENTRIES);
     }
     if policy.holders_max == Some(0) || policy.uses_max == Some(0) {
-        return wrong("nobody could hold it, or use it: give at least 1");
+        return wrong(wording::ZERO_LIMIT);
     }
     if policy.emergency {
         if policy.steps.is_empty() {
-            return wrong("emergency access is reviewed after its use: say by whom");
+            return wrong(wording::EMERGENCY_UNREVIEWED);
         }
         if policy.justification == Justification::None {
-            return wrong("emergency access asks for a reason at least");
+            return wrong(wording::EMERGENCY_UNJUSTIFIED);
         }
         if policy.total_ms > limit::EMERGENCY_MS_MAX {
-            return wrong("emergency access lasts for 4 hours at the most, with renewals");
+            return wrong(wording::EMERGENCY_TOO_LONG);
         }
     }
     condition::check_all(policy, context.version)?;
@@ -143,10 +195,10 @@ pub(super) fn check_is_relation<S: State>(context: &Context<'_, S>, subject: &Su
 }
 
 /// Applies the narrowing policy to live grants that the updated entitlement does not cover.
-fn narrow<S: State>(context: &Context<'_, S>, entitlement: &Entitlement) -> Result<Vec<Effect>, Stop> {
+fn narrow<S: State>(context: &Context<'_, S>, entitlement: &Entitlement, is_strict: bool) -> Result<Vec<Effect>, Stop> {
     let policy = &entitlement.policy;
     if policy.narrowed == Narrowed::Keep {
-        return Ok(Vec::new());
+        return if is_strict { end_ineligible(context, entitlement) } else { Ok(Vec::new()) };
     }
     let (mut over, mut effects) = (Vec::new(), Vec::new());
     for mut grant in holders(context, &entitlement.id)? {
@@ -169,6 +221,20 @@ fn narrow<S: State>(context: &Context<'_, S>, entitlement: &Entitlement) -> Resu
     }
     effects.extend(revoke(context, over).1);
     Ok(effects)
+}
+
+/// Revokes the grants whose holders could no longer request their role. The other narrowing policies do that anyway.
+fn end_ineligible<S: State>(context: &Context<'_, S>, entitlement: &Entitlement) -> Result<Vec<Effect>, Stop> {
+    let mut over = Vec::new();
+    for grant in holders(context, &entitlement.id)? {
+        let Subject::Object(holder) = &grant.subject else { continue };
+        let is_eligible = grant.role == entitlement.policy.role
+            && eligibility::is_eligible(context, entitlement, holder, &Written::new())?;
+        if !is_eligible && eligibility::is_under(&grant, entitlement) {
+            over.push(grant);
+        }
+    }
+    Ok(eligibility::end(context, &entitlement.id, over))
 }
 
 fn is_covered<S: State>(context: &Context<'_, S>, policy: &Policy, grant: &Grant) -> Result<bool, Stop> {

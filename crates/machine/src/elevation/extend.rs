@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use super::condition::{Answer, ask};
 use super::end::{live, may};
 use super::rules::Case;
-use super::{Put, Refusal, Sight, locked};
+use super::{Put, Refusal, Sight, locked, wording};
 use crate::command::{Context, Decided, Stop};
 use crate::{Effect, Outcome, State, WriteSet};
 
@@ -38,6 +38,11 @@ impl ExtendGrant {
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        self.extend(context, false)
+    }
+
+    /// Extends the grant, or requests the approval that this needs. `is_approved` means that reviewers have just given it.
+    pub(super) fn extend<S: State>(&self, context: &Context<'_, S>, is_approved: bool) -> Result<Decided, Stop> {
         let (mut grant, terms) = live(context, &self.grant)?;
         may(context, &grant, self.by_right)?;
         let Grant { subject, role, scope, .. } = &grant;
@@ -45,9 +50,14 @@ impl ExtendGrant {
             return Err(crate::Refusal::GrantDiffers(grant.id).into());
         }
         locked::check_held(context, subject, scope)?;
-        let Some(mut terms) = terms else { return Err(lacks(&grant, "was not asked for, and does not last longer")) };
+        let Some(mut terms) = terms else { return Err(lacks(context.version, &grant, wording::NOT_RENEWABLE)) };
         if let Extension::Renew(asked_ms) = self.how {
             let agreed = self.renewed(context, &grant, &terms, asked_ms)?;
+            if !is_approved
+                && let Some(requested) = super::renewal::request_if_needed(context, self, (&grant, &terms), agreed)?
+            {
+                return Ok(requested);
+            }
             if terms.keep_alive_ms.is_some() {
                 terms.agreed_end = terms.agreed_end.max(Some(agreed));
             } else {
@@ -59,7 +69,7 @@ impl ExtendGrant {
             let agreed = terms.agreed_end.unwrap_or(Timestamp::MAX);
             grant.window.end = grant.window.end.max(Some(alive.min(agreed)));
         } else if self.how == Extension::KeepAlive {
-            return Err(lacks(&grant, "needs no sign of life"));
+            return Err(lacks(context.version, &grant, wording::NO_KEEP_ALIVE));
         }
         grant.modified = context.revision;
         super::check_grant(context, &grant)?;
@@ -80,7 +90,7 @@ impl ExtendGrant {
         asked_ms: Option<u64>,
     ) -> Result<Timestamp, Stop> {
         let (Some(renewal), Some(entitlement)) = (terms.renewal, &terms.entitlement) else {
-            return Err(lacks(grant, "was not asked for, and does not last longer"));
+            return Err(lacks(context.version, grant, wording::NOT_RENEWABLE));
         };
         let Context { state, tenant, clock, .. } = context;
         let found = state.entitlement(tenant, entitlement)?;
@@ -110,8 +120,8 @@ impl ExtendGrant {
     }
 }
 
-fn lacks(grant: &Grant, what: &str) -> Stop {
-    Refusal::NoSuchTerm { grant: grant.id.clone(), what: what.to_owned() }.into()
+fn lacks(version: u32, grant: &Grant, what: wording::Phrase) -> Stop {
+    Refusal::NoSuchTerm { grant: grant.id.clone(), what: what.text(version) }.into()
 }
 
 /// Returns whether `who` is the grant's subject.

@@ -6,7 +6,7 @@
 use portcullis_model::{External, Grant, GrantFilter, Object, Subject, TenantId, Timestamp, Window, limit};
 use serde::{Deserialize, Serialize};
 
-use super::{Put, Refusal};
+use super::{Put, Refusal, wording};
 use crate::command::{Context, Decided, Stop, revoke};
 use crate::{Effect, Outcome, State, Touch, WriteSet};
 
@@ -61,7 +61,7 @@ impl RegisterExternal {
             return Err(Refusal::ExternalExists(subject.clone()).into());
         }
         if state.is_sponsor(tenant, subject)? {
-            let what = "it answers for others, who need another sponsor first".to_owned();
+            let what = wording::IS_SPONSOR.text(context.version);
             return Err(Refusal::SponsorInvalid { who: subject.clone(), what }.into());
         }
         check_sponsor(context, subject, sponsor)?;
@@ -117,13 +117,13 @@ fn known<S: State>(context: &Context<'_, S>, subject: &Object) -> Result<Externa
 
 fn check_sponsor<S: State>(context: &Context<'_, S>, subject: &Object, sponsor: &Object) -> Result<(), Stop> {
     let what = if sponsor == subject {
-        "nobody answers for itself"
+        wording::OWN_SPONSOR
     } else if context.state.external(context.tenant, sponsor)?.is_some() {
-        "it is external itself"
+        wording::EXTERNAL_SPONSOR
     } else {
         return Ok(());
     };
-    Err(Refusal::SponsorInvalid { who: sponsor.clone(), what: what.to_owned() }.into())
+    Err(Refusal::SponsorInvalid { who: sponsor.clone(), what: what.text(context.version) }.into())
 }
 
 /// Stores the contract, and caps the subject's live grants at its end.

@@ -4,9 +4,9 @@
 //! relationships in row order and follows only unconditional ones: members with a caveat are ignored, and schema
 //! permissions have no members here.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use portcullis_model::{Clock, Object, Subject, SubjectFilter, TenantId, Tuple, TupleFilter, limit};
+use portcullis_model::{Clock, Object, Relationship, Subject, SubjectFilter, TenantId, Tuple, TupleFilter, limit};
 
 use super::Refusal;
 use crate::command::Stop;
@@ -21,9 +21,23 @@ const MEMBER: &str = "member";
 #[derive(Clone, Debug)]
 pub struct Memberships(BTreeSet<Subject>);
 
+/// The relationships that a command writes, by subject. A deleted one maps to `None`.
+pub(super) type Written<'a> = BTreeMap<&'a Subject, BTreeMap<&'a Relationship, Option<Tuple>>>;
+
 impl Memberships {
     /// Resolves the memberships of `who` at the given time.
     pub(crate) fn of<S: State>(state: &S, tenant: &TenantId, who: &Object, clock: Clock) -> Result<Self, Stop> {
+        Self::after(state, tenant, who, clock, &Written::new())
+    }
+
+    /// Resolves the memberships that `who` has once the relationships are written.
+    pub(super) fn after<S: State>(
+        state: &S,
+        tenant: &TenantId,
+        who: &Object,
+        clock: Clock,
+        written: &Written<'_>,
+    ) -> Result<Self, Stop> {
         let has_schema = state.schema(tenant)?.is_some();
         let is_group =
             |tuple: &Tuple| holds(tuple, clock) && (has_schema || tuple.relationship.relation.as_str() == MEMBER);
@@ -33,7 +47,13 @@ impl Memberships {
         while let Some(subject) = ahead.pop_front() {
             let filter = TupleFilter { subject: Some(SubjectFilter::from(&subject)), ..TupleFilter::default() };
             let most = limit::MEMBERSHIPS_MAX + 1;
-            for tuple in state.tuples_where(tenant, &filter, most, &is_group)? {
+            let changed = written.get(&subject);
+            let is_kept = |tuple: &Tuple| {
+                is_group(tuple) && changed.is_none_or(|changed| !changed.contains_key(&tuple.relationship))
+            };
+            let added =
+                changed.into_iter().flat_map(BTreeMap::values).flatten().filter(|tuple| is_group(tuple)).cloned();
+            for tuple in state.tuples_where(tenant, &filter, most, &is_kept)?.into_iter().chain(added) {
                 let group =
                     Subject::Userset { object: tuple.relationship.resource, relation: tuple.relationship.relation };
                 if known.insert(group.clone()) {

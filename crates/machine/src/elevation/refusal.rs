@@ -371,6 +371,41 @@ pub enum Refusal {
     /// An access review command was refused.
     #[error(transparent)]
     AccessReview(#[from] access_review::Refusal),
+    /// There is no review to retract.
+    #[error("`{who}` has no review of request `{request}` to retract: see `request get {request}`")]
+    NotReviewed {
+        /// The subject.
+        who: Subject,
+        /// The request.
+        request: RequestId,
+    },
+    /// Under a strict entitlement, each caller gives one approval.
+    #[error(
+        "`{who}` is already behind an approval of request `{request}`, and a strict entitlement counts each caller once: have \
+         another caller approve, or name `{who}` as a relay"
+    )]
+    CallerApproved {
+        /// The caller.
+        who: Subject,
+        /// The request.
+        request: RequestId,
+    },
+    /// A grant has one pending renewal at a time.
+    #[error("the renewal of grant `{grant}` is awaiting review as request `{request}`: wait for it, or withdraw it")]
+    RenewalPending {
+        /// The grant.
+        grant: GrantId,
+        /// The request to renew it.
+        request: RequestId,
+    },
+    /// An edit removes something that the role does not list.
+    #[error("role `{role}` does not list `{entry}` directly, so it cannot be removed: see `role get {role}`")]
+    NotInRole {
+        /// The role.
+        role: RoleId,
+        /// The permission or inherited role.
+        entry: String,
+    },
 }
 
 fn listed(roles: &[RoleId]) -> String {
@@ -433,6 +468,10 @@ impl Refusal {
             | Self::Locked { .. }
             | Self::ElevatedOnly(_)
             | Self::HeirNotElevatedOnly { .. }
+            | Self::NotReviewed { .. }
+            | Self::CallerApproved { .. }
+            | Self::RenewalPending { .. }
+            | Self::NotInRole { .. }
             | Self::ContractOver { .. } => RefusalKind::FailedPrecondition,
             Self::HoldersFull { .. }
             | Self::TooManyGroups { .. }
@@ -469,7 +508,10 @@ impl Refusal {
             Self::RequestExpired { .. } => "REQUEST_EXPIRED",
             Self::RequestDiffers(_) => "REQUEST_DIFFERS",
             Self::OwnRequest { .. } => "OWN_REQUEST",
-            Self::ReviewedAlready { .. } => "REVIEWED_ALREADY",
+            Self::ReviewedAlready { .. } | Self::CallerApproved { .. } => "REVIEWED_ALREADY",
+            Self::NotReviewed { .. } => "NOT_REVIEWED",
+            Self::RenewalPending { .. } => "RENEWAL_PENDING",
+            Self::NotInRole { .. } => "NOT_IN_ROLE",
             Self::NotReviewer { .. } => "NOT_REVIEWER",
             Self::NotRequester { .. } => "NOT_REQUESTER",
             Self::GrantOver(_) => "GRANT_ENDED",

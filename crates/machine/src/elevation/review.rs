@@ -1,12 +1,12 @@
 use portcullis_model::{
-    AccessRequest, Entitlement, GrantFilter, Object, RequestId, RequestState, Review, RoleId, Step, Subject, TenantId,
-    Verdict,
+    AccessRequest, Entitlement, GrantFilter, GrantId, Object, RequestId, RequestState, Review, RoleId, Step, Subject,
+    TenantId, Verdict,
 };
 use serde::{Deserialize, Serialize};
 
 use super::approval::{ApprovalStatus, standing};
 use super::request::decided;
-use super::{Memberships, Refusal, Sight, holding, locked};
+use super::{Memberships, Refusal, Sight, StrictRequest, holding, locked, renewal, strict};
 use crate::command::{Context, Decided, Stop};
 use crate::{Effect, State, Touch, WriteSet, restriction};
 
@@ -33,8 +33,7 @@ pub struct ReviewRequest {
 
 impl ReviewRequest {
     pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
-        let subject = Subject::Object(self.beneficiary.clone());
-        let sight = Sight { subject, role: self.role.clone(), scope: self.scope.clone() };
+        let sight = self.sight();
         match self.verdict {
             Verdict::Approve => WriteSet { may_add: vec![sight.touch(tenant, &self.request)], may_remove: Vec::new() },
             Verdict::Deny => {
@@ -44,10 +43,26 @@ impl ReviewRequest {
         }
     }
 
+    pub(super) fn sight(&self) -> Sight {
+        Sight { subject: Subject::Object(self.beneficiary.clone()), role: self.role.clone(), scope: self.scope.clone() }
+    }
+
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        self.decide_for(context, None)
+    }
+
+    /// Reviews a request for a new grant, or for the renewal of the grant `renews`.
+    pub(super) fn decide_for<S: State>(
+        &self,
+        context: &Context<'_, S>,
+        renews: Option<&GrantId>,
+    ) -> Result<Decided, Stop> {
         let clock = context.clock;
         let mut request = open(context, &self.request)?;
-        if (&request.beneficiary, &request.role, &request.scope) != (&self.beneficiary, &self.role, &self.scope) {
+        let strict_state = StrictRequest::of(context, &self.request)?;
+        if (&request.beneficiary, &request.role, &request.scope) != (&self.beneficiary, &self.role, &self.scope)
+            || strict_state.renews.as_ref() != renews
+        {
             return Err(Refusal::RequestDiffers(self.request.clone()).into());
         }
         let is_judgement = request.awaits_judgement();
@@ -57,16 +72,27 @@ impl ReviewRequest {
         }
         let entitlement = Self::entitlement(context, &request)?;
         let steps = entitlement.as_ref().map(|entitlement| entitlement.policy.steps.as_slice()).unwrap_or_default();
-        request.reviews.push(self.review(context, &request, steps)?);
+        let awaited = current_step(steps, &request);
+        let is_strict =
+            self.verdict == Verdict::Approve && context.state.is_strict(context.tenant, &request.entitlement)?;
+        let recorded = is_strict.then(|| strict::revalidate(context, &mut request, steps, strict_state)).transpose()?;
+        let review = self.review(context, &request, steps, awaited)?;
+        if is_strict && let Some(who) = strict::approved_already(context, &request, context.actor)? {
+            return Err(Refusal::CallerApproved { who, request: request.id }.into());
+        }
+        request.reviews.push(review);
         if let Some(shorter) = self.shorter_ms {
             request.duration_ms = request.duration_ms.min(shorter.max(1));
         }
         request.modified = context.revision;
         let (standing, at) = (self.standing(steps, &request), clock.reading);
-        let effects = match (standing, entitlement) {
+        let mut effects = match (standing, entitlement) {
             (ApprovalStatus::Waits(_), _) => Vec::new(),
             (ApprovalStatus::Agreed, Some(entitlement)) if !is_judgement => {
-                let effects = holding::grant(context, &entitlement, &request)?;
+                let effects = match renews {
+                    None => holding::grant(context, &entitlement, &request)?,
+                    Some(grant) => renewal::approved(context, grant, &request)?,
+                };
                 request.state = RequestState::Approved { at, use_found: None };
                 effects
             }
@@ -83,6 +109,7 @@ impl ReviewRequest {
                 self.revoke(context)?
             }
         };
+        effects.extend(recorded);
         Ok(decided(context, request, effects))
     }
 
@@ -109,14 +136,16 @@ impl ReviewRequest {
         }
     }
 
-    /// Builds the review, if the caller is a reviewer of the current step and has not reviewed the request yet.
+    /// Builds the review, if the caller is a reviewer of the current step and has not reviewed the request yet. If discarded
+    /// approvals have reopened an earlier step, a reviewer of the step that was `awaited` until now is accepted too.
     fn review<S: State>(
         &self,
         context: &Context<'_, S>,
         request: &AccessRequest,
         steps: &[Step],
+        awaited: usize,
     ) -> Result<Review, Stop> {
-        let Context { state, tenant, clock, actor, .. } = context;
+        let Context { clock, actor, .. } = context;
         let who = actor.person().clone();
         let id = || request.id.clone();
         let asked_by = &request.requested_by;
@@ -128,7 +157,7 @@ impl ReviewRequest {
             return Err(Refusal::OwnRequest { who, request: id() }.into());
         }
         let approves_own = self.verdict == Verdict::Approve && asked_by.caller == actor.caller;
-        if approves_own && restriction::applies(context) && !is_relay(context, request)? {
+        if approves_own && restriction::applies(context) && !is_relay(context, &actor.caller, request)? {
             return Err(Refusal::OwnRequest { who: actor.caller.clone(), request: id() }.into());
         }
         if request.reviews.iter().any(|review| *review.by.person() == who) {
@@ -136,20 +165,12 @@ impl ReviewRequest {
         }
         locked::check_person(context, &who)?;
         super::contract_end(context, &who)?;
-        let nth = match standing(steps, &request.reviews) {
-            ApprovalStatus::Waits(nth) => nth,
-            ApprovalStatus::Agreed | ApprovalStatus::Refused => 0,
-        };
-        let memberships = match &who {
-            Subject::Object(object) => Some(Memberships::of(*state, tenant, object, *clock)?),
-            Subject::Userset { .. } | Subject::Wildcard(_) => None,
-        };
-        let is_in = |reviewers| memberships.as_ref().is_some_and(|groups| groups.is_among(reviewers));
-        let asked = steps.get(nth);
-        let alternatives = (0..).zip(asked.into_iter().flat_map(|step| &step.alternatives));
-        let counts_for: Vec<u32> =
-            alternatives.filter(|(_, one)| is_in(&one.reviewers)).map(|(place, _)| place).collect();
-        if let Some(step) = asked
+        let current = current_step(steps, request);
+        let (mut nth, mut counts_for) = (current, matching_rules(context, &who, steps.get(current))?);
+        if counts_for.is_empty() && awaited != current {
+            (nth, counts_for) = (awaited, matching_rules(context, &who, steps.get(awaited))?);
+        }
+        if let Some(step) = steps.get(current)
             && counts_for.is_empty()
         {
             return Err(Refusal::NotReviewer { who, request: id(), asked: step.to_string() }.into());
@@ -173,13 +194,36 @@ impl ReviewRequest {
     }
 }
 
-/// Returns whether the caller may pass on both a request and its approvals, as a chat bot does.
-fn is_relay<S: State>(context: &Context<'_, S>, request: &AccessRequest) -> Result<bool, Stop> {
-    let Context { state, tenant, clock, actor, .. } = context;
+fn current_step(steps: &[Step], request: &AccessRequest) -> usize {
+    match standing(steps, &request.reviews) {
+        ApprovalStatus::Waits(nth) => nth,
+        ApprovalStatus::Agreed | ApprovalStatus::Refused => 0,
+    }
+}
+
+/// Returns the positions of the step's approval rules that name `who` as a reviewer.
+pub(super) fn matching_rules<S: State>(
+    context: &Context<'_, S>,
+    who: &Subject,
+    step: Option<&Step>,
+) -> Result<Vec<u32>, Stop> {
+    let Subject::Object(who) = who else { return Ok(Vec::new()) };
+    let groups = Memberships::of(context.state, context.tenant, who, context.clock)?;
+    let rules = (0..).zip(step.into_iter().flat_map(|step| &step.alternatives));
+    Ok(rules.filter(|(_, rule)| groups.is_among(&rule.reviewers)).map(|(position, _)| position).collect())
+}
+
+/// Returns whether a caller may pass on both a request and its approvals, as a chat bot does.
+pub(super) fn is_relay<S: State>(
+    context: &Context<'_, S>,
+    caller: &Subject,
+    request: &AccessRequest,
+) -> Result<bool, Stop> {
+    let Context { state, tenant, clock, .. } = context;
     let Ok(scope) = format!("entitlement:{tenant}/{}", request.entitlement).parse() else { return Ok(false) };
     let Some(created) = state.tenant(tenant)?.map(|tenant| tenant.created) else { return Ok(false) };
     let system = TenantId::system();
-    let filter = GrantFilter { subject: Some(actor.caller.clone()), role: None, scope: Some(scope) };
+    let filter = GrantFilter { subject: Some(caller.clone()), role: None, scope: Some(scope) };
     for grant in state.live_grants(&system, &filter, portcullis_model::limit::ENDED_BY_FILTER_MAX)? {
         // An older grant was meant for a deleted tenant of the same name.
         let is_valid =

@@ -51,7 +51,7 @@ impl CreateSeparation {
             return Err(Refusal::SeparationExists(id).into());
         }
         if known.len() >= limit::SEPARATIONS_MAX {
-            let (what, given) = ("separations of a tenant".to_owned(), known.len() as u64 + 1);
+            let (what, given) = (super::wording::SEPARATIONS.text(context.version), known.len() as u64 + 1);
             return Err(crate::Refusal::TooMany { what, given, most: limit::SEPARATIONS_MAX as u64 }.into());
         }
         if roles.len() > limit::SEPARATED_ROLES_MAX || most == 0 || roles.len() <= most as usize {

@@ -12,6 +12,10 @@
 //! - `register-external SUBJECT SPONSOR TIME`, `change-contract SUBJECT` with `until` and `sponsor`, and
 //!   `remove-external SUBJECT` manage external subjects.
 //! - `elevated-only yes|no` precedes a `create-role` or `update-role` command.
+//! - `strict yes|no` precedes a `create-entitlement` or `update-entitlement` command.
+//! - `edit-entitlement ID` takes `who`, `most`, `total`, `step` and `strict`, each with a value.
+//! - `edit-role ID` takes permissions, each preceded by `+` or `-`.
+//! - `renewal GRANT` precedes an `approve` or `deny` command; `retract` takes a request.
 //! - `separate ID static|dynamic MOST ROLE,…` and `join ID` create and delete a separation of duty.
 //! - `grant-labelled SESSION TAGS` takes a grant as `create-grant` does; `revoke-labelled` takes `session`, `tag` and a
 //!   filter.
@@ -19,17 +23,18 @@
 use std::collections::BTreeSet;
 
 use portcullis_model::{
-    AccessRequest, Close, Entitlement, Justification, Label, Narrowed, Policy, Renewal, RequestState, Revision,
-    SeparationKind, Span, Terms, Verdict,
+    AccessRequest, Close, Entitlement, Justification, Label, Narrowed, PermissionPattern, Policy, Renewal,
+    RequestState, Revision, SeparationKind, Span, Terms, Verdict,
 };
 
 use super::request::{create_grant, grant_filter, milliseconds, role};
 use super::{LineError, number};
 use crate::Command;
 use crate::elevation::{
-    ChangeContract, CloseRequest, CreateSeparation, DeleteEntitlement, DeleteSeparation, DueRequest, Elevation,
-    EndGrant, Ending, ExpireRequests, ExtendGrant, Extension, GrantLabelled, Put, PutEntitlement, RegisterExternal,
-    RemoveExternal, RequestAccess, ReviewRequest, RevokeLabelled, RoleContents, Sight, WriteRole,
+    ChangeContract, CloseRequest, CreateSeparation, DeleteEntitlement, DeleteSeparation, DueRequest, EditEntitlement,
+    EditRole, Elevation, EndGrant, Ending, ExpireRequests, ExtendGrant, Extension, GrantLabelled, Put, PutEntitlement,
+    RegisterExternal, RemoveExternal, RequestAccess, RetractReview, ReviewRenewal, ReviewRequest, RevokeLabelled,
+    RoleContents, SetEdit, Setting, Sight, WriteEntitlement, WriteRole,
 };
 
 /// The placeholder for an absent value.
@@ -129,8 +134,52 @@ fn standing(words: &[&str]) -> Result<Option<Elevation>, LineError> {
             })
         }
         ["remove-external", subject] => Elevation::RemoveExternal(RemoveExternal { subject: subject.parse()? }),
+        _ => return edit(words),
+    }))
+}
+
+/// Parses an edit or a command about strict entitlements, if the words are one.
+fn edit(words: &[&str]) -> Result<Option<Elevation>, LineError> {
+    Ok(Some(match words {
+        ["strict", how @ ("yes" | "no"), words @ ..] => {
+            let Some(Elevation::PutEntitlement(put)) = step(words)? else { return Err(LineError::Unclear) };
+            Elevation::WriteEntitlement(Box::new(WriteEntitlement { put: *put, strict: *how == "yes" }))
+        }
+        ["renewal", grant, words @ ..] => {
+            let Some(Elevation::Review(review)) = step(words)? else { return Err(LineError::Unclear) };
+            Elevation::ReviewRenewal(Box::new(ReviewRenewal { review, grant: grant.parse()? }))
+        }
+        ["retract", request] => Elevation::RetractReview(RetractReview { request: request.parse()? }),
+        ["edit-entitlement", id, words @ ..] => {
+            let (pairs, []) = words.as_chunks::<2>() else { return Err(LineError::Unclear) };
+            let settings = pairs.iter().map(|[name, value]| setting(name, value)).collect::<Result<_, _>>()?;
+            Elevation::EditEntitlement(EditEntitlement { id: id.parse()?, settings })
+        }
+        ["edit-role", id, words @ ..] => {
+            let signed = |sign: char| {
+                words.iter().filter_map(move |word| word.strip_prefix(sign)).map(str::parse::<PermissionPattern>)
+            };
+            let (add, remove) = (signed('+').collect::<Result<_, _>>()?, signed('-').collect::<Result<_, _>>()?);
+            Elevation::EditRole(Box::new(EditRole {
+                id: id.parse()?,
+                permissions: SetEdit::Change { add, remove },
+                inherits: SetEdit::Change { add: BTreeSet::new(), remove: BTreeSet::new() },
+                elevated_only: None,
+            }))
+        }
         _ => return Ok(None),
     }))
+}
+
+fn setting(name: &str, value: &str) -> Result<Setting, LineError> {
+    Ok(match name {
+        "who" => Setting::Who(value.split(',').map(str::parse).collect::<Result<_, _>>()?),
+        "most" => Setting::MaxDuration(milliseconds(value)?.get()),
+        "total" => Setting::MaxTotal(milliseconds(value)?.get()),
+        "step" => Setting::Steps(vec![value.replace('_', " ").parse().map_err(|_| LineError::Unclear)?]),
+        "strict" => Setting::Strict(value == "yes"),
+        _ => return Err(LineError::Unclear),
+    })
 }
 
 fn policy([role, scope, who]: [&str; 3], words: &[&str]) -> Result<Policy, LineError> {
@@ -268,6 +317,9 @@ pub(super) fn put(put: &Put) -> String {
         }
         Put::NoExternal(subject) => format!("{subject} is not external"),
         Put::NotElevatedOnly(role) => format!("role {role} is not elevated only"),
+        Put::Strict(id, role) => format!("entitlement {id} for {role} is strict"),
+        Put::NotStrict(id) => format!("entitlement {id} is not strict"),
+        Put::StrictRequest(state) => format!("put strict request {}", state.request),
         Put::Request(request) => format!("put request {} {}", request.id, self::asked(request)),
         Put::Terms(terms) => format!("put terms {} {}", terms.grant, self::terms(terms)),
     }

@@ -3,8 +3,8 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_machine::Refusal;
-use portcullis_machine::elevation::{Memberships, Preview, RequestAccess, asked};
+use portcullis_machine::elevation::{Memberships, Preview, RequestAccess, StrictRequest, asked};
+use portcullis_machine::{Refusal, since};
 use portcullis_model::{
     AccessRequest, Actor, Entitlement, EntitlementId, External, Grant, GrantFilter, GrantId, Object, Reason,
     RequestFilter, RequestId, RoleId, Separation, Subject, TenantId, Terms,
@@ -155,6 +155,23 @@ impl Node {
         source.read(|past| past.entitlement(tenant, id), |present| present.entitlement(tenant, id))
     }
 
+    /// Returns whether the cluster version allows strict entitlements.
+    pub fn supports_strict(&self) -> bool {
+        self.reader.active_version().is_ok_and(|version| version >= since::STRICT_ENTITLEMENTS)
+    }
+
+    /// Returns whether an entitlement is strict.
+    pub fn is_strict(&self, source: &Source, tenant: &TenantId, id: &EntitlementId) -> Result<bool, ViewError> {
+        Ok(source.read(|past| past.is_strict(tenant, id), |present| present.is_strict(tenant, id))?.found)
+    }
+
+    /// Returns the grant that a request extends, if it is a renewal.
+    pub fn renewed_by(&self, source: &Source, tenant: &TenantId, id: &RequestId) -> Result<Option<GrantId>, ViewError> {
+        let state: Option<StrictRequest> =
+            source.read(|past| past.strict_request(tenant, id), |present| present.strict_request(tenant, id))?.found;
+        Ok(state.and_then(|state| state.renews))
+    }
+
     /// Lists entitlements.
     pub fn entitlements(
         &self,
@@ -260,6 +277,11 @@ impl Node {
 }
 
 impl Reviewer {
+    /// Returns whether this subject has a part in a request, or is asked to review it.
+    pub fn may_read(&self, request: &AccessRequest) -> bool {
+        has_part_in(request, &self.who) || self.is_asked(request)
+    }
+
     /// Returns whether a request awaits this reviewer.
     fn is_asked(&self, request: &AccessRequest) -> bool {
         if has_part_in(request, &self.who) {

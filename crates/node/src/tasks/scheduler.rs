@@ -5,17 +5,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portcullis_consensus::{Ack, ProposeError};
-use portcullis_machine::command::{DueRelationship, ExpireGrants, ExpireLocks, ExpireRelationships, StartGrants};
+use portcullis_machine::command::{
+    DueEnd, DueRelationship, ExpireGrants, ExpireLocks, ExpireRelationships, StartGrants,
+};
 use portcullis_machine::elevation::{Elevation, ExpireRequests};
 use portcullis_machine::{Command, Envelope, Stamp};
-use portcullis_model::{Actor, Clock, Subject, TenantId, Verified};
+use portcullis_model::{Actor, Clock, Grant, Subject, TenantId, Terms, Timestamp, Verified};
+use tokio::time::Instant;
 
 use crate::node::Node;
 
 /// How often the leader polls for due items.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// How early an expiry is proposed, in milliseconds, so that it is visible in time.
+/// How early an expiry is proposed at most, in milliseconds. Safety does not depend on it: a check of a grant that may have ended
+/// waits until the expiry is visible. The lead avoids that wait.
 const LEAD_MS: u64 = 300;
+/// The divisor that limits the lead to a share of a short grant's lifetime.
+const LEAD_SHARE: u64 = 20;
+/// The shortest time between two polls, which batches the expiries of grants that end close together.
+const LOOK_GAP_MIN: Duration = Duration::from_millis(10);
 /// The maximum number of activations or expiries per command.
 const BATCH_MAX: usize = 1_000;
 /// The maximum number of access reviews completed per poll, because each may revoke thousands of grants.
@@ -23,26 +31,65 @@ const REVIEWS_MAX: usize = 10;
 
 /// Proposes due items while this node leads. Ends when the node is dropped.
 pub(crate) async fn run_scheduler(node: std::sync::Weak<Node>) {
-    let mut looks = tokio::time::interval(LOOK_EVERY);
-    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        looks.tick().await;
+        let begun = Instant::now();
         let Some(node) = node.upgrade() else { return };
-        if node.leader() == Some(node.id()) {
-            propose_due(&node).await;
-        }
+        let wait = if node.leader() == Some(node.id()) { propose_due(&node).await } else { LOOK_EVERY };
+        drop(node);
+        tokio::time::sleep_until(begun + wait).await;
     }
 }
 
-async fn propose_due(node: &Arc<Node>) {
-    let clock = node.reached_clock();
-    let due = match node.reader.due(clock.earliest(), node.ending_clock().latest().plus_ms(LEAD_MS), BATCH_MAX) {
+impl Node {
+    /// Estimates for how many milliseconds from now checks will allow a grant. Returns `None` if it has no end.
+    pub fn usable_ms(&self, grant: &Grant, terms: Option<&Terms>) -> Option<u64> {
+        Some(usable_ms(grant, expires_at(grant, terms)?, self.wall()))
+    }
+}
+
+fn usable_ms(grant: &Grant, expires: Timestamp, clock: Clock) -> u64 {
+    // A grant starts when even the earliest possible time has reached its start, and ends when the latest reaches its end.
+    let first = grant.window.start.map_or(clock.reading, |start| start.plus_ms(clock.error_ms).max(clock.reading));
+    u64::try_from(expires.minus_ms(clock.error_ms).0 - first.0).unwrap_or(0)
+}
+
+/// Returns the time from which the expiry of a grant is proposed.
+fn expires_at(grant: &Grant, terms: Option<&Terms>) -> Option<Timestamp> {
+    let end = grant.window.end?;
+    let begins = grant.window.start.unwrap_or(grant.granted_at).max(grant.granted_at);
+    let lifetime_ms = u64::try_from(end.0 - begins.0).unwrap_or(0);
+    let keep_alive_ms = terms.and_then(|terms| terms.keep_alive_ms).map_or(u64::MAX, std::num::NonZeroU64::get);
+    Some(end.minus_ms(LEAD_MS.min(lifetime_ms.min(keep_alive_ms) / LEAD_SHARE)))
+}
+
+/// Removes the grants whose lead is shorter than their remaining time, and returns when to poll again. A grant that cannot be read
+/// expires now.
+fn defer_short_grants(node: &Node, ends: &mut Vec<DueEnd>, latest: Timestamp) -> Duration {
+    let mut wait = LOOK_EVERY;
+    let Some(present) = (!ends.is_empty()).then(|| node.reader.present().ok()).flatten() else { return wait };
+    ends.retain(|due| {
+        let grant = present.grant(&due.tenant, &due.id).ok().flatten();
+        let terms = present.terms(&due.tenant, &due.id).ok().flatten();
+        let Some(at) = grant.and_then(|grant| expires_at(&grant, terms.as_ref())).filter(|at| *at > latest) else {
+            return true;
+        };
+        wait = wait.min(Duration::from_millis(at.0.abs_diff(latest.0)));
+        false
+    });
+    wait.max(LOOK_GAP_MIN)
+}
+
+/// Proposes the due items, and returns the time from the start of this poll to the next.
+async fn propose_due(node: &Arc<Node>) -> Duration {
+    let (clock, latest) = (node.reached_clock(), node.ending_clock().latest());
+    let mut due = match node.reader.due(clock.earliest(), latest.plus_ms(LEAD_MS), BATCH_MAX) {
         Ok(due) => due,
         Err(error) => {
             tracing::error!(%error, "cannot read the due activations and expiries");
-            return;
+            return LOOK_EVERY;
         }
     };
+    let wait = defer_short_grants(node, &mut due.ends, latest);
     if !due.ends.is_empty() {
         propose(node, clock, Command::ExpireGrants(ExpireGrants { due: due.ends })).await;
     }
@@ -64,6 +111,7 @@ async fn propose_due(node: &Arc<Node>) {
     if !due.locks.is_empty() {
         propose(node, clock, Command::ExpireLocks(ExpireLocks { due: due.locks })).await;
     }
+    wait
 }
 
 /// Returns whether a relationship restricts access and has not certainly expired yet. The state machine would ignore
@@ -98,5 +146,40 @@ pub(crate) async fn propose(node: &Arc<Node>, clock: Clock, command: Command) ->
         }
         // The next leader will find the same items due.
         Err(ProposeError::NotLeader { .. } | ProposeError::Unknown | ProposeError::Stopped) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use portcullis_model::{GrantState, Revision, Window};
+
+    use super::*;
+
+    #[test]
+    fn the_usable_window_loses_twice_the_clock_error_and_a_share_of_the_lifetime() {
+        for (error_ms, start, duration_ms, expected) in [
+            (250, None, 500, 0),
+            (250, None, 1_000, 463),
+            (10, None, 500, 456),
+            (250, None, 60_000, 59_200),
+            (250, Some(Timestamp(5_000)), 1_000, 450),
+        ] {
+            let clock = Clock { reading: Timestamp(0), error_ms };
+            let subject: Subject = "user:a".parse().unwrap();
+            let grant = Grant {
+                id: "g".parse().unwrap(),
+                subject: subject.clone(),
+                role: "r".parse().unwrap(),
+                scope: "doc:a".parse().unwrap(),
+                window: Window { start, end: Some(start.unwrap_or(clock.earliest()).plus_ms(duration_ms)) },
+                reason: None,
+                granted_by: Actor { caller: subject, on_behalf_of: None, verified: Verified::Assumed },
+                granted_at: clock.reading,
+                created: Revision(1),
+                modified: Revision(1),
+                state: GrantState::Active,
+            };
+            assert_eq!(usable_ms(&grant, expires_at(&grant, None).unwrap(), clock), expected, "{duration_ms} ms");
+        }
     }
 }

@@ -234,7 +234,8 @@ impl WriteRequest {
             | Action::AdmitByToken(_) => since::TRUST,
             Action::ConfigureTenant(_) => since::QUOTAS,
             Action::SetNotBefore(_) => since::CALLERS,
-            Action::Elevate { .. } | Action::CreateLock { .. } | Action::DeleteLock(_) => since::ELEVATION,
+            Action::Elevate { step, .. } => step.since(),
+            Action::CreateLock { .. } | Action::DeleteLock(_) => since::ELEVATION,
             Action::CreateWebhook(_) | Action::DeleteWebhook(_) | Action::RedeliverEvents(_) => since::WEBHOOKS,
             Action::RotateSigningKey(_) => since::SIGNING_KEYS,
             Action::EraseSubject(_) => since::PSEUDONYMS,
@@ -466,9 +467,17 @@ fn elevates(step: &Elevation) -> Adds {
         Elevation::Grant(_)
         | Elevation::CreateReview(_)
         | Elevation::WriteRole(WriteRole { role: RoleContents::New(_), .. }) => Adds::Only,
-        Elevation::PutEntitlement(_) | Elevation::Request(_) | Elevation::Extend(_) => Adds::Also,
+        Elevation::PutEntitlement(_)
+        | Elevation::WriteEntitlement(_)
+        | Elevation::EditEntitlement(_)
+        | Elevation::Request(_)
+        | Elevation::Extend(_) => Adds::Also,
         Elevation::Review(review) if review.verdict == Verdict::Approve => Adds::Also,
+        Elevation::ReviewRenewal(renewal) if renewal.review.verdict == Verdict::Approve => Adds::Also,
         Elevation::Review(_)
+        | Elevation::ReviewRenewal(_)
+        | Elevation::RetractReview(_)
+        | Elevation::EditRole(_)
         | Elevation::DeleteEntitlement(_)
         | Elevation::Close(_)
         | Elevation::ExpireRequests(_)

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use portcullis_client::{Client, v1};
 use portcullis_model::{EntitlementId, Object, RoleId, Schedule, Step, Subject};
-use portcullis_wire::wire_step;
+use portcullis_wire::{FieldMask, wire_step};
 
 use super::grants::wire_duration;
 use super::write_options;
@@ -39,7 +39,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         as_of: AsOf,
     },
-    /// Replace an entitlement. Pending requests must be submitted again.
+    /// Replace an entitlement: omitted settings other than `--strict` are dropped. Pending requests must be submitted again.
     Update {
         /// Entitlement id.
         id: EntitlementId,
@@ -48,6 +48,8 @@ pub(crate) enum Command {
         #[command(flatten)]
         write: Write,
     },
+    /// Change some settings of an entitlement and keep the rest. Pending requests must be submitted again.
+    Edit(Box<Edit>),
     /// Delete an entitlement.
     Delete {
         /// Entitlement id.
@@ -69,6 +71,67 @@ pub(crate) struct Policy {
     /// Subject that may request the role or have it requested on its behalf; repeatable.
     #[arg(long, value_name = "SUBJECT", required = true, num_args = 1..)]
     who: Vec<Subject>,
+    #[command(flatten)]
+    settings: Settings,
+    /// Break-glass mode: the role is granted immediately, and the approvers review its use afterwards.
+    #[arg(long)]
+    emergency: bool,
+    /// Action for live grants that an updated entitlement does not cover.
+    #[arg(long, value_name = "WHAT", default_value = "keep")]
+    on_narrow: Narrowed,
+}
+
+/// `portcullis entitlement edit`.
+#[derive(Args, Debug)]
+pub(crate) struct Edit {
+    /// Entitlement id.
+    id: EntitlementId,
+    /// Role that may be requested.
+    #[arg(long)]
+    role: Option<RoleId>,
+    /// Object that the role applies to; a request may name a descendant instead.
+    #[arg(long, value_name = "OBJECT")]
+    scope: Option<Object>,
+    /// Subjects that may request the role, replacing all current ones.
+    #[arg(long, value_name = "SUBJECT", num_args = 1..)]
+    who: Vec<Subject>,
+    #[command(flatten)]
+    settings: Settings,
+    /// Break-glass mode; `=false` turns it off.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    emergency: Option<bool>,
+    /// Action for live grants that the edited entitlement does not cover.
+    #[arg(long, value_name = "WHAT")]
+    on_narrow: Option<Narrowed>,
+    /// Setting to remove; repeatable.
+    #[arg(long, value_name = "SETTING", value_parser = CLEARABLE)]
+    clear: Vec<String>,
+    #[command(flatten)]
+    write: Write,
+}
+
+/// The flags whose settings `--clear` can remove.
+const CLEARABLE: [&str; 11] = [
+    "approve",
+    "auto-approve-if",
+    "deny-if",
+    "require",
+    "justification",
+    "request-ttl",
+    "max-holders",
+    "cool-down",
+    "max-uses",
+    "keep-alive",
+    "schedule",
+];
+
+/// The optional settings of an entitlement.
+#[derive(Args, Clone, Debug)]
+struct Settings {
+    /// Strict mode, recommended: renewals are reviewed, approvals are revalidated and count once per caller, and a grant ends when
+    /// its holder stops being eligible. `=false` turns it off. Unchanged if omitted.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    strict: Option<bool>,
     /// Minimum grant duration.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     min: Option<Duration>,
@@ -114,12 +177,6 @@ pub(crate) struct Policy {
     /// Times at which the role may be held, in UTC, such as `0 9 * * MON-FRI/8h`.
     #[arg(long, value_name = "CRON/DURATION")]
     schedule: Option<Schedule>,
-    /// Break-glass mode: the role is granted immediately, and the approvers review its use afterwards.
-    #[arg(long)]
-    emergency: bool,
-    /// Action for live grants that an updated entitlement does not cover.
-    #[arg(long, value_name = "WHAT", default_value = "keep")]
-    on_narrow: Narrowed,
 }
 
 /// The narrowing policy: the action for live grants that an updated entitlement does not cover.
@@ -142,12 +199,19 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let answer =
                 client.create_entitlement(v1::CreateEntitlementRequest { tenant, entitlement, options }).await?;
             print(output, &answer.entitlement.unwrap_or_default());
+            output::warnings(&answer.warnings);
         }
         Command::Update { id, policy, write } => {
             let (entitlement, options) = (Some(entitlement(&id, *policy)?), Some(write_options(write)));
             let answer =
                 client.update_entitlement(v1::UpdateEntitlementRequest { tenant, entitlement, options }).await?;
             print(output, &answer.entitlement.unwrap_or_default());
+            output::warnings(&answer.warnings);
+        }
+        Command::Edit(edit) => {
+            let answer = client.edit_entitlement(edit_request(*edit)?).await?;
+            print(output, &answer.entitlement.unwrap_or_default());
+            output::warnings(&answer.warnings);
         }
         Command::Get { id, as_of } => {
             let (id, consistency) = (id.to_string(), super::as_of(&as_of)?);
@@ -187,18 +251,85 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 }
 
 fn entitlement(id: &EntitlementId, policy: Policy) -> anyhow::Result<v1::Entitlement> {
-    let on = |duration: Option<Duration>| duration.map(wire_duration).transpose();
     Ok(v1::Entitlement {
         id: id.to_string(),
         role: policy.role.to_string(),
         scope: policy.scope.to_string(),
         who: policy.who.iter().map(ToString::to_string).collect(),
+        emergency: policy.emergency,
+        on_narrow: wire_narrowed(policy.on_narrow),
+        ..settings(policy.settings)?
+    })
+}
+
+fn edit_request(edit: Edit) -> anyhow::Result<v1::EditEntitlementRequest> {
+    let given = &edit.settings;
+    // Each flag, its field, and whether it was given.
+    let flags = [
+        ("role", "role", edit.role.is_some()),
+        ("scope", "scope", edit.scope.is_some()),
+        ("who", "who", !edit.who.is_empty()),
+        ("emergency", "emergency", edit.emergency.is_some()),
+        ("on-narrow", "on_narrow", edit.on_narrow.is_some()),
+        ("strict", "strict", given.strict.is_some()),
+        ("min", "min_duration", given.min.is_some()),
+        ("default", "default_duration", given.default.is_some()),
+        ("max", "max_duration", given.max.is_some()),
+        ("max-total", "max_total", given.max_total.is_some()),
+        ("approve", "steps", !given.approve.is_empty()),
+        ("auto-approve-if", "approve_if", given.auto_approve_if.is_some()),
+        ("deny-if", "deny_if", given.deny_if.is_some()),
+        ("require", "require", given.require.is_some()),
+        ("justification", "justification", given.justification.is_some()),
+        ("request-ttl", "request_ttl", given.request_ttl.is_some()),
+        ("max-holders", "max_holders", given.max_holders.is_some()),
+        ("cool-down", "cool_down", given.cool_down.is_some()),
+        ("max-uses", "max_uses", given.max_uses.is_some()),
+        ("keep-alive", "keep_alive", given.keep_alive.is_some()),
+        ("schedule", "schedule", given.schedule.is_some()),
+    ];
+    let mut paths = Vec::new();
+    for (flag, field, is_set) in flags {
+        let is_cleared = edit.clear.iter().any(|cleared| cleared == flag);
+        anyhow::ensure!(!(is_set && is_cleared), "--clear: `{flag}` is also given a value: choose one");
+        paths.extend((is_set || is_cleared).then(|| field.to_owned()));
+    }
+    anyhow::ensure!(!paths.is_empty(), "there is nothing to change: give at least one setting, or `--clear`");
+    let entitlement = v1::Entitlement {
+        id: edit.id.to_string(),
+        role: edit.role.map(|role| role.to_string()).unwrap_or_default(),
+        scope: edit.scope.map(|scope| scope.to_string()).unwrap_or_default(),
+        who: edit.who.iter().map(ToString::to_string).collect(),
+        emergency: edit.emergency.unwrap_or_default(),
+        on_narrow: edit.on_narrow.map_or(0, wire_narrowed),
+        ..settings(edit.settings)?
+    };
+    Ok(v1::EditEntitlementRequest {
+        tenant: String::new(),
+        entitlement: Some(entitlement),
+        update_mask: Some(FieldMask { paths }),
+        options: Some(write_options(edit.write)),
+    })
+}
+
+fn wire_narrowed(narrowed: Narrowed) -> i32 {
+    match narrowed {
+        Narrowed::Keep => v1::entitlement::Narrowed::Keep,
+        Narrowed::Clamp => v1::entitlement::Narrowed::Clamp,
+        Narrowed::Revoke => v1::entitlement::Narrowed::Revoke,
+    }
+    .into()
+}
+
+fn settings(policy: Settings) -> anyhow::Result<v1::Entitlement> {
+    let on = |duration: Option<Duration>| duration.map(wire_duration).transpose();
+    Ok(v1::Entitlement {
+        strict: policy.strict,
         min_duration: on(policy.min)?,
         default_duration: on(policy.default)?,
         max_duration: on(policy.max)?,
         max_total: on(policy.max_total)?,
         steps: policy.approve.iter().map(wire_step).collect(),
-        emergency: policy.emergency,
         approve_if: policy.auto_approve_if.unwrap_or_default(),
         deny_if: policy.deny_if.unwrap_or_default(),
         require: policy.require.unwrap_or_default(),
@@ -209,12 +340,6 @@ fn entitlement(id: &EntitlementId, policy: Policy) -> anyhow::Result<v1::Entitle
         max_uses: policy.max_uses.map_or(0, std::num::NonZeroU32::get),
         keep_alive: on(policy.keep_alive)?,
         schedule: policy.schedule.map(|schedule| schedule.to_string()).unwrap_or_default(),
-        on_narrow: match policy.on_narrow {
-            Narrowed::Keep => v1::entitlement::Narrowed::Keep,
-            Narrowed::Clamp => v1::entitlement::Narrowed::Clamp,
-            Narrowed::Revoke => v1::entitlement::Narrowed::Revoke,
-        }
-        .into(),
         ..v1::Entitlement::default()
     })
 }
@@ -230,9 +355,10 @@ fn approval(entitlement: &v1::Entitlement) -> String {
     let alternative = |one: &v1::ReviewAlternative| format!("{} of {}", one.approvals, one.reviewers.join(","));
     let step = |step: &v1::ReviewStep| step.alternatives.iter().map(alternative).collect::<Vec<_>>().join(" or ");
     let steps: Vec<String> = entitlement.steps.iter().map(step).collect();
-    match (steps.is_empty(), entitlement.emergency) {
+    let approval = match (steps.is_empty(), entitlement.emergency) {
         (true, _) => "none".to_owned(),
         (false, true) => format!("afterwards, {}", steps.join(", then ")),
         (false, false) => steps.join(", then "),
-    }
+    };
+    if entitlement.strict() { format!("{approval}, strict") } else { approval }
 }

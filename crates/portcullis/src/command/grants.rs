@@ -143,7 +143,23 @@ pub(crate) async fn create(client: &Client, output: Output, grant: Grant) -> any
         Some(end) => eprintln!("the grant ends at {}", time(end)),
         None => eprintln!("the grant ends only when it is revoked"),
     }
+    report_usable(answer.usable_for);
     Ok(())
+}
+
+/// Reports the usable window of a grant on standard error, if it is short enough for the margins to matter.
+pub(super) fn report_usable(usable_for: Option<portcullis_wire::Duration>) {
+    const SHORT_S: i64 = 10;
+    match usable_for {
+        Some(portcullis_wire::Duration { seconds: 0, nanos: 0 }) => eprintln!(
+            "warning: no check will allow this grant, because the margins for clock error leave no usable time: use a longer \
+             duration, or lower `max-clock-error-ms`"
+        ),
+        Some(usable) if usable.seconds < SHORT_S => {
+            eprintln!("it is usable for about {}", super::duration_text(&usable));
+        }
+        Some(_) | None => {}
+    }
 }
 
 /// Revokes grants, and prints how many ended and at which revision.

@@ -35,7 +35,16 @@ pub(crate) async fn renew(client: &Client, output: Output, Renew { held, duratio
     let (tenant, id, options) = parts(held);
     let duration = duration.map(wire_duration).transpose()?;
     let answer = client.renew_grant(v1::RenewGrantRequest { tenant, id, options, duration }).await?;
-    print(output, answer.grant);
+    match &answer.request {
+        None => print(output, answer.grant),
+        Some(request) => output::one(output, request, |request| {
+            let until = answer.grant.as_ref().and_then(|grant| grant.end.as_ref()).map(time).unwrap_or_default();
+            format!(
+                "{} PENDING: the renewal needs approval, and without it {} ends at {until}",
+                request.id, request.renews
+            )
+        }),
+    }
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use portcullis_client::{Client, v1};
 use portcullis_model::{EntitlementId, Label, Object, RequestId, Timestamp};
 use portcullis_wire::wire_timestamp;
 
-use super::grants::{time, wire_duration};
+use super::grants::{report_usable, time, wire_duration};
 use super::{watch, write_options};
 use crate::args::{AsOf, ChangeKind, Output, Watch, Write, duration};
 use crate::output;
@@ -121,6 +121,13 @@ pub(crate) enum Review {
     Approve(ReviewArgs),
     /// Deny a request.
     Deny(ReviewArgs),
+    /// Take back your review of a request that is still open.
+    Retract {
+        /// Request id.
+        request: RequestId,
+        #[command(flatten)]
+        write: Write,
+    },
 }
 
 /// The arguments of a review.
@@ -159,16 +166,12 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 }
                 request.page_token = page.next_page_token;
             }
-            output::many(output, &requests, &["id", "beneficiary", "role", "scope", "state", "expires"], |request| {
-                let v1::AccessRequest { id, beneficiary, role, scope, expires, .. } = request.clone();
-                let expires = expires.as_ref().map_or("-".to_owned(), time);
-                vec![id, beneficiary, role, scope, state_text(request), expires]
-            });
+            list(output, &requests, to_review);
         }
         Command::Get { id, as_of } => {
             let (id, consistency) = (id.to_string(), super::as_of(&as_of)?);
             let answer = client.get_access_request(v1::GetAccessRequestRequest { tenant, id, consistency }).await?;
-            output::one(output, &answer.request.unwrap_or_default(), told);
+            output::one(output, &answer.request.unwrap_or_default(), describe);
         }
         Command::Watch { since } => {
             let kinds = vec![ChangeKind::Request];
@@ -194,6 +197,15 @@ pub(crate) async fn review(client: &Client, output: Output, review: Review) -> a
     let (verdict, said) = match review {
         Review::Approve(said) => (v1::Verdict::Approve, said),
         Review::Deny(said) => (v1::Verdict::Deny, said),
+        Review::Retract { request, write } => {
+            let request = v1::RetractReviewRequest {
+                tenant: String::new(),
+                id: request.to_string(),
+                options: Some(write_options(write)),
+            };
+            print(output, &client.retract_review(request).await?.request.unwrap_or_default());
+            return Ok(());
+        }
     };
     let request = v1::ReviewAccessRequestRequest {
         tenant: String::new(),
@@ -202,7 +214,10 @@ pub(crate) async fn review(client: &Client, output: Output, review: Review) -> a
         duration: said.duration.map(wire_duration).transpose()?,
         options: Some(write_options(said.write)),
     };
-    print(output, &client.review_access_request(request).await?.request.unwrap_or_default());
+    let answer = client.review_access_request(request).await?;
+    print(output, &answer.request.unwrap_or_default());
+    output::warnings(&answer.warnings);
+    report_usable(answer.usable_for);
     Ok(())
 }
 
@@ -230,6 +245,7 @@ async fn create(client: &Client, output: Output, asked: Create) -> anyhow::Resul
             }
             _ => format!("{} {}", request.id, state_text(request)),
         });
+        report_usable(answer.usable_for);
         return Ok(ExitCode::SUCCESS);
     }
     output::one(output, &answer, |answer| {
@@ -248,20 +264,66 @@ fn print(output: Output, request: &v1::AccessRequest) {
     output::one(output, request, |request| format!("{} {}", request.id, state_text(request)));
 }
 
-/// Formats a request and its reviews.
-fn told(request: &v1::AccessRequest) -> String {
-    let v1::AccessRequest { id, beneficiary, role, scope, entitlement, reason, .. } = request;
-    let mut lines = vec![format!("{id}: {beneficiary} as {role} on {scope} by {entitlement}, {}", state_text(request))];
-    if !reason.is_empty() {
-        lines.push(format!("  reason: {reason}"));
+/// Prints requests, with the details that a reviewer needs if they are `to_review`.
+fn list(output: Output, requests: &[v1::AccessRequest], to_review: bool) {
+    let mut header = vec!["id", "beneficiary", "role", "scope", "state", "expires"];
+    if to_review {
+        header.extend(["duration", "max total", "ticket", "permissions", "requester", "renews"]);
     }
+    output::many(output, requests, &header, |request| {
+        let v1::AccessRequest { id, beneficiary, role, scope, expires, ticket, renews, .. } = request.clone();
+        let mut row =
+            vec![id, beneficiary, role, scope, state_text(request), expires.as_ref().map(time).unwrap_or_default()];
+        if to_review {
+            let [duration, total] = [request.duration, request.max_total]
+                .map(|time| time.as_ref().map(super::duration_text).unwrap_or_default());
+            row.extend([
+                duration,
+                total,
+                ticket,
+                request.role_permissions.join(" "),
+                actor(request.requested_by.as_ref()),
+                renews,
+            ]);
+        }
+        row.into_iter().map(|cell| if cell.is_empty() { "-".to_owned() } else { cell }).collect()
+    });
+}
+
+/// Formats a request and its reviews.
+fn describe(request: &v1::AccessRequest) -> String {
+    let v1::AccessRequest { id, beneficiary, role, scope, entitlement, .. } = request;
+    let mut lines = vec![format!("{id}: {beneficiary} as {role} on {scope} by {entitlement}, {}", state_text(request))];
+    let [duration, total] =
+        [request.duration, request.max_total].map(|time| time.as_ref().map(super::duration_text).unwrap_or_default());
+    let details = [
+        ("renews", request.renews.clone()),
+        ("requested by", actor(request.requested_by.as_ref())),
+        ("start", request.start.as_ref().map(time).unwrap_or_default()),
+        ("duration", duration),
+        ("longest possible total", total),
+        ("permissions", request.role_permissions.join(" ")),
+        ("ticket", request.ticket.clone()),
+        ("reason", request.reason.clone()),
+    ];
+    lines.extend(
+        details.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| format!("  {name}: {value}")),
+    );
     for review in &request.reviews {
-        let by =
-            review.by.as_ref().map_or("", |by| if by.on_behalf_of.is_empty() { &by.caller } else { &by.on_behalf_of });
         let verdict = if review.verdict() == v1::Verdict::Approve { "approved" } else { "denied" };
+        let by = actor(review.by.as_ref());
         lines.push(format!("  step {}: {verdict} by {by} {}", review.step, review.reason).trim_end().to_owned());
     }
     lines.join("\n")
+}
+
+/// Formats an actor, with the caller that impersonated it, if any.
+fn actor(actor: Option<&v1::Actor>) -> String {
+    match actor {
+        Some(actor) if actor.on_behalf_of.is_empty() => actor.caller.clone(),
+        Some(actor) => format!("{} (impersonated by {})", actor.on_behalf_of, actor.caller),
+        None => String::new(),
+    }
 }
 
 pub(super) fn state_text(request: &v1::AccessRequest) -> String {

@@ -1,8 +1,9 @@
 //! `portcullis role`.
 
-use clap::Subcommand;
+use clap::{Args, Subcommand, ValueEnum};
 use portcullis_client::{Client, v1};
-use portcullis_model::RoleId;
+use portcullis_model::{PermissionPattern, RoleId};
+use portcullis_wire::FieldMask;
 
 use super::write_options;
 use crate::args::{AsOf, Output, RoleContents, Write};
@@ -47,6 +48,8 @@ pub(crate) enum Command {
         #[command(flatten)]
         write: Write,
     },
+    /// Change some of a role's permissions and inherited roles, and keep the rest.
+    Edit(Box<Edit>),
     /// Delete an unused role.
     Delete {
         /// Role id.
@@ -54,6 +57,48 @@ pub(crate) enum Command {
         #[command(flatten)]
         write: Write,
     },
+}
+
+/// `portcullis role edit`.
+#[derive(Args, Debug)]
+pub(crate) struct Edit {
+    /// Role id.
+    id: RoleId,
+    /// Permission to add; repeatable.
+    #[arg(long, value_name = "TYPE#PERMISSION", num_args = 1..)]
+    add_permission: Vec<PermissionPattern>,
+    /// Permission to remove; repeatable.
+    #[arg(long, value_name = "TYPE#PERMISSION", num_args = 1..)]
+    remove_permission: Vec<PermissionPattern>,
+    /// Role to inherit in addition; repeatable.
+    #[arg(long, value_name = "ROLE", num_args = 1..)]
+    add_inherits: Vec<RoleId>,
+    /// Role to stop inheriting; repeatable.
+    #[arg(long, value_name = "ROLE", num_args = 1..)]
+    remove_inherits: Vec<RoleId>,
+    /// Permissions that replace all current ones.
+    #[arg(long, value_name = "TYPE#PERMISSION", num_args = 1..)]
+    permission: Vec<PermissionPattern>,
+    /// Inherited roles that replace all current ones.
+    #[arg(long, value_name = "ROLE", num_args = 1..)]
+    inherits: Vec<RoleId>,
+    /// List to empty; repeatable.
+    #[arg(long, value_name = "LIST")]
+    clear: Vec<List>,
+    /// Restriction of the role to grants requested through an entitlement; `=false` lifts it.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    elevated_only: Option<bool>,
+    #[command(flatten)]
+    write: Write,
+}
+
+/// A list of a role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum List {
+    /// The direct permissions.
+    Permissions,
+    /// The inherited roles.
+    Inherits,
 }
 
 /// Runs the command.
@@ -95,14 +140,12 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let request =
                 v1::UpdateRoleRequest { tenant, id: id.to_string(), permissions, inherits, elevated_only, options };
             let answer = client.update_role(request).await?;
-            output::one(output, &answer, |answer| {
-                let role = answer.role.as_ref().map(told).unwrap_or_default();
-                match answer.dormant_grants {
-                    0 => role,
-                    1 => format!("{role}\n1 grant that nobody asked for gives nothing from now on"),
-                    count => format!("{role}\n{count} grants that nobody asked for give nothing from now on"),
-                }
-            });
+            output::one(output, &answer, |answer| changed(answer.role.as_ref(), answer.dormant_grants));
+            output::warnings(&answer.warnings);
+        }
+        Command::Edit(edit) => {
+            let answer = client.edit_role(edit_request(*edit)?).await?;
+            output::one(output, &answer, |answer| changed(answer.role.as_ref(), answer.dormant_grants));
         }
         Command::Delete { id, write } => {
             let request = v1::DeleteRoleRequest { tenant, id: id.to_string(), options: Some(write_options(write)) };
@@ -113,16 +156,56 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
     Ok(())
 }
 
+fn edit_request(edit: Edit) -> anyhow::Result<v1::EditRoleRequest> {
+    fn all(entries: &[impl ToString]) -> Vec<String> {
+        entries.iter().map(ToString::to_string).collect()
+    }
+    let mut paths = Vec::new();
+    let lists = [
+        ("permissions", List::Permissions, !edit.permission.is_empty()),
+        ("inherits", List::Inherits, !edit.inherits.is_empty()),
+    ];
+    for (name, list, is_set) in lists {
+        let is_cleared = edit.clear.contains(&list);
+        anyhow::ensure!(!(is_set && is_cleared), "--clear: `{name}` is also given a value: choose one");
+        paths.extend((is_set || is_cleared).then(|| name.to_owned()));
+    }
+    paths.extend(edit.elevated_only.map(|_| "elevated_only".to_owned()));
+    Ok(v1::EditRoleRequest {
+        tenant: String::new(),
+        id: edit.id.to_string(),
+        update_mask: Some(FieldMask { paths }),
+        permissions: all(&edit.permission),
+        inherits: all(&edit.inherits),
+        elevated_only: edit.elevated_only.unwrap_or_default(),
+        add_permissions: all(&edit.add_permission),
+        remove_permissions: all(&edit.remove_permission),
+        add_inherits: all(&edit.add_inherits),
+        remove_inherits: all(&edit.remove_inherits),
+        options: Some(write_options(edit.write)),
+    })
+}
+
+/// Formats a changed role, and the number of grants that the change made dormant.
+fn changed(role: Option<&v1::Role>, dormant: u64) -> String {
+    let role = role.map(describe).unwrap_or_default();
+    match dormant {
+        0 => role,
+        1 => format!("{role}\n1 standing grant is now dormant"),
+        count => format!("{role}\n{count} standing grants are now dormant"),
+    }
+}
+
 fn texts(contents: &RoleContents) -> (Vec<String>, Vec<String>) {
     let permissions = contents.permissions.iter().map(ToString::to_string).collect();
     (permissions, contents.inherits.iter().map(ToString::to_string).collect())
 }
 
 fn print(output: Output, role: &v1::Role) {
-    output::one(output, role, told);
+    output::one(output, role, describe);
 }
 
-fn told(role: &v1::Role) -> String {
+fn describe(role: &v1::Role) -> String {
     let mut text = format!("role {}: {}", role.id, role.permissions.join(" "));
     if !role.inherits.is_empty() {
         text = format!("{text} (inherits {})", role.inherits.join(" "));

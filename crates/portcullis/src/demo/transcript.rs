@@ -16,7 +16,7 @@ const ELEVATION: &[(&str, &str)] = &[
     ("portcullis relationship create group:oncall#member@user:olga group:leads#member@user:lena", "2"),
     (
         "portcullis entitlement create night --role night-operator --scope server:db1 --who group:oncall#member \
-         --max 1h --approve '1 of group:leads#member'",
+         --max 1h --approve '1 of group:leads#member' --strict",
         "night",
     ),
     ("portcullis --as user:olga request create night --for 20m --reason 'db1 does not answer' --id olga-1", "PENDING"),

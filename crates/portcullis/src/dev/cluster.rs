@@ -309,6 +309,10 @@ impl Cluster {
     }
 }
 
+/// The variable that sets a node's `max-clock-error-ms`, and its value in a local cluster.
+const CLOCK_ERROR_SETTING: &str = "PORTCULLIS_MAX_CLOCK_ERROR_MS";
+const CLOCK_ERROR_MS: &str = "10";
+
 impl Node {
     fn spawn(&mut self, plan: &Plan, network: Option<&Network>) -> anyhow::Result<()> {
         let info = &self.info;
@@ -324,6 +328,12 @@ impl Node {
         command.args(["--webhook-allow", "127.0.0.0/8,::1/128"]);
         if !plan.inherit_settings {
             remove_settings(&mut command);
+        }
+        // A shared clock also has almost no error, which keeps short grants usable. The user's own settings take precedence.
+        let is_configured =
+            [CLOCK_ERROR_SETTING, "PORTCULLIS_CONFIG"].iter().any(|name| std::env::var_os(name).is_some());
+        if !(plan.inherit_settings && is_configured) {
+            command.env(CLOCK_ERROR_SETTING, CLOCK_ERROR_MS);
         }
         if let Some(key) = &plan.authzed_key {
             // Other users of the machine can read a process's arguments.

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use portcullis_model::{Revision, Timestamp};
+use portcullis_machine::Effect;
+use portcullis_model::{AlertRule, Revision, Timestamp};
 use portcullis_node::{Node, ViewError, WriteError};
 use portcullis_signals::{Denial, Detector, Raised};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -56,6 +57,11 @@ pub(super) async fn run_scanner(node: Weak<Node>, shared: Arc<Shared>) {
     }
 }
 
+/// Returns whether an effect is the alert that an update of an entitlement raises itself.
+fn is_weakening(effect: &Effect) -> bool {
+    matches!(effect, Effect::Alert { alert, .. } if alert.rule == AlertRule::ApprovalWeakened)
+}
+
 impl Scanner {
     /// Scans all currently visible changes. Later ones are left to the next scan.
     async fn follow(&mut self, node: &Arc<Node>, now: Timestamp) -> Result<(), ViewError> {
@@ -65,6 +71,9 @@ impl Scanner {
             let (changes, reached) = node.changes(self.reached).await?;
             let expansions = node.expansions(&changes).await?;
             for (change, expansion) in changes.iter().zip(expansions) {
+                if now < change.at.plus_ms(AGE_MS_MAX) && change.effects.iter().any(is_weakening) {
+                    meter::alert_raised(AlertRule::ApprovalWeakened);
+                }
                 for deed in deeds(change, expansion) {
                     let raised = self.detector.done(&deed);
                     self.waiting.extend(raised.into_iter().filter(|_| now < change.at.plus_ms(AGE_MS_MAX)));

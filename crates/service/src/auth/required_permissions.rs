@@ -77,6 +77,7 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
 
     v1::CreateRoleRequest: [Define, Escalate];
     v1::UpdateRoleRequest: [Define, Escalate];
+    v1::EditRoleRequest: [Define, Escalate];
     v1::DeleteRoleRequest: [Define];
     v1::GetRoleRequest: [Read];
     v1::ListRolesRequest: [Read];
@@ -117,6 +118,7 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
 
     v1::CreateEntitlementRequest: [Define, Escalate];
     v1::UpdateEntitlementRequest: [Define, Escalate];
+    v1::EditEntitlementRequest: [Define, Escalate];
     v1::DeleteEntitlementRequest: [Define];
     v1::CreateSeparationRequest: [Define];
     v1::ListSeparationsRequest: [Read];
@@ -137,6 +139,7 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     v1::ListAccessRequestsRequest: [];
     v1::WithdrawAccessRequestRequest: [];
     v1::ReviewAccessRequestRequest: [Review];
+    v1::RetractReviewRequest: [Review];
     v1::CancelAccessRequestRequest: [Revoke];
     // Creating an access review delegates revocation to its reviewers.
     v1::CreateAccessReviewRequest: [Revoke];

@@ -2,11 +2,12 @@
 
 use portcullis_machine::Outcome;
 use portcullis_machine::elevation::{Elevation, EndGrant, Ending, ExtendGrant, Extension, Sight};
-use portcullis_model::{GrantId, Right, TenantId, Token};
-use portcullis_node::{Action, Concern, Freshness, Written};
+use portcullis_model::{GrantId, Right, TenantId};
+use portcullis_node::{Action, Concern, Written};
 use portcullis_wire::{self as wire, v1};
 
 use super::Derived;
+use crate::access_requests::detailed;
 use crate::call::{Call, position};
 use crate::{Error, error};
 
@@ -16,8 +17,13 @@ pub(crate) enum Change {
     End(Ending),
 }
 
-/// The updated grant and the position of the write.
-type Changed = (Option<v1::Grant>, Option<v1::Position>);
+/// The result of a change.
+pub(crate) struct Changed {
+    pub(crate) grant: Option<v1::Grant>,
+    pub(crate) position: Option<v1::Position>,
+    /// The request to renew the grant, if the renewal has to be reviewed.
+    pub(crate) request: Option<v1::AccessRequest>,
+}
 
 /// Extends or ends a grant. The caller must be its holder, or be permitted to grant or revoke for others.
 pub(crate) async fn change<T: Sync>(
@@ -30,9 +36,9 @@ pub(crate) async fn change<T: Sync>(
     let tenant = wire::tenant(tenant).map_err(error::field)?;
     let id: GrantId = wire::field("id", id).map_err(error::field)?;
     let changed = async {
-        let step = step(call, &tenant, id, how).await?;
+        let step = step(call, &tenant, id.clone(), how).await?;
         let written = call.write(tenant.clone(), options, Action::Elevate { step: Box::new(step), is_named: true });
-        changed(call, &tenant, written.await?).await
+        changed(call, &tenant, &id, written.await?).await
     };
     match changed.await {
         Ok(changed) => Ok(changed),
@@ -65,14 +71,22 @@ async fn step<T>(call: &Call<T>, tenant: &TenantId, grant: GrantId, how: Change)
 }
 
 /// Returns the grant that a write changed, with its constraints.
-async fn changed<T>(call: &Call<T>, tenant: &TenantId, written: Written) -> Result<Changed, Error> {
-    let position = position(&call.node, &written);
-    let Outcome::Grant(grant) = written.outcome else { return Err(error::unexpected(&written.outcome)) };
-    // The write may be acknowledged before this node has applied it.
-    let token = Token { group: call.node.group_id(), revision: written.revision };
-    // The write was applied, so a failure to read the constraints must not fail the call.
-    let source = call.node.source(Freshness::AtLeast(token), call.deadline).await;
-    let terms = source.and_then(|source| call.node.terms(&source, tenant, &grant.id)).ok().and_then(|read| read.found);
+async fn changed<T>(call: &Call<T>, tenant: &TenantId, id: &GrantId, written: Written) -> Result<Changed, Error> {
+    let position = Some(position(&call.node, &written));
+    // The write was applied, so a failure to read more about it must not fail the call.
+    let source = call.source_after(written.revision).await.ok();
+    let (grant, request) = match written.outcome {
+        Outcome::Grant(grant) => (Some(*grant), None),
+        Outcome::Request(request) => {
+            let grant = source.as_ref().and_then(|source| call.node.grant(source, tenant, id).ok()?.found);
+            let details = source.as_ref().and_then(|source| detailed(&call.node, source, tenant, &request).ok());
+            (grant, Some(details.unwrap_or_else(|| wire::wire_access_request(&request))))
+        }
+        other => return Err(error::unexpected(&other)),
+    };
+    let Some(grant) = grant else { return Ok(Changed { grant: None, position, request }) };
+    let terms = source.and_then(|source| call.node.terms(&source, tenant, id).ok()?.found);
     let derived = Derived::of_write(&call.node, tenant, &grant, call.deadline).await;
-    Ok((Some(derived.add_to(&grant, wire::wire_grant_under(&grant, terms.as_ref()))), Some(position)))
+    let grant = Some(derived.add_to(&grant, wire::wire_grant_under(&grant, terms.as_ref())));
+    Ok(Changed { grant, position, request })
 }

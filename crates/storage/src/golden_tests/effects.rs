@@ -146,7 +146,8 @@ fn alert_rule_after(previous: Option<&AlertRule>) -> Option<AlertRule> {
         Some(AlertRule::SelfExpansion) => Some(AlertRule::BreakGlass),
         Some(AlertRule::BreakGlass) => Some(AlertRule::ElevationHours),
         Some(AlertRule::ElevationHours) => Some(AlertRule::Dormant),
-        Some(AlertRule::Dormant) => None,
+        Some(AlertRule::Dormant) => Some(AlertRule::ApprovalWeakened),
+        Some(AlertRule::ApprovalWeakened) => None,
     }
 }
 

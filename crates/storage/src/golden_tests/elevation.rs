@@ -4,9 +4,10 @@ use std::num::NonZeroU64;
 
 use portcullis_machine::command::{CreateGrant, CreateRole, End, UpdateRole};
 use portcullis_machine::elevation::{
-    ChangeContract, CloseRequest, CreateSeparation, DeleteEntitlement, DeleteSeparation, DueRequest, Elevation,
-    EndGrant, Ending, ExpireRequests, ExtendGrant, Extension, GrantLabelled, Put, PutEntitlement, Refusal,
-    RegisterExternal, RemoveExternal, RequestAccess, ReviewRequest, RevokeLabelled, RoleContents, Sight, WriteRole,
+    ChangeContract, CloseRequest, CreateSeparation, DeleteEntitlement, DeleteSeparation, DueRequest, EditEntitlement,
+    EditRole, Elevation, EndGrant, Ending, ExpireRequests, ExtendGrant, Extension, GrantLabelled, Put, PutEntitlement,
+    Refusal, RegisterExternal, RemoveExternal, RequestAccess, RetractReview, ReviewRenewal, ReviewRequest,
+    RevokeLabelled, RoleContents, SetEdit, Setting, Sight, StrictRequest, WriteEntitlement, WriteRole,
 };
 use portcullis_model::{
     AccessRequest, AccessReviewState, Close, Context, Entitlement, EntitlementId, External, GrantFilter, GrantId,
@@ -152,7 +153,15 @@ pub(super) fn put_after(previous: Option<&Put>) -> Option<Put> {
         Some(Put::External(_)) => Put::NoExternal(external().subject),
         Some(Put::NoExternal(_)) => Put::AccessReview(Box::new(access_reviews::review(AccessReviewState::Open))),
         Some(Put::AccessReview(_)) => Put::ReviewedGrant(Box::new(access_reviews::reviewed_grant())),
-        Some(Put::ReviewedGrant(_)) => return None,
+        Some(Put::ReviewedGrant(_)) => Put::Strict(id(), role().id),
+        Some(Put::Strict(..)) => Put::NotStrict(id()),
+        Some(Put::NotStrict(_)) => Put::StrictRequest(Box::new(StrictRequest {
+            request: grant(),
+            permissions: role().permissions,
+            renews: Some(grant()),
+            renewal: None,
+        })),
+        Some(Put::StrictRequest(_)) => return None,
     })
 }
 
@@ -178,14 +187,7 @@ pub(super) fn after(previous: Option<&Elevation>) -> Option<Elevation> {
         None => Elevation::PutEntitlement(Box::new(PutEntitlement { id: id(), policy: policy(), replaces: true })),
         Some(Elevation::PutEntitlement(_)) => Elevation::DeleteEntitlement(DeleteEntitlement { id: id() }),
         Some(Elevation::DeleteEntitlement(_)) => Elevation::Request(Box::new(request_access())),
-        Some(Elevation::Request(_)) => Elevation::Review(ReviewRequest {
-            request: grant,
-            beneficiary: "user:a".parse().unwrap(),
-            role,
-            scope: scope(),
-            verdict: Verdict::Deny,
-            shorter_ms: Some(300),
-        }),
+        Some(Elevation::Request(_)) => Elevation::Review(review_request()),
         Some(Elevation::Review(_)) => Elevation::Close(CloseRequest { request: grant, how: Close::Cancel }),
         Some(Elevation::Close(_)) => {
             let due = vec![DueRequest { tenant: tenant(), id: grant, version: Revision(300) }];
@@ -231,8 +233,64 @@ pub(super) fn after(previous: Option<&Elevation>) -> Option<Elevation> {
         Some(Elevation::CreateReview(_)) => access_reviews::decide(),
         Some(Elevation::DecideReview(_)) => access_reviews::end(),
         Some(Elevation::EndReview(_)) => access_reviews::complete(),
-        Some(Elevation::CompleteReview(_)) => return None,
+        Some(Elevation::CompleteReview(_)) => write_entitlement(),
+        Some(Elevation::WriteEntitlement(_)) => edit_entitlement(),
+        Some(Elevation::EditEntitlement(_)) => edit_role(),
+        Some(Elevation::EditRole(_)) => {
+            Elevation::ReviewRenewal(Box::new(ReviewRenewal { review: review_request(), grant }))
+        }
+        Some(Elevation::ReviewRenewal(_)) => Elevation::RetractReview(RetractReview { request: grant }),
+        Some(Elevation::RetractReview(_)) => return None,
     })
+}
+
+fn review_request() -> ReviewRequest {
+    let (beneficiary, role) = ("user:a".parse().unwrap(), role().id);
+    ReviewRequest { request: grant(), beneficiary, role, scope: scope(), verdict: Verdict::Deny, shorter_ms: Some(300) }
+}
+
+fn write_entitlement() -> Elevation {
+    let put = PutEntitlement { id: id(), policy: policy(), replaces: true };
+    Elevation::WriteEntitlement(Box::new(WriteEntitlement { put, strict: true }))
+}
+
+fn edit_entitlement() -> Elevation {
+    let policy = policy();
+    let settings = vec![
+        Setting::Role(policy.role),
+        Setting::Scope(policy.scope),
+        Setting::Who(policy.who),
+        Setting::MinDuration(1),
+        Setting::DefaultDuration(2),
+        Setting::MaxDuration(3),
+        Setting::MaxTotal(4),
+        Setting::Steps(policy.steps),
+        Setting::Emergency(true),
+        Setting::ApproveIf(policy.approve_if),
+        Setting::DenyIf(policy.deny_if),
+        Setting::Require(policy.require),
+        Setting::Justification(policy.justification),
+        Setting::RequestTtl(5),
+        Setting::MaxHolders(policy.holders_max),
+        Setting::CoolDown(6),
+        Setting::MaxUses(policy.uses_max),
+        Setting::KeepAlive(policy.keep_alive_ms),
+        Setting::Schedule(policy.schedule),
+        Setting::OnNarrow(policy.narrowed),
+        Setting::Strict(false),
+    ];
+    Elevation::EditEntitlement(EditEntitlement { id: id(), settings })
+}
+
+fn edit_role() -> Elevation {
+    let Role { id, permissions, inherits, .. } = role();
+    let inherits = SetEdit::Change { add: inherits, remove: [id.clone()].into() };
+    Elevation::EditRole(Box::new(EditRole {
+        id,
+        permissions: SetEdit::Replace(permissions),
+        inherits,
+        elevated_only: Some(true),
+    }))
 }
 
 pub(super) fn external() -> External {
@@ -257,6 +315,7 @@ fn contents_after(previous: Option<&RoleContents>) -> Option<RoleContents> {
     })
 }
 
+#[expect(clippy::too_many_lines, reason = "one arm for each variant")]
 pub(super) fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
     let (entitlement, request, who) = (id(), grant(), subject());
     let (text, at) = ("x".to_owned(), Timestamp(2_000));
@@ -324,6 +383,10 @@ pub(super) fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
         Some(Refusal::TooManyGrants { .. }) => {
             Refusal::AccessReview(access_reviews::refusal_after(None).expect("INVARIANT: there is a first one"))
         }
-        Some(Refusal::AccessReview(_)) => return None,
+        Some(Refusal::AccessReview(_)) => Refusal::NotReviewed { who, request },
+        Some(Refusal::NotReviewed { .. }) => Refusal::CallerApproved { who, request },
+        Some(Refusal::CallerApproved { .. }) => Refusal::RenewalPending { grant: grant(), request },
+        Some(Refusal::RenewalPending { .. }) => Refusal::NotInRole { role: role().id, entry: text },
+        Some(Refusal::NotInRole { .. }) => return None,
     })
 }

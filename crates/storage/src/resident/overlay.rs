@@ -11,7 +11,7 @@ use foldhash::fast::FixedState;
 use portcullis_eval::{
     Bounds, GrantHandle, GrantRow, LockHandle, LockRow, NodeKey, ObjectKey, RelationKey, RoleKey, Snapshot, TypeKey,
 };
-use portcullis_machine::{Touch, WriteSet};
+use portcullis_machine::{StrictHolders, Touch, WriteSet};
 use portcullis_model::{
     GrantFilter, GrantId, Object, RelationName, Relationship, RoleId, Subject, TenantId, TupleFilter, TypeName,
 };
@@ -53,6 +53,10 @@ struct Removed {
     relationships: Vec<TupleFilter>,
     grants: BTreeSet<GrantHandle>,
     filters: Vec<Selected>,
+    /// Holders that may lose their eligibility for a strict entitlement.
+    strict_holders: BTreeSet<NodeKey>,
+    /// Whether any holder may.
+    all_strict_holders: bool,
     locks: BTreeSet<LockHandle>,
 }
 
@@ -153,7 +157,17 @@ impl TenantOverlay {
             self.whole = true;
             return;
         };
+        if !index.strict.is_empty() {
+            match touch.strict_holders() {
+                StrictHolders::None => {}
+                StrictHolders::One(holder) => {
+                    self.removed.strict_holders.extend(index.object(holder).map(NodeKey::object));
+                }
+                StrictHolders::All => self.removed.all_strict_holders = true,
+            }
+        }
         match touch {
+            Touch::StrictGrants(_) => {}
             Touch::Tenant(_) | Touch::Lock(..) => self.whole = true,
             Touch::Schema(_) => self.unknown = true,
             Touch::Role(_, role) => drop(self.roles.insert(role.clone())),
@@ -183,7 +197,11 @@ impl TenantOverlay {
         match touch {
             Touch::Tenant(_) => self.whole = true,
             // These write sets are too imprecise to look up the added rows.
-            Touch::Schema(_) | Touch::Grant(..) | Touch::Grants(..) | Touch::Relationships(..) => self.unknown = true,
+            Touch::Schema(_)
+            | Touch::Grant(..)
+            | Touch::Grants(..)
+            | Touch::StrictGrants(_)
+            | Touch::Relationships(..) => self.unknown = true,
             Touch::Risk(_, subject) => drop(self.risks.insert(subject.clone())),
             Touch::Deactivation(_, subject) => drop(self.deactivations.insert(subject.clone())),
             Touch::Lock(_, id) | Touch::WholeLock { id, .. } => self.removed.locks.extend(index.lock_handle(id)),

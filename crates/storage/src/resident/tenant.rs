@@ -23,6 +23,7 @@ use super::names::{Ids, SchemaNames, WILDCARD};
 use super::qualifiers::Qualifiers;
 use super::roles::Roles;
 use super::set::{self, Set};
+use super::strict::StrictRoles;
 use super::usage::Usage;
 
 /// The memory used by a grant, a lock, a role, a risk score and a qualifier, in bytes, including map overhead. The
@@ -63,6 +64,7 @@ pub struct TenantIndex {
     pub(crate) deactivations: Deactivations,
     risks: Map<Object, RiskScore>,
     roles: Roles,
+    pub(crate) strict: StrictRoles,
     relationships: u64,
     /// Whether the tenant's relationships are only on disk.
     spilled: bool,
@@ -113,6 +115,7 @@ impl TenantIndex {
             names: self.names.clone(),
             program: self.program.clone(),
             roles: self.roles.clone(),
+            strict: self.strict.clone(),
             risks: self.risks.clone(),
             deactivations: self.deactivations.clone(),
             spilled: true,

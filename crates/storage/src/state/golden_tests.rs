@@ -11,7 +11,7 @@ use super::table::{Global, Kind};
 use super::tables::requests::List;
 use super::tables::{
     self, access_reviews, audit, cluster, constraints, entitlements, externals, grants, idempotency, locks,
-    relationships, requests, risk, roles, tenants, webhooks,
+    relationships, requests, risk, roles, strict, tenants, webhooks,
 };
 use super::{Sum, row};
 use crate::golden_tests::GoldenFile;
@@ -83,6 +83,8 @@ fn tenant_keys() -> Vec<(&'static str, Key)> {
         ("LastHeld", constraints::LAST_HELD.key(KEYS, tenant, ((entitlement, object), (AT, grant)))),
         ("Separation", constraints::SEPARATION.key(KEYS, tenant, &"s".parse().unwrap())),
         ("ElevatedOnly", constraints::ELEVATED_ONLY.key(KEYS, tenant, role)),
+        ("Strict", strict::STRICT.key(KEYS, tenant, entitlement)),
+        ("StrictRequest", strict::STRICT_REQUEST.key(KEYS, tenant, grant)),
         ("External", externals::EXTERNAL.key(KEYS, tenant, object)),
         ("ExternalBySponsor", externals::EXTERNAL_BY_SPONSOR.key(KEYS, tenant, (object, object))),
         ("AccessReview", access_reviews::ACCESS_REVIEW.key(KEYS, tenant, review)),
@@ -105,7 +107,8 @@ fn every_table_has_a_sample_key() {
 fn table_kinds_never_change() {
     let tags = |kind| tables::all().filter(|table| table.kind == kind).map(|table| table.tag).collect::<BTreeSet<_>>();
     let hashed = [0x02, 0x03, 0x04, 0x05, 0x08, 0x0a, 0x0c, 0x40, 0x43, 0x70, 0x71, 0x72, 0x7a, 0x80, 0x82];
-    let versioned = [0x10, 0x20, 0x24, 0x25, 0x26, 0x30, 0x32, 0x60, 0x62, 0x65, 0x68, 0x69, 0x6a, 0x6c, 0x6e];
+    let versioned =
+        [0x10, 0x20, 0x24, 0x25, 0x26, 0x30, 0x32, 0x5a, 0x5b, 0x60, 0x62, 0x65, 0x68, 0x69, 0x6a, 0x6c, 0x6e];
     assert_eq!((tags(Kind::Hashed), tags(Kind::Versioned)), (hashed.into(), versioned.into()));
 }
 

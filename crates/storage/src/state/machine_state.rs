@@ -1,7 +1,7 @@
 //! Implements the state machine's `State` trait on top of the stored rows.
 
 use portcullis_lease::Configuration;
-use portcullis_machine::elevation::Group;
+use portcullis_machine::elevation::{Group, StrictRequest};
 use portcullis_machine::{IdempotencyRecord, IdempotencyRecordKey, Read, RoleUser, State};
 use portcullis_model::{
     AccessRequest, AccessReview, AccessReviewId, ClusterId, Deactivation, DeadLetter, Entitlement, EntitlementId,
@@ -27,6 +27,7 @@ use super::tables::locks::LOCK;
 use super::tables::requests::{ACCESS_REQUEST, UNREVIEWED_USE};
 use super::tables::risk::RISK;
 use super::tables::roles::{ROLE, ROLE_HEIR};
+use super::tables::strict::{STRICT, STRICT_REQUEST};
 use super::tables::tenants::{QUOTAS, TENANT, TOTALS};
 use super::tables::webhooks::{DEAD_LETTER, WEBHOOK, WEBHOOK_PROGRESS};
 
@@ -177,6 +178,26 @@ impl State for Reads {
 
     fn entitlement(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<Option<Entitlement>> {
         Ok(self.get(&ENTITLEMENT, tenant, entitlement)?)
+    }
+
+    fn is_strict(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<bool> {
+        Ok(self.has(&STRICT, tenant, entitlement)?)
+    }
+
+    fn has_strict_entitlements(&self, tenant: &TenantId) -> Read<bool> {
+        let resident = self.ahead.as_ref().and_then(|ahead| ahead.resident.as_ref());
+        Ok(match resident.and_then(|all| all.tenant(tenant)) {
+            Some(index) => !index.strict.is_empty(),
+            None => self.rows(&STRICT.prefix(self.keys, tenant)).next().transpose()?.is_some(),
+        })
+    }
+
+    fn strict_entitlements(&self, tenant: &TenantId) -> Read<Vec<EntitlementId>> {
+        Ok(self.all(&STRICT, tenant)?.into_iter().map(|(id, _)| id).collect())
+    }
+
+    fn strict_request(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<StrictRequest>> {
+        Ok(self.get(&STRICT_REQUEST, tenant, request)?)
     }
 
     fn access_request(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<AccessRequest>> {

@@ -17,6 +17,7 @@ pub(super) mod relationships;
 pub(super) mod requests;
 pub(super) mod risk;
 pub(super) mod roles;
+pub(super) mod strict;
 pub(super) mod tenants;
 pub(super) mod webhooks;
 
@@ -47,6 +48,7 @@ static FEATURES: &[&[&TableInfo]] = &[
     requests::TABLES,
     risk::TABLES,
     roles::TABLES,
+    strict::TABLES,
     tenants::TABLES,
     webhooks::TABLES,
 ];
@@ -180,6 +182,9 @@ impl Batch<'_> {
             Put::NotElevatedOnly(role) => self.delete(&constraints::ELEVATED_ONLY, tenant, role),
             Put::External(external) => self.write_external(tenant, &external.subject, Some(external)),
             Put::NoExternal(subject) => self.write_external(tenant, subject, None),
+            Put::Strict(id, role) => self.put(&strict::STRICT, tenant, id, &(id.clone(), role.clone())),
+            Put::NotStrict(id) => self.delete(&strict::STRICT, tenant, id),
+            Put::StrictRequest(state) => self.put(&strict::STRICT_REQUEST, tenant, &state.request, state),
             Put::AccessReview(review) => self.put_access_review(tenant, review),
             Put::ReviewedGrant(item) => {
                 self.put(&access_reviews::REVIEWED_GRANT, tenant, (&item.review, &item.grant), item)
@@ -247,6 +252,8 @@ fn elevation_key(keys: Keys, tenant: &TenantId, put: &Put) -> Key {
         Put::ElevatedOnly(role) | Put::NotElevatedOnly(role) => constraints::ELEVATED_ONLY.key(keys, tenant, role),
         Put::External(external) => externals::EXTERNAL.key(keys, tenant, &external.subject),
         Put::NoExternal(subject) => externals::EXTERNAL.key(keys, tenant, subject),
+        Put::Strict(id, _) | Put::NotStrict(id) => strict::STRICT.key(keys, tenant, id),
+        Put::StrictRequest(state) => strict::STRICT_REQUEST.key(keys, tenant, &state.request),
         Put::AccessReview(review) => access_reviews::ACCESS_REVIEW.key(keys, tenant, &review.id),
         Put::ReviewedGrant(item) => access_reviews::REVIEWED_GRANT.key(keys, tenant, (&item.review, &item.grant)),
     }
@@ -274,6 +281,12 @@ pub(super) fn update(resident: &mut Resident, effect: &Effect) {
         }
         Effect::PutRisk { tenant, risk } => resident.change(tenant, |index| index.put_risk(risk)),
         Effect::DeleteRisk { tenant, subject } => resident.change(tenant, |index| index.delete_risk(subject)),
+        Effect::Elevation { tenant, put: Put::Strict(id, role) } => {
+            resident.change(tenant, |index| index.strict.put(id, role));
+        }
+        Effect::Elevation { tenant, put: Put::NotStrict(id) } => {
+            resident.change(tenant, |index| index.strict.delete(id));
+        }
         Effect::PutQuotas { tenant, quotas } => resident.put_quotas(tenant, quotas),
         Effect::PutNotBefore { subject, time } => resident.put_not_before(subject, *time),
         Effect::EraseSubject { subject, last: true, .. } => resident.remove_not_before(subject),

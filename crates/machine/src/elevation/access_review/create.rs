@@ -97,7 +97,8 @@ impl CreateReview {
         }
         for reviewer in &self.reviewers {
             if let Subject::Wildcard(_) = reviewer {
-                let problem = format!("`{reviewer}` is anybody: name somebody, or a group");
+                let problem =
+                    format!("`{reviewer}` {}", crate::elevation::wording::REVIEWER_WILDCARD.text(context.version));
                 return Err(refused(Refusal::ReviewersInvalid(problem)));
             }
             check_subject(context, reviewer)?;

@@ -72,7 +72,9 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
         let removed = &self.doubts.removed;
         let in_doubt = self.doubts.whole
             || removed.grants.contains(&row.handle)
-            || removed.filters.iter().any(|filter| filter.matches(&row));
+            || removed.filters.iter().any(|filter| filter.matches(&row))
+            || (removed.all_strict_holders || removed.strict_holders.contains(&row.subject))
+                && self.index().strict.contains(&self.rows.role_id(row.role));
         GrantRow { certainty: if in_doubt { Bounds::MAYBE } else { row.certainty }, ..row }
     }
 

@@ -186,6 +186,12 @@ fn elevated(put: &Put, names: &mut Names<'_, '_>) -> Result<String, StoreError> 
             format!("external subject {} until {}", names.somebody(&external.subject)?, external.until)
         }
         Put::NoExternal(subject) => format!("external subject {} deleted", names.somebody(subject)?),
+        Put::Strict(id, _) => format!("entitlement {id} is strict"),
+        Put::NotStrict(id) => format!("entitlement {id} is not strict"),
+        Put::StrictRequest(state) => match &state.renews {
+            Some(grant) => format!("access request {} renews grant {grant}", state.request),
+            None => format!("strict state of access request {}", state.request),
+        },
         Put::AccessReview(review) => format!("access review {}", review.id),
         Put::ReviewedGrant(item) => format!("grant {} in access review {}", item.grant, item.review),
     })

@@ -15,7 +15,7 @@ use crate::state::table::{Global, Table};
 use crate::state::tables::relationships::{SCHEMA, TUPLE, whole_tuple};
 use crate::state::tables::{
     access_reviews, audit, cluster, constraints, deactivations, entitlements, externals, grants, locks, requests, risk,
-    roles, tenants, webhooks,
+    roles, strict, tenants, webhooks,
 };
 
 /// The rows that one effect replaced or deleted.
@@ -101,6 +101,8 @@ impl Replaced {
             Put::External(_) | Put::NoExternal(_) => {
                 self.of(&externals::EXTERNAL)?.map(|old| Put::External(old.into()))
             }
+            Put::Strict(..) | Put::NotStrict(_) => self.of(&strict::STRICT)?.map(|(id, role)| Put::Strict(id, role)),
+            Put::StrictRequest(_) => self.of(&strict::STRICT_REQUEST)?.map(|old| Put::StrictRequest(old.into())),
             Put::AccessReview(_) => self.of(&access_reviews::ACCESS_REVIEW)?.map(|old| Put::AccessReview(old.into())),
             Put::ReviewedGrant(_) => {
                 self.of(&access_reviews::REVIEWED_GRANT)?.map(|old| Put::ReviewedGrant(old.into()))

@@ -1,0 +1,81 @@
+use std::collections::BTreeSet;
+use std::fmt::Display;
+
+use portcullis_model::{GrantFilter, PermissionPattern, RoleId, TenantId};
+use serde::{Deserialize, Serialize};
+
+use super::{Refusal, RoleContents, WriteRole};
+use crate::command::{Context, Decided, Stop, UpdateRole};
+use crate::{State, Touch, WriteSet};
+
+/// Changes some fields of a role and keeps the others.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EditRole {
+    /// Its id.
+    pub id: RoleId,
+    /// The change to the permissions that it lists directly.
+    pub permissions: SetEdit<PermissionPattern>,
+    /// The change to the inherited roles.
+    pub inherits: SetEdit<RoleId>,
+    /// Whether the role can be held only through an access request; `None` keeps the setting.
+    pub elevated_only: Option<bool>,
+}
+
+/// A change to a set.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SetEdit<T: Ord> {
+    /// Replaces all entries.
+    Replace(BTreeSet<T>),
+    /// Adds and removes entries.
+    Change {
+        /// The entries to add.
+        add: BTreeSet<T>,
+        /// The entries to remove, which must exist.
+        remove: BTreeSet<T>,
+    },
+}
+
+impl EditRole {
+    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+        let role = vec![Touch::Role(tenant.clone(), self.id.clone())];
+        let mut footprint = WriteSet { may_add: role.clone(), may_remove: role };
+        if let Some(elevated_only) = self.elevated_only {
+            let grants = if elevated_only { &mut footprint.may_remove } else { &mut footprint.may_add };
+            grants.push(Touch::Grants(
+                tenant.clone(),
+                GrantFilter { role: Some(self.id.clone()), ..GrantFilter::default() },
+            ));
+        }
+        footprint
+    }
+
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        let id = self.id.clone();
+        let old = context.state.role(context.tenant, &id)?.ok_or_else(|| crate::Refusal::RoleMissing(id.clone()))?;
+        let permissions = self.permissions.applied(&id, old.permissions)?;
+        let inherits = self.inherits.applied(&id, old.inherits)?;
+        let update = UpdateRole { id, permissions, inherits };
+        match self.elevated_only {
+            None => update.decide(context),
+            Some(elevated_only) => WriteRole { role: RoleContents::Changed(update), elevated_only }.decide(context),
+        }
+    }
+}
+
+impl<T: Clone + Display + Ord> SetEdit<T> {
+    /// Returns the edited set. Removing an absent entry is refused, because a typing error would otherwise leave access in place.
+    fn applied(&self, role: &RoleId, mut entries: BTreeSet<T>) -> Result<BTreeSet<T>, Refusal> {
+        match self {
+            Self::Replace(new) => Ok(new.clone()),
+            Self::Change { add, remove } => {
+                for entry in remove {
+                    if !entries.remove(entry) {
+                        return Err(Refusal::NotInRole { role: role.clone(), entry: entry.to_string() });
+                    }
+                }
+                entries.extend(add.iter().cloned());
+                Ok(entries)
+            }
+        }
+    }
+}

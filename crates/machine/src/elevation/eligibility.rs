@@ -1,0 +1,150 @@
+//! Ends the grants of strict entitlements whose holders a command takes out of the eligible groups.
+//!
+//! The rule reads a command's effects, so it covers every command that deletes or narrows a relationship, including expiries.
+//!
+//! INVARIANT: a grant ends here only if its role is that of a strict entitlement and the write set
+//! [covers its holder](WriteSet::covers_strict_holder). The pending-write overlay relies on both.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use portcullis_model::{
+    Entitlement, EntitlementId, Grant, GrantFilter, GrantId, Object, Reason, Subject, TenantId, Tuple,
+};
+
+use super::Group;
+use super::membership::{Memberships, Written};
+use crate::command::{Context, Stop, revoke};
+use crate::{Effect, Read, State, WriteSet};
+
+/// The number of affected subjects up to which their grants are looked up, instead of those of every strict entitlement.
+const LOOKUPS_MAX: usize = 1_000;
+
+/// Returns the revocations that follow from a command's effects. Never refuses, because a removal must always commit.
+pub(crate) fn end_ineligible<S: State>(
+    context: &Context<'_, S>,
+    footprint: &WriteSet,
+    effects: &[Effect],
+) -> Read<Vec<Effect>> {
+    let mut ended = Vec::new();
+    if footprint.may_remove.is_empty() {
+        return Ok(ended);
+    }
+    let tenants: BTreeSet<&TenantId> = effects
+        .iter()
+        .filter_map(|effect| match effect {
+            Effect::DeleteRelationship { tenant, .. } | Effect::PutTuple { tenant, .. } => Some(tenant),
+            _ => None,
+        })
+        .collect();
+    for tenant in tenants {
+        if context.state.has_strict_entitlements(tenant)? {
+            ended.extend(in_tenant(&Context { tenant, ..*context }, footprint, effects)?);
+        }
+    }
+    Ok(ended)
+}
+
+fn in_tenant<S: State>(context: &Context<'_, S>, footprint: &WriteSet, effects: &[Effect]) -> Read<Vec<Effect>> {
+    let (mut written, mut narrowed) = (Written::new(), BTreeSet::new());
+    let mut changed: BTreeSet<&GrantId> = BTreeSet::new();
+    for effect in effects {
+        let (relationship, tuple) = match effect {
+            Effect::PutRelationship { tenant, relationship } if tenant == context.tenant => {
+                (relationship, Some(Tuple::from(relationship.clone())))
+            }
+            Effect::PutTuple { tenant, tuple } if tenant == context.tenant => {
+                // A new caveat or expiration can end an existing membership.
+                if context.state.has_relationship(tenant, &tuple.relationship)? {
+                    narrowed.insert(&tuple.relationship.subject);
+                }
+                (&tuple.relationship, Some((**tuple).clone()))
+            }
+            Effect::DeleteRelationship { tenant, relationship } if tenant == context.tenant => {
+                narrowed.insert(&relationship.subject);
+                (relationship, None)
+            }
+            Effect::PutGrant { tenant, grant } if tenant == context.tenant => {
+                changed.insert(&grant.id);
+                continue;
+            }
+            _ => continue,
+        };
+        written.entry(&relationship.subject).or_default().insert(relationship, tuple);
+    }
+    let mut ended = Vec::new();
+    for (id, grants) in candidates(context, &narrowed)? {
+        let Some(entitlement) = context.state.entitlement(context.tenant, &id)? else { continue };
+        for grant in grants {
+            let Subject::Object(holder) = &grant.subject else { continue };
+            let is_bound = is_under(&grant, &entitlement) && grant.role == entitlement.policy.role;
+            if !is_bound || changed.contains(&grant.id) || is_eligible(context, &entitlement, holder, &written)? {
+                continue;
+            }
+            assert!(
+                footprint.covers_strict_holder(context.tenant, holder),
+                "INVARIANT: the write set declares every relationship that a command removes"
+            );
+            ended.extend(end(context, &id, vec![grant]));
+        }
+    }
+    Ok(ended)
+}
+
+/// Returns the live grants, by strict entitlement, whose holders may be among the subjects or their members.
+fn candidates<S: State>(
+    context: &Context<'_, S>,
+    subjects: &BTreeSet<&Subject>,
+) -> Read<BTreeMap<EntitlementId, Vec<Grant>>> {
+    let Context { state, tenant, .. } = context;
+    let has_group = subjects.iter().any(|subject| !matches!(subject, Subject::Object(_)));
+    let mut found: BTreeMap<EntitlementId, Vec<Grant>> = BTreeMap::new();
+    if has_group || subjects.len() > LOOKUPS_MAX {
+        for id in state.strict_entitlements(tenant)? {
+            for grant in state.grouped(tenant, &Group::Entitlement(id.clone()), usize::MAX)? {
+                if let Some(grant) =
+                    state.grant(tenant, &grant)?.filter(|grant| has_group || subjects.contains(&grant.subject))
+                {
+                    found.entry(id.clone()).or_default().push(grant);
+                }
+            }
+        }
+        return Ok(found);
+    }
+    for subject in subjects {
+        let filter = GrantFilter { subject: Some((*subject).clone()), ..GrantFilter::default() };
+        for grant in state.live_grants(tenant, &filter, usize::MAX)? {
+            if let Some(id) = state.terms(tenant, &grant.id)?.and_then(|terms| terms.entitlement)
+                && state.is_strict(tenant, &id)?
+            {
+                found.entry(id).or_default().push(grant);
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Returns whether a grant was made under the entitlement, and not under a deleted one with the same id.
+pub(super) fn is_under(grant: &Grant, entitlement: &Entitlement) -> bool {
+    grant.created > entitlement.created
+}
+
+/// Returns whether the holder is eligible once the relationships are written. One with too many groups to resolve is not.
+pub(super) fn is_eligible<S: State>(
+    context: &Context<'_, S>,
+    entitlement: &Entitlement,
+    holder: &Object,
+    written: &Written<'_>,
+) -> Read<bool> {
+    match Memberships::after(context.state, context.tenant, holder, context.clock, written) {
+        Ok(groups) => Ok(groups.is_among(&entitlement.policy.who)),
+        Err(Stop::Refused(_)) => Ok(false),
+        Err(Stop::Unreadable(unreadable)) => Err(unreadable),
+    }
+}
+
+/// Revokes grants whose holders are not eligible. The reason is stored, so its text must not change.
+pub(super) fn end<S: State>(context: &Context<'_, S>, entitlement: &EntitlementId, grants: Vec<Grant>) -> Vec<Effect> {
+    let reason = Reason::new(&format!("the holder is no longer eligible under strict entitlement {entitlement}"));
+    let reason = reason.expect("INVARIANT: an entitlement id is short");
+    revoke(&Context { reason: Some(&reason), ..*context }, grants).1
+}

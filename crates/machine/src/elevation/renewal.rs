@@ -1,0 +1,120 @@
+//! Renewals under strict entitlements. One that goes beyond the approved time becomes an access request, whose last approval extends
+//! the grant.
+
+use portcullis_model::{
+    AccessRequest, Grant, GrantId, RequestId, RequestState, Subject, TenantId, Terms, Timestamp, Verdict,
+};
+use serde::{Deserialize, Serialize};
+
+use super::condition::{Answer, ask};
+use super::request::decided;
+use super::{ExtendGrant, Extension, Refusal, ReviewRequest, Sight, StrictRequest, locked};
+use crate::command::{Context, Decided, Stop};
+use crate::{Effect, State, WriteSet};
+
+/// Approves or denies a request to renew a grant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReviewRenewal {
+    /// The review.
+    pub review: ReviewRequest,
+    /// The grant that the request extends.
+    pub grant: GrantId,
+}
+
+impl ReviewRenewal {
+    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+        match self.review.verdict {
+            Verdict::Approve => {
+                WriteSet { may_add: vec![self.review.sight().touch(tenant, &self.grant)], may_remove: Vec::new() }
+            }
+            Verdict::Deny => WriteSet::default(),
+        }
+    }
+
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        self.review.decide_for(context, Some(&self.grant))
+    }
+}
+
+/// Extends the grant of a renewal that has its last approval.
+pub(super) fn approved<S: State>(
+    context: &Context<'_, S>,
+    grant: &GrantId,
+    request: &AccessRequest,
+) -> Result<Vec<Effect>, Stop> {
+    let subject = Subject::Object(request.beneficiary.clone());
+    let extension = ExtendGrant {
+        grant: grant.clone(),
+        sight: Sight { subject, role: request.role.clone(), scope: request.scope.clone() },
+        how: Extension::Renew(Some(request.duration_ms)),
+        identity: request.identity.clone(),
+        by_right: true,
+    };
+    Ok(extension.extend(context, true)?.1)
+}
+
+/// Creates a request if renewing the grant until `wanted` needs approval.
+pub(super) fn request_if_needed<S: State>(
+    context: &Context<'_, S>,
+    extension: &ExtendGrant,
+    (grant, terms): (&Grant, &Terms),
+    wanted: Timestamp,
+) -> Result<Option<Decided>, Stop> {
+    let Context { state, tenant, clock, revision, .. } = context;
+    let approved_end = terms.agreed_end.or(grant.window.end).unwrap_or(Timestamp::MAX);
+    let Some(id) = &terms.entitlement else { return Ok(None) };
+    if wanted <= approved_end || !state.is_strict(tenant, id)? {
+        return Ok(None);
+    }
+    let entitlement = state.entitlement(tenant, id)?.ok_or_else(|| Refusal::EntitlementMissing(id.clone()))?;
+    let first = state.access_request(tenant, &grant.id)?.ok_or_else(|| Refusal::RequestMissing(grant.id.clone()))?;
+    let begins = first.start.unwrap_or_default().max(grant.granted_at.minus_ms(clock.error_ms));
+    let mut request = AccessRequest {
+        id: RequestId::new(&format!("renewal-{}", revision.0)).expect("INVARIANT: the id matches the grammar"),
+        entitlement_version: entitlement.modified,
+        // The automatic approval applies to the whole lifetime, or short renewals would add up past it.
+        duration_ms: wanted.0.abs_diff(begins.0),
+        start: None,
+        reason: context.reason.cloned().or(first.reason.clone()),
+        identity: extension.identity.clone(),
+        requested_by: context.actor.clone(),
+        requested_at: clock.reading,
+        // A grant that has ended cannot be restored.
+        expires: clock.reading.plus_ms(entitlement.policy.request_ttl_ms).min(approved_end),
+        reviews: Vec::new(),
+        state: RequestState::Pending,
+        created: *revision,
+        modified: *revision,
+        ..first
+    };
+    let policy = &entitlement.policy;
+    let is_automatic = match &policy.approve_if {
+        Some(condition) => ask(context, condition, &request)? == Answer::Holds,
+        None => policy.steps.is_empty(),
+    };
+    if policy.emergency || is_automatic {
+        return Ok(None);
+    }
+    if policy.steps.is_empty() {
+        return Err(Refusal::NobodyToAsk(id.clone()).into());
+    }
+    locked::check_person(context, context.actor.person())?;
+    if state.access_request(tenant, &request.id)?.is_some() || state.grant(tenant, &request.id)?.is_some() {
+        return Err(Refusal::RequestExists(request.id).into());
+    }
+    let renewed = StrictRequest::of(context, &grant.id)?;
+    if let Some(earlier) = &renewed.renewal
+        && let Some(earlier) = state.access_request(tenant, earlier)?
+        && earlier.is_open()
+        && earlier.entitlement_version == entitlement.modified
+        && clock.latest() < earlier.expires
+    {
+        return Err(Refusal::RenewalPending { grant: grant.id.clone(), request: earlier.id }.into());
+    }
+    request.duration_ms = wanted.0.abs_diff(clock.earliest().0);
+    let effects = vec![
+        StrictRequest { renewal: Some(request.id.clone()), ..renewed }.put(context),
+        StrictRequest { renews: Some(grant.id.clone()), ..StrictRequest::of(context, &request.id)? }.put(context),
+    ];
+    Ok(Some(decided(context, request, effects)))
+}

@@ -1,0 +1,35 @@
+use portcullis_model::{RequestId, TenantId, Verdict};
+use serde::{Deserialize, Serialize};
+
+use super::request::decided;
+use super::review::open;
+use super::{Refusal, locked};
+use crate::command::{Context, Decided, Stop};
+use crate::{State, WriteSet};
+
+/// Takes back the caller's review of a request that is still open. The caller may then review it again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetractReview {
+    /// The request.
+    pub request: RequestId,
+}
+
+impl RetractReview {
+    #[expect(clippy::unused_self, reason = "every step has this method")]
+    pub(super) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+        WriteSet::default()
+    }
+
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        let (mut request, who) = (open(context, &self.request)?, context.actor.person());
+        let Some(position) = request.reviews.iter().position(|review| review.by.person() == who) else {
+            return Err(Refusal::NotReviewed { who: who.clone(), request: request.id }.into());
+        };
+        // Taking back a denial helps the request, as an approval does.
+        if request.reviews.remove(position).verdict == Verdict::Deny {
+            locked::check_person(context, who)?;
+        }
+        request.modified = context.revision;
+        Ok(decided(context, request, Vec::new()))
+    }
+}

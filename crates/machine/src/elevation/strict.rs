@@ -1,0 +1,126 @@
+//! The approval rules of strict entitlements: an approval counts only while it could still be given, only for the permissions that the
+//! role had at the time, and only once for each caller.
+
+use std::collections::BTreeSet;
+
+use portcullis_model::{
+    AccessRequest, Actor, GrantId, PermissionPattern, RequestId, Review, Role, RoleId, Step, Subject, Verdict,
+};
+use serde::{Deserialize, Serialize};
+
+use super::review::{is_relay, matching_rules};
+use super::{Put, locked};
+use crate::command::{Context, Stop};
+use crate::{Effect, Read, State};
+
+/// The additional state of a request under a strict entitlement.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StrictRequest {
+    /// The request.
+    pub request: RequestId,
+    /// The permissions of the role when the request was last approved.
+    pub permissions: BTreeSet<PermissionPattern>,
+    /// The grant that the request extends, if it is a renewal.
+    pub renews: Option<GrantId>,
+    /// The latest request to renew this request's grant.
+    pub renewal: Option<RequestId>,
+}
+
+impl StrictRequest {
+    /// Reads the state of a request, which is empty at first.
+    pub(super) fn of<S: State>(context: &Context<'_, S>, request: &RequestId) -> Read<Self> {
+        Ok(context.state.strict_request(context.tenant, request)?.unwrap_or_else(|| Self {
+            request: request.clone(),
+            permissions: BTreeSet::new(),
+            renews: None,
+            renewal: None,
+        }))
+    }
+
+    /// Returns the effect that stores the state.
+    pub(super) fn put<S>(self, context: &Context<'_, S>) -> Effect {
+        Effect::Elevation { tenant: context.tenant.clone(), put: Put::StrictRequest(Box::new(self)) }
+    }
+}
+
+/// Returns the permissions of a role, including inherited ones. `read` returns a role by its id.
+pub fn effective_permissions<E>(
+    role: &RoleId,
+    read: impl Fn(&RoleId) -> Result<Option<Role>, E>,
+) -> Result<BTreeSet<PermissionPattern>, E> {
+    let (mut permissions, mut seen, mut pending) = (BTreeSet::new(), BTreeSet::new(), vec![role.clone()]);
+    while let Some(id) = pending.pop() {
+        if seen.insert(id.clone())
+            && let Some(role) = read(&id)?
+        {
+            permissions.extend(role.permissions);
+            pending.extend(role.inherits);
+        }
+    }
+    Ok(permissions)
+}
+
+/// Discards the approvals that are no longer valid, before another is added. Returns the effect that records which permissions are
+/// being approved.
+pub(super) fn revalidate<S: State>(
+    context: &Context<'_, S>,
+    request: &mut AccessRequest,
+    steps: &[Step],
+    state: StrictRequest,
+) -> Result<Effect, Stop> {
+    let permissions = effective_permissions(&request.role, |role| context.state.role(context.tenant, role))?;
+    let was_approved = |permission: &PermissionPattern| {
+        state.permissions.contains(permission)
+            || state.permissions.contains(&PermissionPattern::All(permission.object_type().clone()))
+    };
+    // The review of emergency access is about past use, which a later change of the role does not affect.
+    let is_same_role = request.awaits_judgement() || permissions.iter().all(was_approved);
+    for mut review in std::mem::take(&mut request.reviews) {
+        if review.verdict == Verdict::Approve {
+            let matching = if is_same_role { still_matching(context, &review, steps)? } else { Vec::new() };
+            review.counts_for.retain(|rule| matching.contains(rule));
+            if review.counts_for.is_empty() || approved_already(context, request, &review.by)?.is_some() {
+                continue;
+            }
+        }
+        request.reviews.push(review);
+    }
+    Ok(StrictRequest { permissions, ..state }.put(context))
+}
+
+/// Returns the rules of its step that a review would satisfy if it were given now.
+fn still_matching<S: State>(context: &Context<'_, S>, review: &Review, steps: &[Step]) -> Result<Vec<u32>, Stop> {
+    let matching = || {
+        for who in BTreeSet::from([review.by.person(), &review.by.caller]) {
+            locked::check_person(context, who)?;
+            super::contract_end(context, who)?;
+        }
+        matching_rules(context, review.by.person(), steps.get(review.step as usize))
+    };
+    match matching() {
+        Err(Stop::Refused(_)) => Ok(Vec::new()),
+        other => other,
+    }
+}
+
+/// Returns a subject that is behind both `actor` and one of the request's approvals.
+pub(super) fn approved_already<S: State>(
+    context: &Context<'_, S>,
+    request: &AccessRequest,
+    actor: &Actor,
+) -> Result<Option<Subject>, Stop> {
+    let subjects = |actor: &Actor| -> Result<BTreeSet<Subject>, Stop> {
+        let mut subjects = BTreeSet::from([actor.person().clone()]);
+        if actor.caller != *actor.person() && !is_relay(context, &actor.caller, request)? {
+            subjects.insert(actor.caller.clone());
+        }
+        Ok(subjects)
+    };
+    let own = subjects(actor)?;
+    for review in request.reviews.iter().filter(|review| review.verdict == Verdict::Approve) {
+        if let Some(shared) = subjects(&review.by)?.intersection(&own).next() {
+            return Ok(Some(shared.clone()));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,31 @@
+//! Detects updates that make it easier to get a request approved.
+
+use portcullis_model::{Alternative, Policy, Step};
+
+/// Returns whether `new` may approve a request that `old` would not. Conditions and groups are compared by name, so replacing one
+/// counts as weakening.
+pub(super) fn is_weaker(old: &Policy, new: &Policy) -> bool {
+    let is_dropped = |old: &Option<String>, new: &Option<String>| old.is_some() && old != new;
+    if is_dropped(&old.deny_if, &new.deny_if) || is_dropped(&old.require, &new.require) {
+        return true;
+    }
+    if old.steps.is_empty() && old.approve_if.is_none() {
+        return false;
+    }
+    let is_automatic = match &new.approve_if {
+        Some(_) => new.approve_if != old.approve_if,
+        None => new.steps.is_empty(),
+    };
+    // Each old step needs its own counterpart, in the same order.
+    let mut remaining = new.steps.iter();
+    let keeps_steps = old.steps.iter().all(|old| remaining.any(|new| implies(new, old)));
+    is_automatic || new.emergency && !old.emergency || !keeps_steps
+}
+
+/// Returns whether every way to complete `new` also completes `old`, with no higher threshold for denials.
+fn implies(new: &Step, old: &Step) -> bool {
+    let is_as_strong = |new: &Alternative, old: &Alternative| {
+        new.approvals >= old.approvals && new.denials <= old.denials && new.reviewers.is_subset(&old.reviewers)
+    };
+    new.alternatives.iter().all(|new| old.alternatives.iter().any(|old| is_as_strong(new, old)))
+}

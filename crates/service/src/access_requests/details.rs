@@ -1,0 +1,66 @@
+//! What a reviewer needs to know about a request, besides its stored fields.
+
+use portcullis_machine::elevation::effective_permissions;
+use portcullis_model::{AccessRequest, GrantId, Review, TenantId};
+use portcullis_node::{Node, Source, ViewError};
+use portcullis_wire::{self as wire, v1};
+
+use crate::{Error, error};
+
+/// Converts a request to its wire form, with the role's permissions and the longest possible total.
+pub(crate) fn detailed(
+    node: &Node,
+    source: &Source,
+    tenant: &TenantId,
+    request: &AccessRequest,
+) -> Result<v1::AccessRequest, Error> {
+    let read = || -> Result<v1::AccessRequest, ViewError> {
+        let permissions =
+            effective_permissions(&request.role, |role| node.role(source, tenant, role).map(|role| role.found))?;
+        let renews = node.renewed_by(source, tenant, &request.id)?;
+        Ok(v1::AccessRequest {
+            max_total: total_ms(node, source, tenant, request, renews.as_ref())?.map(wire::wire_duration),
+            role_permissions: permissions.iter().map(ToString::to_string).collect(),
+            renews: renews.map(|grant| grant.to_string()).unwrap_or_default(),
+            ..wire::wire_access_request(request)
+        })
+    };
+    read().map_err(|problem| error::view(&problem))
+}
+
+/// Returns an upper bound on the time for which the role can be held without another review.
+fn total_ms(
+    node: &Node,
+    source: &Source,
+    tenant: &TenantId,
+    request: &AccessRequest,
+    renews: Option<&GrantId>,
+) -> Result<Option<u64>, ViewError> {
+    let entitlement = node.entitlement(source, tenant, &request.entitlement)?.found;
+    let Some(entitlement) = entitlement.filter(|found| found.modified == request.entitlement_version) else {
+        return Ok(None);
+    };
+    let policy = &entitlement.policy;
+    let is_always_reviewed = !policy.steps.is_empty() && policy.approve_if.is_none() && !policy.emergency;
+    let is_shortened = renews.is_none() && request.reviews.iter().any(|review| review.shortened);
+    let is_fixed = is_shortened || is_always_reviewed && node.is_strict(source, tenant, &entitlement.id)?;
+    if !is_fixed {
+        return Ok(Some(policy.total_ms));
+    }
+    let Some(grant) = renews else { return Ok(Some(request.duration_ms)) };
+    // A renewal runs from its approval, which may come as late as the request's deadline.
+    let held_ms = node.grant(source, tenant, grant)?.found.map(|grant| request.expires.0.abs_diff(grant.granted_at.0));
+    Ok(held_ms.map(|held_ms| held_ms.saturating_add(request.duration_ms).next_multiple_of(1_000).min(policy.total_ms)))
+}
+
+/// Names the approvals that a review under a strict entitlement discarded.
+pub(super) fn discarded(before: &[Review], after: &AccessRequest) -> Vec<String> {
+    let gone = before.iter().filter(|old| !after.reviews.iter().any(|review| review.by.person() == old.by.person()));
+    let warning = |review: &Review| {
+        let who = review.by.person();
+        format!(
+            "the approval of `{who}` no longer counts: the approver is locked or not a reviewer now, or the role has gained a permission"
+        )
+    };
+    gone.map(warning).collect()
+}
