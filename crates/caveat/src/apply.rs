@@ -5,12 +5,14 @@
 
 mod arithmetic;
 mod conversion;
+pub(crate) mod optional;
 mod part;
 
 use std::cmp::Ordering;
 use std::sync::Arc;
 
 use crate::address::Range;
+use crate::edition::Edition;
 use crate::error::{Error, shortened};
 use crate::function::Function;
 use crate::limit;
@@ -21,19 +23,27 @@ use crate::value::{Map, Order, Value};
 pub(crate) type Applied = Result<Value, Box<Error>>;
 
 /// Applies a function to its one or two arguments.
-pub(crate) fn apply(function: Function, first: &Value, second: Option<&Value>, meter: &mut Meter) -> Applied {
+pub(crate) fn apply(
+    edition: Edition,
+    function: Function,
+    first: &Value,
+    second: Option<&Value>,
+    meter: &mut Meter,
+) -> Applied {
     match second {
-        None => apply_to_one(function, first, meter),
-        Some(second) => apply_to_two(function, first, second, meter),
+        None => apply_to_one(edition, function, first, meter),
+        Some(second) => apply_to_two(edition, function, first, second, meter),
     }
 }
 
-fn apply_to_one(function: Function, value: &Value, meter: &mut Meter) -> Applied {
+fn apply_to_one(edition: Edition, function: Function, value: &Value, meter: &mut Meter) -> Applied {
     match function {
         Function::Negate => arithmetic::negate(value),
         Function::Size => size(value, meter),
-        Function::Part(part) => part::of(part, value, None),
-        Function::Convert(target) => conversion::convert(target, value, meter),
+        Function::Part(part) => part::of(edition, part, value, None),
+        Function::Convert(target) => conversion::convert(edition, target, value, meter),
+        Function::TypeOf => Ok(Value::Type(value.type_name())),
+        Function::Optional(operation) => optional::apply(operation, value, None, meter),
         Function::Equal
         | Function::NotEqual
         | Function::Less
@@ -56,14 +66,14 @@ fn apply_to_one(function: Function, value: &Value, meter: &mut Meter) -> Applied
     }
 }
 
-fn apply_to_two(function: Function, one: &Value, two: &Value, meter: &mut Meter) -> Applied {
+fn apply_to_two(edition: Edition, function: Function, one: &Value, two: &Value, meter: &mut Meter) -> Applied {
     match function {
         Function::Equal => one.equals(two, meter).map(Value::Bool),
         Function::NotEqual => one.equals(two, meter).map(|equal| Value::Bool(!equal)),
-        Function::Less => order(function, one, two, meter, |order| order == Ordering::Less),
-        Function::LessEqual => order(function, one, two, meter, |order| order != Ordering::Greater),
-        Function::Greater => order(function, one, two, meter, |order| order == Ordering::Greater),
-        Function::GreaterEqual => order(function, one, two, meter, |order| order != Ordering::Less),
+        Function::Less => order(edition, function, one, two, meter, |order| order == Ordering::Less),
+        Function::LessEqual => order(edition, function, one, two, meter, |order| order != Ordering::Greater),
+        Function::Greater => order(edition, function, one, two, meter, |order| order == Ordering::Greater),
+        Function::GreaterEqual => order(edition, function, one, two, meter, |order| order != Ordering::Less),
         Function::In => is_in(one, two, meter),
         Function::Add => arithmetic::add(one, two, meter),
         Function::Subtract => arithmetic::subtract(one, two),
@@ -75,7 +85,7 @@ fn apply_to_two(function: Function, one: &Value, two: &Value, meter: &mut Meter)
             let (Value::Text(text), Value::Text(part)) = (one, two) else {
                 return wrong_operands(function, &[one, two]);
             };
-            texts(function, text, part, meter).map(Value::Bool)
+            texts(edition, function, text, part, meter).map(Value::Bool)
         }
         Function::InCidr => match (one, two) {
             (Value::Address(address), Value::Text(range)) => Ok(Value::Bool(range_of(range)?.contains(*address))),
@@ -85,8 +95,11 @@ fn apply_to_two(function: Function, one: &Value, two: &Value, meter: &mut Meter)
             (Value::Map(one), Value::Map(two)) => is_subtree(one, two, meter).map(Value::Bool),
             _ => wrong_operands(function, &[one, two]),
         },
-        Function::Part(part) => part::of(part, one, Some(two)),
-        Function::Negate | Function::Size | Function::Convert(_) => wrong_operands(function, &[one, two]),
+        Function::Part(part) => part::of(edition, part, one, Some(two)),
+        Function::Optional(operation) => optional::apply(operation, one, Some(two), meter),
+        Function::Negate | Function::Size | Function::Convert(_) | Function::TypeOf => {
+            wrong_operands(function, &[one, two])
+        }
     }
 }
 
@@ -101,7 +114,14 @@ pub(crate) fn range_of(text: &str) -> Result<Range, Box<Error>> {
     Range::parse(text).ok_or_else(|| Box::new(Error::NotRange { given: shortened(text) }))
 }
 
-fn order(function: Function, one: &Value, two: &Value, meter: &mut Meter, wanted: fn(Ordering) -> bool) -> Applied {
+fn order(
+    edition: Edition,
+    function: Function,
+    one: &Value,
+    two: &Value,
+    meter: &mut Meter,
+    wanted: fn(Ordering) -> bool,
+) -> Applied {
     if let (Value::Text(one), Value::Text(two)) = (one, two) {
         meter.charge(bytes_steps(one.len().min(two.len())))?;
     }
@@ -110,7 +130,10 @@ fn order(function: Function, one: &Value, two: &Value, meter: &mut Meter, wanted
     }
     match one.compare(two) {
         Some(Order::Is(order)) => Ok(Value::Bool(wanted(order))),
-        // NaN is neither less nor greater than any number.
+        // If the result were false, its negation would allow access.
+        Some(Order::NotNumber) if edition >= Edition::V9 => {
+            Err(Box::new(Error::Unordered { operation: function.name() }))
+        }
         Some(Order::NotNumber) => Ok(Value::Bool(false)),
         None => wrong_operands(function, &[one, two]),
     }
@@ -157,6 +180,7 @@ fn index(within: &Value, index: &Value, meter: &mut Meter) -> Applied {
             let found = index.key().and_then(|key| map.entries().get(&key));
             found.cloned().ok_or_else(|| Box::new(Error::NoSuchKey { key: index.shown() }))
         }
+        Value::Optional(_) => optional::index(within, index, meter),
         _ => wrong_operands(Function::Index, &[within, index]),
     }
 }
@@ -183,10 +207,10 @@ fn size(value: &Value, meter: &mut Meter) -> Applied {
     Ok(Value::Int(i64::try_from(size).expect("sizes fit")))
 }
 
-fn texts(function: Function, text: &str, part: &str, meter: &mut Meter) -> Result<bool, Box<Error>> {
+fn texts(edition: Edition, function: Function, text: &str, part: &str, meter: &mut Meter) -> Result<bool, Box<Error>> {
     if function == Function::Matches {
         meter.charge(PATTERN_STEPS)?;
-        let pattern = Pattern::new(part, limit::GIVEN_PATTERN_MEMORY_BYTES_MAX)
+        let pattern = Pattern::new(edition, part, limit::GIVEN_PATTERN_MEMORY_BYTES_MAX)
             .map_err(|problem| Box::new(Error::NotPattern { given: shortened(part), problem }))?;
         return is_match(text, &pattern, meter);
     }

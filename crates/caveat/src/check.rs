@@ -6,6 +6,8 @@
 mod call;
 mod loops;
 mod operator;
+mod optional;
+mod type_name;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -99,6 +101,8 @@ impl Checker<'_> {
             ExpressionKind::Or(operands) => (Node::Or(self.conditions(operands, "each side of `||`")), Kind::Bool),
             ExpressionKind::Choice(parts) => self.choice(parts, &expression.span),
             ExpressionKind::Index(operand, index) => self.index(operand, index, &expression.span),
+            ExpressionKind::OptionalIndex(operand, index) => self.optional_index(operand, index, &expression.span),
+            ExpressionKind::IfPresent(value) => self.if_present(value),
             ExpressionKind::List(items) => self.list(items),
             ExpressionKind::Map(entries) => self.map(entries),
         }
@@ -125,6 +129,9 @@ impl Checker<'_> {
             self.referenced.add(&Missing::one(number));
             return (Node::Parameter(number), self.parameters[number].1.clone());
         }
+        if let Some(named) = self.type_named(name) {
+            return named;
+        }
         if self.is_full() {
             return (Node::Constant(Value::Null), Kind::Any);
         }
@@ -135,6 +142,9 @@ impl Checker<'_> {
     }
 
     fn select(&mut self, field: &Name, operand: &Expression) -> Part {
+        if let Some(named) = self.qualified_type(field, operand) {
+            return named;
+        }
         let (node, kind) = self.part(operand);
         let Some(value) = field_kind(&kind) else {
             let problem = ProblemKind::NoFields { found: kind.to_string(), field: field.text.clone() };
@@ -147,7 +157,7 @@ impl Checker<'_> {
     fn choice(&mut self, [condition, first, second]: &[Expression; 3], span: &Range<usize>) -> Part {
         let condition = self.condition(condition, "what stands before `?`");
         let ((first, one), (second, two)) = (self.part(first), self.part(second));
-        if !one.agrees(&two) {
+        if !one.agrees(&two) && !self.is_null_pair(&one, &two) {
             let problem = ProblemKind::Branches { first: one.to_string(), second: two.to_string() };
             return self.refused(span, problem);
         }
@@ -163,6 +173,9 @@ impl Checker<'_> {
             nodes.push(node);
         }
         let kind = Kind::list(element.unwrap_or(Kind::Any));
+        if items.iter().any(optional::is_marked) {
+            return (optional::list(items, nodes), kind);
+        }
         let constants: Option<Vec<Value>> = nodes.iter().map(constant).map(Option::<&Value>::cloned).collect();
         match constants.map(Value::list) {
             Some(Ok(list)) => (Node::Constant(list), kind),
@@ -185,7 +198,16 @@ impl Checker<'_> {
             nodes.push((key_node, value_node));
         }
         let (keys, values) = kinds.unwrap_or((Kind::Any, Kind::Any));
-        (Node::Map(nodes.into()), Kind::map(keys, values))
+        let is_marked = entries.iter().any(|(_, value)| optional::is_marked(value));
+        (if is_marked { optional::map(entries, nodes) } else { Node::Map(nodes.into()) }, Kind::map(keys, values))
+    }
+
+    /// Returns whether one type is `null` and the other is one that CEL lets `null` stand in for.
+    fn is_null_pair(&self, one: &Kind, two: &Kind) -> bool {
+        let is_nullable =
+            |kind: &Kind| matches!(kind, Kind::Timestamp | Kind::Duration | Kind::Address | Kind::Optional(_));
+        self.edition >= Edition::V9
+            && ((*one == Kind::Null && is_nullable(two)) || (*two == Kind::Null && is_nullable(one)))
     }
 
     fn report(&mut self, span: Range<usize>, kind: ProblemKind) {
@@ -211,6 +233,7 @@ fn field_kind(kind: &Kind) -> Option<Kind> {
     match kind {
         Kind::Any => Some(Kind::Any),
         Kind::Map(entry) if entry.0.meets(&Kind::Text) => Some(entry.1.clone()),
+        Kind::Optional(content) => field_kind(content).map(Kind::optional),
         _ => None,
     }
 }

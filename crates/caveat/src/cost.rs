@@ -8,7 +8,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::function::{Function, Target};
+use crate::function::{Function, Optional, Target};
 use crate::limit;
 use crate::meter::{PATTERN_STEPS, STEP_BYTES, match_steps};
 use crate::tree::{Loop, LoopKind, Node};
@@ -147,6 +147,7 @@ impl Shape {
                 let inner = keys.chain(map.entries().values().map(Self::of)).reduce(Self::or);
                 Self::list(map.entries().len() as u64, among(inner))
             }
+            Value::Optional(content) => among(content.first().map(Self::of)).wrapped(),
             Value::Null
             | Value::Bool(_)
             | Value::Int(_)
@@ -154,8 +155,14 @@ impl Shape {
             | Value::Double(_)
             | Value::Duration(_)
             | Value::Timestamp(_)
-            | Value::Address(_) => SMALL,
+            | Value::Address(_)
+            | Value::Type(_) => SMALL,
         }
+    }
+
+    /// Returns the shape of an optional value with this content. It adds no level, because indexing passes through it.
+    fn wrapped(self) -> Self {
+        Self { total: self.total.saturating_add(1), ..self }
     }
 
     /// Returns a shape that bounds both `self` and `other`.
@@ -259,7 +266,12 @@ impl Estimate {
                 let total = both.saturating_add(1);
                 (elements.max(total), Shape { elements, bytes, total, ..one.or(two) })
             }
-            Function::Index => (two.total, self.inner(&one)),
+            Function::Index | Function::Optional(Optional::Index) => (two.total, self.inner(&one)),
+            Function::Optional(Optional::Of | Optional::OfNonZero) => (0, one.wrapped()),
+            Function::Optional(Optional::Value) => (0, one),
+            Function::Optional(Optional::Or | Optional::OrValue) => (0, one.or(two)),
+            Function::Optional(Optional::Compact) => (one.elements, one),
+            Function::Optional(Optional::HasValue) | Function::TypeOf => (0, SMALL),
             Function::In => (one.total.saturating_add(two.total).saturating_add(two.elements), SMALL),
             Function::Matches => {
                 let states = limit::GIVEN_PATTERN_MEMORY_BYTES_MAX as u64 / 16;
@@ -291,17 +303,21 @@ impl Estimate {
 
     fn loops(&mut self, node: &Loop) -> Estimated {
         let range = self.node(&node.range);
-        self.variables.push(self.inner(&range.shape));
+        let is_optional = matches!(node.kind, LoopKind::OptMap | LoopKind::OptFlatMap);
+        let (elements, element) =
+            if is_optional { (1, range.shape.clone()) } else { (range.shape.elements, self.inner(&range.shape)) };
+        self.variables.push(element);
         let filter = node.filter.as_ref().map_or(0, |filter| self.node(filter).steps);
         let body = self.node(&node.body);
         self.variables.pop();
         let each = filter.saturating_add(body.steps).saturating_add(1);
         // The body is evaluated once for an unknown range, even if the range is empty.
-        let own = range.shape.elements.max(1).saturating_mul(each);
+        let own = elements.max(1).saturating_mul(each);
         let shape = match node.kind {
             LoopKind::All | LoopKind::Exists | LoopKind::ExistsOne => SMALL,
             LoopKind::Filter => range.shape.clone(),
             LoopKind::Map => Shape::list(range.shape.elements, body.shape),
+            LoopKind::OptMap | LoopKind::OptFlatMap => body.shape.wrapped(),
         };
         Estimated { steps: range.steps.saturating_add(own), shape }
     }

@@ -4,13 +4,17 @@
 ///
 /// The state machine compiles text in the edition of the log entry that carries it, so that all builds accept and refuse the same
 /// entries. New syntax must therefore be conditional on the edition. Text that is already stored is compiled in
-/// [`Edition::LATEST`], so an edition must accept all that earlier editions accept, with the same meaning.
+/// [`Edition::LATEST`], so an edition must accept all that earlier editions accept. A program is evaluated by the rules of the
+/// edition that it was compiled in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Edition(u32);
 
 impl Edition {
     /// The edition of cluster version 8 and all earlier versions. Its diagnostics are part of the replicated state.
     pub const V8: Self = Self(8);
+    /// The edition of cluster version 9. It adds optional values, `type`, named time zones and `use grants`, and corrects
+    /// patterns, conversions and the ordering of NaN.
+    pub const V9: Self = Self(9);
     /// Everything that this build supports.
     pub const LATEST: Self = Self(u32::MAX);
 

@@ -122,6 +122,15 @@ pub enum Error {
         /// The limit in steps.
         most: u64,
     },
+    /// An operand of `<`, `<=`, `>` or `>=` is NaN.
+    #[error("`{operation}` cannot order NaN: provide a number")]
+    Unordered {
+        /// The operator.
+        operation: &'static str,
+    },
+    /// `value` is called on an empty optional value.
+    #[error("the optional value is empty: test it with `hasValue`, or use `orValue`")]
+    NoValue,
 }
 
 /// A problem with a `matches` pattern.
@@ -174,6 +183,8 @@ impl Error {
             | Self::NotPattern { .. }
             | Self::DuplicateKey { .. }
             | Self::TextTooLong { .. }
+            | Self::Unordered { .. }
+            | Self::NoValue
             | Self::TooDeep { .. } => true,
         }
     }

@@ -10,9 +10,10 @@ mod loops;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::apply::{apply, is_match, wrong_operands};
+use crate::apply::{apply, is_match, optional, wrong_operands};
+use crate::edition::Edition;
 use crate::error::Error;
-use crate::function::Function;
+use crate::function::{Function, Optional};
 use crate::meter::{Meter, bytes_steps};
 use crate::missing::Missing;
 use crate::tree::Node;
@@ -30,6 +31,7 @@ pub(crate) type Evaluated = Result<Outcome, Box<Error>>;
 
 /// The state of one evaluation.
 pub(crate) struct Evaluation<'p> {
+    edition: Edition,
     /// The parameter values by index. `None` means missing.
     parameters: &'p [Option<Value>],
     /// The variables of the macros being evaluated.
@@ -38,8 +40,8 @@ pub(crate) struct Evaluation<'p> {
 }
 
 impl<'p> Evaluation<'p> {
-    pub(crate) fn new(parameters: &'p [Option<Value>]) -> Self {
-        Self { parameters, variables: Vec::new(), meter: Meter::new() }
+    pub(crate) fn new(edition: Edition, parameters: &'p [Option<Value>]) -> Self {
+        Self { edition, parameters, variables: Vec::new(), meter: Meter::new() }
     }
 
     pub(crate) fn node(&mut self, node: &Node) -> Evaluated {
@@ -58,6 +60,9 @@ impl<'p> Evaluation<'p> {
                 Truth::Unknown(missing) => Outcome::Unknown(missing),
             }),
             Node::Choice(parts) => self.choice(parts),
+            Node::Call(function @ Function::Optional(Optional::Or | Optional::OrValue), arguments) => {
+                self.fallback(*function, &arguments[0], &arguments[1])
+            }
             Node::Call(function, arguments) => self.call(*function, arguments),
             Node::Matches(text, pattern) => self.with(text, |value, meter| match value {
                 Value::Text(text) => is_match(&text, pattern, meter).map(Value::Bool),
@@ -71,6 +76,10 @@ impl<'p> Evaluation<'p> {
             Node::Map(entries) => self.map(entries),
             Node::Has(map, key) => self.with(map, |value, meter| match value {
                 Value::Map(map) => has(&map, key, meter),
+                Value::Optional(content) => match content.first() {
+                    Some(Value::Map(map)) => has(map, key, meter),
+                    _ => Ok(Value::Bool(false)),
+                },
                 other => wrong_operands(Function::Index, &[&other]),
             }),
             Node::Loop(node) => self.loops(node),
@@ -121,15 +130,33 @@ impl<'p> Evaluation<'p> {
             _ => unreachable!("`{}` takes one value or two", function.name()),
         };
         match (first, second) {
-            (Outcome::Known(first), None) => apply(function, &first, None, &mut self.meter).map(Outcome::Known),
+            (Outcome::Known(first), None) => {
+                apply(self.edition, function, &first, None, &mut self.meter).map(Outcome::Known)
+            }
             (Outcome::Known(first), Some(Outcome::Known(second))) => {
-                apply(function, &first, Some(&second), &mut self.meter).map(Outcome::Known)
+                apply(self.edition, function, &first, Some(&second), &mut self.meter).map(Outcome::Known)
             }
             (Outcome::Unknown(mut one), Some(Outcome::Unknown(two))) => {
                 one.add(&two);
                 Ok(Outcome::Unknown(one))
             }
             (Outcome::Unknown(missing), _) | (_, Some(Outcome::Unknown(missing))) => Ok(Outcome::Unknown(missing)),
+        }
+    }
+
+    /// Evaluates `or` or `orValue`, whose argument matters only if the receiver is empty.
+    fn fallback(&mut self, function: Function, receiver: &Node, argument: &Node) -> Evaluated {
+        let receiver = match self.node(receiver)? {
+            Outcome::Known(receiver) => receiver,
+            Outcome::Unknown(mut missing) => {
+                missing.add(&self.missing_in(argument)?);
+                return Ok(Outcome::Unknown(missing));
+            }
+        };
+        let edition = self.edition;
+        match optional::without_fallback(function, &receiver) {
+            Some(value) => Ok(Outcome::Known(value)),
+            None => self.with(argument, |argument, meter| apply(edition, function, &receiver, Some(&argument), meter)),
         }
     }
 

@@ -30,6 +30,23 @@ pub(crate) enum Function {
     IsSubtreeOf,
     Part(Part),
     Convert(Target),
+    TypeOf,
+    Optional(Optional),
+}
+
+/// An operation that makes or uses an optional value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Optional {
+    Of,
+    OfNonZero,
+    HasValue,
+    Value,
+    Or,
+    OrValue,
+    /// `m.?f` and `m[?k]`.
+    Index,
+    /// Completes a list or map literal that has `?` entries.
+    Compact,
 }
 
 /// A component of a timestamp, or a unit of a duration.
@@ -89,6 +106,7 @@ pub(crate) enum ArgumentType {
     Address,
     List,
     Map,
+    Optional,
 }
 
 use Function::{Contains, Convert, EndsWith, InCidr, IsSubtreeOf, Matches, Size, StartsWith};
@@ -103,6 +121,12 @@ const fn global(name: &'static str, function: Function, takes: &'static [Argumen
 
 const fn part(name: &'static str, part: Part, takes: &'static [ArgumentType]) -> Signature {
     method(name, Function::Part(part), takes, Kind::Int)
+}
+
+/// Declares a function on optional values. The type checker infers its result.
+const fn optional(name: &'static str, operation: Optional, takes: &'static [ArgumentType]) -> Signature {
+    let method = matches!(takes, [ArgumentType::Optional, ..]);
+    Signature { name, function: Function::Optional(operation), method, takes, gives: Kind::Any, since: Edition::V9 }
 }
 
 const TIME: &[ArgumentType] = &[ArgumentType::Timestamp];
@@ -185,6 +209,20 @@ static SIGNATURES: &[Signature] = &[
     global("timestamp", Convert(Target::Timestamp), &[ArgumentType::Text], Kind::Timestamp),
     global("timestamp", Convert(Target::Timestamp), &[ArgumentType::Int], Kind::Timestamp),
     global("dyn", Convert(Target::Any), &[ArgumentType::Any], Kind::Any),
+    Signature {
+        name: "type",
+        function: Function::TypeOf,
+        method: false,
+        takes: &[ArgumentType::Any],
+        gives: Kind::Type,
+        since: Edition::V9,
+    },
+    optional("optional.of", Optional::Of, &[ArgumentType::Any]),
+    optional("optional.ofNonZeroValue", Optional::OfNonZero, &[ArgumentType::Any]),
+    optional("hasValue", Optional::HasValue, &[ArgumentType::Optional]),
+    optional("value", Optional::Value, &[ArgumentType::Optional]),
+    optional("or", Optional::Or, &[ArgumentType::Optional, ArgumentType::Optional]),
+    optional("orValue", Optional::OrValue, &[ArgumentType::Optional, ArgumentType::Any]),
     #[cfg(test)]
     Signature {
         name: "sizeSince10",
@@ -219,6 +257,7 @@ impl ArgumentType {
                 | (Self::Address, Kind::Address)
                 | (Self::List, Kind::List(_))
                 | (Self::Map, Kind::Map(_))
+                | (Self::Optional, Kind::Optional(_))
         )
     }
 
@@ -236,6 +275,7 @@ impl ArgumentType {
             Self::Address => "ipaddress",
             Self::List => "list",
             Self::Map => "map",
+            Self::Optional => "optional",
         }
     }
 }
@@ -275,6 +315,23 @@ impl Function {
             Self::IsSubtreeOf => "isSubtreeOf",
             Self::Part(part) => part.name(),
             Self::Convert(target) => target.name(),
+            Self::TypeOf => "type",
+            Self::Optional(operation) => operation.name(),
+        }
+    }
+}
+
+impl Optional {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Of => "optional.of",
+            Self::OfNonZero => "optional.ofNonZeroValue",
+            Self::HasValue => "hasValue",
+            Self::Value => "value",
+            Self::Or => "or",
+            Self::OrValue => "orValue",
+            Self::Index => "[?]",
+            Self::Compact => "?",
         }
     }
 }

@@ -25,6 +25,9 @@ pub(crate) enum Kind {
     List(Arc<Kind>),
     /// The key and value types.
     Map(Arc<(Kind, Kind)>),
+    Optional(Arc<Kind>),
+    /// The result of `type`.
+    Type,
 }
 
 impl Kind {
@@ -53,13 +56,26 @@ impl Kind {
         Self::Map(Arc::new((key.within(), value.within())))
     }
 
+    pub(crate) fn optional(content: Self) -> Self {
+        Self::Optional(Arc::new(content.within()))
+    }
+
+    /// Returns the type of the content, if a value of this type can be optional.
+    pub(crate) fn content(&self) -> Option<Self> {
+        match self {
+            Self::Any => Some(Self::Any),
+            Self::Optional(content) => Some(content.as_ref().clone()),
+            _ => None,
+        }
+    }
+
     /// Returns the type to nest inside another, which is `Any` at the nesting limit. No value is deeper than the limit,
     /// and bounding types too makes their recursive drop safe.
     fn within(self) -> Self {
         let (mut levels, mut kind) = (1, &self);
         loop {
             kind = match kind {
-                Self::List(element) => element,
+                Self::List(element) | Self::Optional(element) => element,
                 Self::Map(entry) => &entry.1,
                 _ => break,
             };
@@ -77,7 +93,7 @@ impl Kind {
     pub(crate) fn meets(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Any, _) | (_, Self::Any) => true,
-            (Self::List(one), Self::List(two)) => one.meets(two),
+            (Self::List(one), Self::List(two)) | (Self::Optional(one), Self::Optional(two)) => one.meets(two),
             (Self::Map(one), Self::Map(two)) => one.0.meets(&two.0) && one.1.meets(&two.1),
             _ => self == other || (self.is_number() && other.is_number()),
         }
@@ -95,7 +111,7 @@ impl Kind {
             | Self::Bytes
             | Self::Duration
             | Self::Timestamp => true,
-            Self::Null | Self::Address | Self::List(_) | Self::Map(_) => false,
+            Self::Null | Self::Address | Self::List(_) | Self::Map(_) | Self::Optional(_) | Self::Type => false,
         }
     }
 
@@ -104,6 +120,7 @@ impl Kind {
         match (self, other) {
             (Self::List(one), Self::List(two)) => Self::list(one.joined(two)),
             (Self::Map(one), Self::Map(two)) => Self::map(one.0.joined(&two.0), one.1.joined(&two.1)),
+            (Self::Optional(one), Self::Optional(two)) => Self::optional(one.joined(two)),
             _ if self == other => self.clone(),
             _ => Self::Any,
         }
@@ -113,7 +130,7 @@ impl Kind {
     pub(crate) fn agrees(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Any, _) | (_, Self::Any) => true,
-            (Self::List(one), Self::List(two)) => one.agrees(two),
+            (Self::List(one), Self::List(two)) | (Self::Optional(one), Self::Optional(two)) => one.agrees(two),
             (Self::Map(one), Self::Map(two)) => one.0.agrees(&two.0) && one.1.agrees(&two.1),
             _ => self == other,
         }
@@ -134,6 +151,8 @@ impl fmt::Display for Kind {
             Self::Duration => "duration",
             Self::Timestamp => "timestamp",
             Self::Address => "ipaddress",
+            Self::Type => "type",
+            Self::Optional(content) => return write!(f, "optional<{content}>"),
             Self::List(element) => return write!(f, "list<{element}>"),
             Self::Map(entry) if entry.0 == Self::Text => return write!(f, "map<{}>", entry.1),
             Self::Map(entry) => return write!(f, "map<{}, {}>", entry.0, entry.1),

@@ -38,6 +38,7 @@ mod tree;
 mod types;
 mod value;
 mod wording_v8;
+mod zone;
 
 pub use cost::Cost;
 pub use edition::Edition;

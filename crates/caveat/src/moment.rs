@@ -42,6 +42,9 @@ const SECONDS_MIN: i64 = -62_135_596_800;
 const SECONDS_MAX: i64 = 253_402_300_799;
 
 impl Moment {
+    /// The start of year 1.
+    pub(crate) const FIRST: Self = Self { seconds: SECONDS_MIN, nanos: 0 };
+
     /// Returns `None` if the time is before year 1 or after year 9999.
     pub(crate) fn from_seconds(seconds: i64) -> Option<Self> {
         Self::new(seconds, 0)

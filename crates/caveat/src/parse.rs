@@ -7,16 +7,17 @@ mod operand;
 
 use std::ops::Range;
 
+use crate::edition::Edition;
 use crate::limit;
 use crate::problem::{Problem, ProblemKind};
 use crate::syntax::{BinaryOperator, Expression, ExpressionKind};
 use crate::token::{Token, TokenKind, Tokens};
 
 /// Parses a complete expression. Stops at the first problem, because later ones would be unreliable.
-pub(crate) fn parse(text: &str) -> Result<Expression, Box<Problem>> {
+pub(crate) fn parse(edition: Edition, text: &str) -> Result<Expression, Box<Problem>> {
     let mut tokens = Tokens::new(text);
     let current = tokens.next()?;
-    let mut parser = Parser { tokens, current, end: 0, level: 0 };
+    let mut parser = Parser { edition, tokens, current, end: 0, level: 0 };
     let expression = parser.expression()?;
     if parser.current.kind != TokenKind::End {
         return parser.unexpected("an operator or the end");
@@ -28,6 +29,7 @@ pub(crate) fn parse(text: &str) -> Result<Expression, Box<Problem>> {
 type Parsed<T> = Result<T, Box<Problem>>;
 
 struct Parser<'t> {
+    edition: Edition,
     tokens: Tokens<'t>,
     current: Token,
     /// The end offset of the previous token.

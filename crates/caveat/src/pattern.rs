@@ -1,7 +1,10 @@
 //! Patterns for `matches`: RE2 syntax, matched in time linear in the input.
 //!
-//! The regex engine is of the same family and accepts nearly the same syntax. The differences are translated: in RE2,
-//! `\d`, `\w`, `\s` and `\b` are ASCII-only, and character classes have no nested sets.
+//! The regex engine is of the same family and accepts nearly the same syntax. `re2` translates the differences.
+
+mod alphabet;
+mod re2;
+mod v8;
 
 use std::fmt;
 
@@ -9,6 +12,8 @@ use regex_automata::meta::Regex;
 use regex_automata::nfa::thompson::{Compiler, Config};
 use regex_automata::util::syntax;
 
+use self::alphabet::Alphabet;
+use crate::edition::Edition;
 use crate::error::PatternProblem;
 use crate::limit;
 
@@ -17,26 +22,37 @@ use crate::limit;
 pub(crate) struct Pattern {
     source: Box<str>,
     regex: Regex,
+    /// The encoding of text that `regex` expects, if it is not UTF-8.
+    alphabet: Option<Alphabet>,
     states: u64,
     memory_bytes: usize,
 }
 
 impl Pattern {
     /// Compiles a pattern. Fails if its automaton needs more than `most` bytes.
-    pub(crate) fn new(source: &str, most: usize) -> Result<Self, PatternProblem> {
+    pub(crate) fn new(edition: Edition, source: &str, most: usize) -> Result<Self, PatternProblem> {
         let (length, longest) = (source.len(), limit::PATTERN_BYTES_MAX);
         if length > longest {
             return Err(PatternProblem::TooLong { length, most: longest });
         }
         let syntax = syntax::Config::new().nest_limit(limit::PATTERN_NESTING_MAX);
-        let parsed = syntax::parse_with(&translated(source), &syntax).map_err(|_| PatternProblem::Syntax)?;
+        let parse = |translated: String| syntax::parse_with(&translated, &syntax).ok();
+        let is_current = edition >= Edition::V9;
+        let parsed = is_current.then(|| re2::translated(source)).flatten().and_then(parse);
+        let parsed = parsed.or_else(|| parse(v8::translated(source))).ok_or(PatternProblem::Syntax)?;
+        let alphabet = is_current.then(|| Alphabet::of(&parsed)).flatten();
+        let parsed = match &alphabet {
+            Some(alphabet) => alphabet.rewritten(&parsed),
+            None => parsed,
+        };
         let automaton = Compiler::new()
-            .configure(Config::new().nfa_size_limit(Some(most)))
+            .configure(Config::new().nfa_size_limit(Some(most)).utf8(alphabet.is_none()))
             .build_from_hir(&parsed)
             .map_err(|_| PatternProblem::TooLarge { most })?;
         let config = Regex::config()
             .nfa_size_limit(Some(most))
             .hybrid_cache_capacity(limit::PATTERN_MEMORY_BYTES_MAX)
+            .utf8_empty(alphabet.is_none())
             .onepass(false)
             .dfa(false);
         let regex = Regex::builder()
@@ -44,12 +60,15 @@ impl Pattern {
             .build_from_hir(&parsed)
             .map_err(|_| PatternProblem::TooLarge { most })?;
         let (states, memory_bytes) = (automaton.states().len() as u64, automaton.memory_usage());
-        Ok(Self { source: source.into(), regex, states, memory_bytes })
+        Ok(Self { source: source.into(), regex, alphabet, states, memory_bytes })
     }
 
     /// Returns whether the pattern matches anywhere in `text`.
     pub(crate) fn is_in(&self, text: &str) -> bool {
-        self.regex.is_match(text)
+        match &self.alphabet {
+            Some(alphabet) if !text.is_ascii() => self.regex.is_match(alphabet.encoded(text).as_slice()),
+            Some(_) | None => self.regex.is_match(text),
+        }
     }
 
     /// Returns the size of the automaton.
@@ -69,70 +88,12 @@ impl fmt::Debug for Pattern {
     }
 }
 
-/// Translates an RE2 pattern to the engine's syntax.
-fn translated(source: &str) -> String {
-    let mut pattern = String::with_capacity(source.len() + 16);
-    let mut letters = source.chars().peekable();
-    // Inside a character class, the number of items since its `[`.
-    let mut class: Option<usize> = None;
-    while let Some(letter) = letters.next() {
-        match (letter, class) {
-            ('\\', _) => {
-                match letters.next() {
-                    Some('d') => pattern.push_str("[0-9]"),
-                    Some('D') => pattern.push_str("[^0-9]"),
-                    Some('w') => pattern.push_str("[0-9A-Za-z_]"),
-                    Some('W') => pattern.push_str("[^0-9A-Za-z_]"),
-                    Some('s') => pattern.push_str(r"[\t\n\x0c\r ]"),
-                    Some('S') => pattern.push_str(r"[^\t\n\x0c\r ]"),
-                    Some('b') if class.is_none() => pattern.push_str(r"(?-u:\b)"),
-                    Some(other) => pattern.extend(['\\', other]),
-                    None => pattern.push('\\'),
-                }
-                class = class.map(|length| length + 1);
-            }
-            ('[', None) => {
-                pattern.push('[');
-                class = Some(0);
-                if letters.next_if_eq(&'^').is_some() {
-                    pattern.push('^');
-                }
-            }
-            // A `]` at the start of a class is a literal.
-            (']', Some(length)) if length > 0 => {
-                pattern.push(']');
-                class = None;
-            }
-            ('[', Some(length)) if letters.peek() == Some(&':') => {
-                pattern.push('[');
-                for inner in letters.by_ref() {
-                    pattern.push(inner);
-                    if inner == ']' {
-                        break;
-                    }
-                }
-                class = Some(length + 1);
-            }
-            (letter, Some(length)) => {
-                // The engine treats `--` as set difference.
-                if matches!(letter, '[' | ']' | '&' | '~') || (letter == '-' && pattern.ends_with('-')) {
-                    pattern.push('\\');
-                }
-                pattern.push(letter);
-                class = Some(length + 1);
-            }
-            (letter, None) => pattern.push(letter),
-        }
-    }
-    pattern
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn pattern(source: &str) -> Result<Pattern, PatternProblem> {
-        Pattern::new(source, limit::PATTERN_MEMORY_BYTES_MAX)
+        Pattern::new(Edition::LATEST, source, limit::PATTERN_MEMORY_BYTES_MAX)
     }
 
     #[test]
@@ -168,8 +129,58 @@ mod tests {
     }
 
     #[test]
+    fn syntax_that_differs_from_the_engine_follows_re2() {
+        for (source, text, found) in [
+            ("^/u/{id}$", "/u/{id}", true),
+            ("^a{,2}$", "a{,2}", true),
+            ("^a{1, 2}$", "aa", false),
+            ("^a{01}$", "a{01}", true),
+            ("^a{2,}}$", "aaa}", true),
+            (r"^\Qa.b*\E+$", "a.b**", true),
+            (r"^\Qa.b", "axb", false),
+            (r"^\<a", "a", false),
+            (r"^\<a\>$", "<a>", true),
+            (r"\b{start}", "a{start}", true),
+            (r"a\B", "aé", false),
+            (r"^\101\0\x42\x{43}$", "A\0BC", true),
+            (r"^\p{^Greek}\P{^Greek}$", "aβ", true),
+            (r"^[\d-x]+$", "1-x", true),
+            ("^[a-c-e]+$", "b-e", true),
+            ("^[[:a]+$", "[:a", true),
+            ("^(?P<n>a)(?P<n>b)(?<1>c)$", "abc", true),
+            (r"^\pL{1,64}$", "Zoë李", true),
+            (r"^\pL{1,64}$", "a€", false),
+            (r"^[\pL\pN]{1000}$", "é", false),
+            ("(?i)^straße é$", "STRAẞE É", true),
+            ("^[^é].$", "èé", true),
+            ("^[^é].$", "éè", false),
+            // These are not RE2, and keep the meaning that they have in stored schemas.
+            ("(?x)^a [b c]$", "a ", false),
+            (r"^\u00e9$", "é", true),
+        ] {
+            assert_eq!(pattern(source).unwrap().is_in(text), found, "{source} in {text}");
+        }
+    }
+
+    #[test]
+    fn a_pattern_with_more_letters_than_the_alphabet_has_still_matches() {
+        let word: String = ('一'..).take(200).collect();
+        let compiled = pattern(&format!("^{word}$")).unwrap();
+        assert!(compiled.alphabet.is_none() && compiled.is_in(&word) && !compiled.is_in(&word[3..]));
+    }
+
+    #[test]
+    fn version_8_keeps_its_patterns() {
+        let old = |source| Pattern::new(Edition::V8, source, limit::PATTERN_MEMORY_BYTES_MAX);
+        assert!(old(r"^\<a").unwrap().is_in("a"));
+        for refused in ["^/u/{id}$", r"\Qa\E", r"^\pL{1,64}$"] {
+            assert!(old(refused).is_err(), "{refused}");
+        }
+    }
+
+    #[test]
     fn invalid_patterns_report_the_right_problem() {
-        for bad in ["(", "[a", "\\", "(?=a)", r"(a)\1", r"\Qa\E"] {
+        for bad in ["(", "[a", "\\", "(?=a)", r"(a)\1"] {
             assert_eq!(pattern(bad).unwrap_err(), PatternProblem::Syntax, "{bad}");
         }
         let large = PatternProblem::TooLarge { most: limit::PATTERN_MEMORY_BYTES_MAX };

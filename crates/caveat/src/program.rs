@@ -55,8 +55,17 @@ pub fn compile(parameters: &[(String, Type)], expression: &str) -> Result<Progra
     compile_in(Edition::LATEST, parameters, expression)
 }
 
-/// Like [`compile`], but rejects language features added after `edition`.
+/// Like [`compile`], but rejects language features added after `edition`, and evaluates by its rules.
 pub fn compile_in(edition: Edition, parameters: &[(String, Type)], expression: &str) -> Result<Program, Vec<Problem>> {
+    let compiled = build(edition, parameters, expression).or_else(|problems| {
+        // Stored text must keep compiling, even if it is within a limit only by the rules under which it was written.
+        let earlier = (edition > Edition::V8).then(|| build(Edition::V8, parameters, expression));
+        earlier.and_then(Result::ok).ok_or(problems)
+    })?;
+    Ok(Program(Arc::new(Compiled { edition, ..compiled })))
+}
+
+fn build(edition: Edition, parameters: &[(String, Type)], expression: &str) -> Result<Compiled, Vec<Problem>> {
     let refuse = |kind| Err(vec![Problem { kind, span: 0..expression.len() }]);
     let (length, most) = (expression.len(), limit::EXPRESSION_BYTES_MAX);
     if length > most {
@@ -66,7 +75,7 @@ pub fn compile_in(edition: Edition, parameters: &[(String, Type)], expression: &
     if count > most {
         return refuse(ProblemKind::TooManyParameters { count, most });
     }
-    let parsed = parse(expression).map_err(|problem| vec![*problem])?;
+    let parsed = parse(edition, expression).map_err(|problem| vec![*problem])?;
     let parameters: Vec<(Arc<str>, Type)> =
         parameters.iter().map(|(name, kind)| (Arc::from(name.as_str()), kind.clone())).collect();
     let kinds: Vec<(Arc<str>, Kind)> =
@@ -78,7 +87,7 @@ pub fn compile_in(edition: Edition, parameters: &[(String, Type)], expression: &
     }
     let most_steps = bound(&node, &parameters, Assumption::WORST).min(most);
     let cost = Cost { assumed_steps: steps, most_steps };
-    Ok(Program(Arc::new(Compiled { edition, parameters, expression: expression.to_owned(), referenced, node, cost })))
+    Ok(Compiled { edition, parameters, expression: expression.to_owned(), referenced, node, cost })
 }
 
 impl Program {
@@ -144,7 +153,7 @@ impl Program {
                 Err(error) => return (Err(*error), Meter::new()),
             }
         }
-        let mut evaluation = Evaluation::new(&parameters);
+        let mut evaluation = Evaluation::new(self.0.edition, &parameters);
         let outcome = evaluation.node(&self.0.node);
         (self.verdict(outcome), evaluation.meter)
     }

@@ -38,6 +38,10 @@ pub(crate) enum ExpressionKind {
     /// `{0} ? {1} : {2}`
     Choice(Box<[Expression; 3]>),
     Index(Box<Expression>, Box<Expression>),
+    /// `{0}[?{1}]`, and `{0}.?field` with the field as a string.
+    OptionalIndex(Box<Expression>, Box<Expression>),
+    /// An element of a list or a value of a map that is marked with `?`: the entry is left out if the value is empty.
+    IfPresent(Box<Expression>),
     List(Vec<Expression>),
     Map(Vec<(Expression, Expression)>),
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::address::Range;
+use crate::edition::Edition;
 use crate::function::Function;
 use crate::pattern::Pattern;
 use crate::value::Value;
@@ -32,7 +33,7 @@ pub(crate) enum Node {
     Loop(Box<Loop>),
 }
 
-/// A macro that iterates over the elements of a list or the keys of a map.
+/// A macro that iterates over the elements of a list, the keys of a map, or the content of an optional value.
 #[derive(Debug)]
 pub(crate) struct Loop {
     pub(crate) kind: LoopKind,
@@ -49,16 +50,20 @@ pub(crate) enum LoopKind {
     ExistsOne,
     Filter,
     Map,
+    OptMap,
+    OptFlatMap,
 }
 
 impl LoopKind {
-    pub(crate) fn named(name: &str) -> Option<Self> {
+    pub(crate) fn named(edition: Edition, name: &str) -> Option<Self> {
         Some(match name {
             "all" => Self::All,
             "exists" => Self::Exists,
             "exists_one" | "existsOne" => Self::ExistsOne,
             "filter" => Self::Filter,
             "map" => Self::Map,
+            "optMap" if edition >= Edition::V9 => Self::OptMap,
+            "optFlatMap" if edition >= Edition::V9 => Self::OptFlatMap,
             _ => return None,
         })
     }
@@ -70,6 +75,8 @@ impl LoopKind {
             Self::ExistsOne => "exists_one",
             Self::Filter => "filter",
             Self::Map => "map",
+            Self::OptMap => "optMap",
+            Self::OptFlatMap => "optFlatMap",
         }
     }
 
@@ -80,6 +87,8 @@ impl LoopKind {
             Self::ExistsOne => "list.exists_one(x, condition)",
             Self::Filter => "list.filter(x, condition)",
             Self::Map => "list.map(x, result)` or `list.map(x, condition, result)",
+            Self::OptMap => "optional.optMap(x, result)",
+            Self::OptFlatMap => "optional.optFlatMap(x, optional)",
         }
     }
 }

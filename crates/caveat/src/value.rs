@@ -29,6 +29,10 @@ pub(crate) enum Value {
     Address(IpAddr),
     List(Arc<List>),
     Map(Arc<Map>),
+    /// An optional value, as a list of at most one element.
+    Optional(Arc<List>),
+    /// A type, by its name in CEL.
+    Type(&'static str),
 }
 
 /// A list of values.
@@ -75,6 +79,11 @@ impl Value {
         Ok(Self::Map(Arc::new(Map { entries, depth })))
     }
 
+    pub(crate) fn optional(content: Option<Self>) -> Result<Self, Box<Error>> {
+        let depth = level_above(content.iter())?;
+        Ok(Self::Optional(Arc::new(List { items: content.into_iter().collect(), depth })))
+    }
+
     /// Creates a string value.
     pub(crate) fn text(text: &str) -> Self {
         Self::Text(text.into())
@@ -82,7 +91,7 @@ impl Value {
 
     fn depth(&self) -> u32 {
         match self {
-            Self::List(list) => list.depth,
+            Self::List(list) | Self::Optional(list) => list.depth,
             Self::Map(map) => map.depth,
             Self::Null
             | Self::Bool(_)
@@ -93,7 +102,8 @@ impl Value {
             | Self::Bytes(_)
             | Self::Duration(_)
             | Self::Timestamp(_)
-            | Self::Address(_) => 0,
+            | Self::Address(_)
+            | Self::Type(_) => 0,
         }
     }
 
@@ -112,6 +122,19 @@ impl Value {
             Self::Address(_) => "ipaddress",
             Self::List(_) => "list",
             Self::Map(_) => "map",
+            Self::Optional(_) => "optional",
+            Self::Type(_) => "type",
+        }
+    }
+
+    /// Returns the name that CEL gives the type of the value.
+    pub(crate) fn type_name(&self) -> &'static str {
+        match self {
+            Self::Null => "null_type",
+            Self::Duration(_) => "google.protobuf.Duration",
+            Self::Timestamp(_) => "google.protobuf.Timestamp",
+            Self::Optional(_) => "optional_type",
+            _ => self.kind(),
         }
     }
 
@@ -126,7 +149,8 @@ impl Value {
             Self::Duration(span) => span.to_string(),
             Self::Timestamp(moment) => moment.to_string(),
             Self::Address(address) => address.to_string(),
-            Self::Null | Self::Bytes(_) | Self::List(_) | Self::Map(_) => self.kind().to_owned(),
+            Self::Type(name) => (*name).to_owned(),
+            Self::Null | Self::Bytes(_) | Self::List(_) | Self::Map(_) | Self::Optional(_) => self.kind().to_owned(),
         }
     }
 
@@ -147,7 +171,9 @@ impl Value {
             | Self::Timestamp(_)
             | Self::Address(_)
             | Self::List(_)
-            | Self::Map(_) => None,
+            | Self::Map(_)
+            | Self::Optional(_)
+            | Self::Type(_) => None,
         }
     }
 
@@ -168,6 +194,14 @@ impl Value {
             (Self::Duration(one), Self::Duration(two)) => one == two,
             (Self::Timestamp(one), Self::Timestamp(two)) => one == two,
             (Self::Address(one), Self::Address(two)) => one == two,
+            (Self::Type(one), Self::Type(two)) => one == two,
+            (Self::Optional(one), Self::Optional(two)) => match (one.first(), two.first()) {
+                (Some(one), Some(two)) => {
+                    meter.charge(u64::from(matches!(one, Self::Optional(_))))?;
+                    one.equals(two, meter)?
+                }
+                (one, two) => one.is_none() && two.is_none(),
+            },
             (Self::List(one), Self::List(two)) => {
                 one.items.len() == two.items.len() && all_equal(one.items.iter().zip(&two.items), meter)?
             }
@@ -216,6 +250,10 @@ fn level_above<'v>(values: impl Iterator<Item = &'v Value>) -> Result<u32, Box<E
 impl List {
     pub(crate) fn items(&self) -> &[Value] {
         &self.items
+    }
+
+    pub(crate) fn first(&self) -> Option<&Value> {
+        self.items.first()
     }
 }
 

@@ -105,6 +105,8 @@ pub(crate) fn error(error: &Error) -> String {
         Error::CostExceeded { most } => {
             format!("the caveat takes more than {most} steps with this context: give less, or simplify the expression")
         }
+        // These do not occur in version 8.
+        Error::Unordered { .. } | Error::NoValue => error.to_string(),
     }
 }
 

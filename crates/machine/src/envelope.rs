@@ -55,6 +55,8 @@ pub mod since {
     pub const ESCAPED_IDS: u32 = 9;
     /// An audit leaf also commits to the values that its change replaced, and to no secret.
     pub const PREVIOUS_VALUES: u32 = 9;
+    /// A schedule may name a time zone.
+    pub const SCHEDULE_ZONES: u32 = 9;
     /// The cluster has a preference for the region of its leader.
     pub const LEADER_PREFERENCE: u32 = 9;
     /// The time of the log can be set back, by [`ResetTime`](crate::command::ResetTime).

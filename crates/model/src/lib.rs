@@ -40,6 +40,7 @@ mod tuple;
 mod value;
 mod webhook;
 mod witnessed_head;
+mod zone;
 
 pub use access_request::{AccessRequest, Close, RequestFilter, RequestId, RequestState, Review, Verdict};
 pub use access_review::{AccessReview, AccessReviewId, AccessReviewState, Fate, ReviewDecision, ReviewedGrant};
@@ -76,6 +77,7 @@ pub use tuple::{CaveatUse, Qualifier, Tuple, TupleError};
 pub use value::{Context, ContextError, Double, Value};
 pub use webhook::{DeadLetter, EventKind, EventKindError, EventPlace, Webhook, WebhookId, WebhookProgress, WebhookUrl};
 pub use witnessed_head::WitnessedHead;
+pub use zone::TimeZone;
 
 /// The standard name of [`Alternative`].
 pub type ApprovalRule = Alternative;

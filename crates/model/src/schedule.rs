@@ -1,5 +1,7 @@
 //! Recurring time windows in which a role may be held.
 
+mod zoned;
+
 use std::fmt;
 use std::num::NonZeroU64;
 use std::str::FromStr;
@@ -20,8 +22,8 @@ const NAMES: [&str; 19] = [
     "THU", "FRI", "SAT",
 ];
 
-/// Recurring windows, written `0 9 * * MON-FRI/8h`: they start according to five crontab fields, in UTC, and last for a
-/// fixed duration.
+/// Recurring windows, written `0 9 * * MON-FRI/8h`: they start according to five crontab fields, in UTC or in the zone
+/// of a leading `CRON_TZ=Europe/Berlin`, and last for a fixed duration.
 ///
 /// INVARIANT: only classic cron syntax is accepted, because all nodes must interpret a schedule identically, whichever
 /// version of the cron library they were built with.
@@ -30,6 +32,7 @@ pub struct Schedule {
     text: String,
     begins: Box<Cron>,
     open_ms: NonZeroU64,
+    zone: Option<crate::TimeZone>,
 }
 
 /// An error from parsing a schedule.
@@ -54,9 +57,13 @@ pub enum ScheduleError {
 impl Schedule {
     /// Returns the end of the window that contains `at`, or `None` if `at` is outside every window.
     pub fn open_until(&self, at: Timestamp) -> Option<Timestamp> {
-        let at_utc = DateTime::from_timestamp_millis(at.0)?.naive_utc();
-        let begun = self.begins.find_previous_occurrence(&at_utc, true).ok()?.and_utc();
-        let end = Timestamp(begun.timestamp_millis()).plus_ms(self.open_ms.get());
+        let begun = if let Some(zone) = self.zone {
+            self.begun_in_zone(zone, at)?
+        } else {
+            let at_utc = DateTime::from_timestamp_millis(at.0)?.naive_utc();
+            Timestamp(self.begins.find_previous_occurrence(&at_utc, true).ok()?.and_utc().timestamp_millis())
+        };
+        let end = begun.plus_ms(self.open_ms.get());
         (at < end).then_some(end)
     }
 }
@@ -65,6 +72,9 @@ impl FromStr for Schedule {
     type Err = ScheduleError;
 
     fn from_str(text: &str) -> Result<Self, ScheduleError> {
+        if let Some((name, rest)) = zoned::split(text) {
+            return Self::parse_in_zone(text, name, rest);
+        }
         let respelled = respell(text);
         let text = respelled.as_str();
         let malformed = |problem: &str| ScheduleError::Malformed { text: text.to_owned(), problem: problem.to_owned() };
@@ -81,7 +91,7 @@ impl FromStr for Schedule {
         if begins.find_next_occurrence(&ANY_DAY, true).is_err() {
             return Err(ScheduleError::Never(text.to_owned()));
         }
-        Ok(Self { text: text.to_owned(), begins: Box::new(begins), open_ms })
+        Ok(Self { text: text.to_owned(), begins: Box::new(begins), open_ms, zone: None })
     }
 }
 

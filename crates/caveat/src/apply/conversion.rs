@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{Applied, wrong_operands};
+use crate::edition::Edition;
 use crate::error::Error;
 use crate::function::{Function, Target};
 use crate::meter::{Meter, bytes_steps};
@@ -12,9 +13,12 @@ use crate::types::Type;
 use crate::value::Value;
 use crate::value::number::{Number, truncate};
 
-pub(super) fn convert(target: Target, value: &Value, meter: &mut Meter) -> Applied {
+pub(super) fn convert(edition: Edition, target: Target, value: &Value, meter: &mut Meter) -> Applied {
     if let Value::Text(text) = value {
         meter.charge(bytes_steps(text.len()))?;
+    }
+    if edition >= Edition::V9 && is_out_of_range(target, value) {
+        return fitting(None, target, value);
     }
     match target {
         Target::Any => Ok(value.clone()),
@@ -40,6 +44,19 @@ pub(super) fn convert(target: Target, value: &Value, meter: &mut Meter) -> Appli
             Value::Int(seconds) => fitting(Moment::from_seconds(*seconds).map(Value::Timestamp), target, value),
             other => wrong(target, other),
         },
+    }
+}
+
+/// Returns whether a value is outside the range of `target`, although rounding would give a result.
+fn is_out_of_range(target: Target, value: &Value) -> bool {
+    match (target, value) {
+        // Integers below the range are rounded to this double too.
+        (Target::Int, Value::Double(double)) => *double <= -9_223_372_036_854_775_808.0,
+        (Target::Uint, Value::Double(double)) => *double < 0.0,
+        (Target::Double, Value::Text(text)) => {
+            text.bytes().any(|letter| letter.is_ascii_digit()) && text.parse().is_ok_and(f64::is_infinite)
+        }
+        _ => false,
     }
 }
 
@@ -142,7 +159,7 @@ fn text(value: &Value, meter: &mut Meter) -> Applied {
             let text = std::str::from_utf8(bytes).ok().map(|text| Value::Text(Arc::from(text)));
             return fitting(text, Target::Text, value);
         }
-        Value::Null | Value::List(_) | Value::Map(_) => {
+        Value::Null | Value::List(_) | Value::Map(_) | Value::Optional(_) | Value::Type(_) => {
             return wrong(Target::Text, value);
         }
     })

@@ -1,24 +1,22 @@
 //! Time accessors, such as the hour of a timestamp or the number of hours in a duration.
 
 use super::{Applied, wrong_operands};
-use crate::error::{Error, shortened};
+use crate::edition::Edition;
 use crate::function::{Function, Part};
-use crate::moment::zone_seconds;
 use crate::value::Value;
+use crate::zone::Zone;
 
 /// Returns a component of `time` in the time zone `zone`, which defaults to UTC.
-pub(super) fn of(part: Part, time: &Value, zone: Option<&Value>) -> Applied {
-    let offset = match zone {
-        None => 0,
-        Some(Value::Text(zone)) => {
-            zone_seconds(zone).ok_or_else(|| Box::new(Error::NotZone { given: shortened(zone) }))?
-        }
+pub(super) fn of(edition: Edition, part: Part, time: &Value, zone: Option<&Value>) -> Applied {
+    let parsed = match zone {
+        None => Zone::Fixed(0),
+        Some(Value::Text(zone)) => Zone::parse(edition, zone)?,
         Some(other) => return wrong_operands(Function::Part(part), &[time, other]),
     };
     let wrong = || wrong_operands(Function::Part(part), &[time]);
     let number = match time {
         Value::Timestamp(moment) => {
-            let reading = moment.read(offset);
+            let reading = moment.read(parsed.offset_seconds(*moment));
             match part {
                 Part::FullYear => reading.year,
                 Part::Month => reading.month - 1,

@@ -4,17 +4,17 @@ use std::ops::Range;
 
 use super::{Checker, Part, constant};
 use crate::apply::range_of;
-use crate::error::{Error, PatternProblem, shortened};
+use crate::error::PatternProblem;
 use crate::function::{Function, Signature, Target, signatures};
 use crate::kind::Kind;
 use crate::limit;
-use crate::moment::zone_seconds;
 use crate::pattern::Pattern;
 use crate::problem::ProblemKind;
 use crate::similar::similar;
 use crate::syntax::{Expression, Name};
 use crate::tree::{LoopKind, Node};
 use crate::value::Value;
+use crate::zone::Zone;
 
 impl Checker<'_> {
     pub(super) fn call(
@@ -24,13 +24,16 @@ impl Checker<'_> {
         arguments: &[Expression],
         span: &Range<usize>,
     ) -> Part {
-        match (LoopKind::named(&name.text), receiver) {
+        match (LoopKind::named(self.edition, &name.text), receiver) {
             (Some(kind), Some(receiver)) => return self.loops(kind, receiver, name, arguments),
             (Some(kind), None) => return self.wrong_form(kind, name),
             (None, _) => {}
         }
         if name.text == "has" && receiver.is_none() {
             return self.has(name, arguments);
+        }
+        if let Some(made) = receiver.and_then(|receiver| self.constructor(receiver, name, arguments, span)) {
+            return made;
         }
         let parts: Vec<Part> = receiver.into_iter().chain(arguments).map(|given| self.part(given)).collect();
         let (nodes, kinds): (Vec<Node>, Vec<Kind>) = parts.into_iter().unzip();
@@ -39,7 +42,13 @@ impl Checker<'_> {
             return self.unknown_function(name);
         }
         match named.find(|signature| fits(signature, receiver.is_some(), &kinds)) {
-            Some(signature) => (self.called(signature, nodes, name, span), signature.gives.clone()),
+            Some(signature) => {
+                let kind = match signature.function {
+                    Function::Optional(operation) => self.optional_result(operation, &kinds, span),
+                    _ => signature.gives.clone(),
+                };
+                (self.called(signature, nodes, name, span), kind)
+            }
             None => self.wrong_arguments(receiver.is_some(), name, &kinds),
         }
     }
@@ -54,10 +63,10 @@ impl Checker<'_> {
                 Ok(range) => first(nodes, |node| Node::InRange(node, range)),
                 Err(error) => self.refused(span, ProblemKind::Constant { error: *error }).0,
             },
-            (Function::Part(_), Some(Value::Text(zone))) if zone_seconds(zone).is_none() => {
-                let error = Error::NotZone { given: shortened(zone) };
-                self.refused(span, ProblemKind::Constant { error }).0
-            }
+            (Function::Part(_), Some(Value::Text(zone))) => match Zone::parse(self.edition, zone) {
+                Ok(_) => self.folded(signature.function, nodes, span),
+                Err(error) => self.refused(span, ProblemKind::Constant { error: *error }).0,
+            },
             (Function::Convert(Target::Any), _) => first(nodes, |node| *node),
             _ => self.folded(signature.function, nodes, span),
         }
@@ -68,7 +77,7 @@ impl Checker<'_> {
         let pattern = if self.patterns > limit::PATTERNS_MAX {
             Err(PatternProblem::TooMany { most: limit::PATTERNS_MAX })
         } else {
-            Pattern::new(text, limit::PATTERN_MEMORY_BYTES_MAX - self.pattern_bytes)
+            Pattern::new(self.edition, text, limit::PATTERN_MEMORY_BYTES_MAX - self.pattern_bytes)
         };
         match pattern {
             Ok(pattern) => {

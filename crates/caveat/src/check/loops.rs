@@ -34,6 +34,9 @@ impl Checker<'_> {
         let ExpressionKind::Name(variable) = &variable.kind else { return self.wrong_form(kind, name) };
         let (range, range_kind) = self.part(receiver);
         let element = match &range_kind {
+            _ if matches!(kind, LoopKind::OptMap | LoopKind::OptFlatMap) => {
+                self.content(&range_kind, kind.name(), &receiver.span)
+            }
             Kind::Any => Kind::Any,
             Kind::List(element) => element.as_ref().clone(),
             Kind::Map(entry) => entry.0.clone(),
@@ -48,6 +51,14 @@ impl Checker<'_> {
             LoopKind::Map => {
                 let (body, result) = self.part(body);
                 (body, Kind::list(result))
+            }
+            LoopKind::OptMap => {
+                let (body, result) = self.part(body);
+                (body, Kind::optional(result))
+            }
+            LoopKind::OptFlatMap => {
+                let (node, result) = self.part(body);
+                (node, Kind::optional(self.content(&result, kind.name(), &body.span)))
             }
             LoopKind::Filter => (self.condition(body, "the condition of `filter`"), Kind::list(element)),
             LoopKind::All => (self.condition(body, "the condition of `all`"), Kind::Bool),

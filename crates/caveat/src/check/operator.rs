@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::{Checker, Part};
 use crate::apply::apply;
+use crate::edition::Edition;
 use crate::function::Function;
 use crate::kind::Kind;
 use crate::meter::Meter;
@@ -22,7 +23,7 @@ const NUMBERS: &str = "it takes numbers only, both of one type";
 const WHOLE: &str = "it takes ints or uints only, both of one type";
 const ORDERED: &str = "only numbers, texts, bytes, bools, durations and timestamps have an order";
 const WITHIN: &str = "write an element and its list, or a key and its map";
-const INDEXES: &str = "an index is an int of a list, or a key of a map";
+pub(super) const INDEXES: &str = "an index is an int of a list, or a key of a map";
 const NEGATES: &str = "only an int or a double has a negative";
 
 impl Checker<'_> {
@@ -36,7 +37,9 @@ impl Checker<'_> {
         let ((left, one), (right, two)) = (self.part(left), self.part(right));
         let function = function_of(operator);
         let (kind, remedy) = match operator {
-            BinaryOperator::Equal | BinaryOperator::NotEqual => (one.meets(&two).then_some(Kind::Bool), CONVERT),
+            BinaryOperator::Equal | BinaryOperator::NotEqual => {
+                ((one.meets(&two) || self.is_null_pair(&one, &two)).then_some(Kind::Bool), CONVERT)
+            }
             BinaryOperator::Less
             | BinaryOperator::LessEqual
             | BinaryOperator::Greater
@@ -68,19 +71,13 @@ impl Checker<'_> {
 
     pub(super) fn index(&mut self, operand: &Expression, index: &Expression, span: &Range<usize>) -> Part {
         let ((operand, one), (index, two)) = (self.part(operand), self.part(index));
-        let kind = match &one {
-            Kind::Any => Some(Kind::Any),
-            Kind::List(element) => matches!(two, Kind::Any | Kind::Int | Kind::Uint).then(|| element.as_ref().clone()),
-            Kind::Map(entry) => entry.0.meets(&two).then(|| entry.1.clone()),
-            _ => None,
-        };
-        match kind {
+        match element_kind(&one, &two) {
             Some(kind) => (self.folded(Function::Index, vec![operand, index], span), kind),
             None => self.wrong_operands(Function::Index, &[one, two], INDEXES, span),
         }
     }
 
-    fn wrong_operands(
+    pub(super) fn wrong_operands(
         &mut self,
         function: Function,
         given: &[Kind],
@@ -96,9 +93,14 @@ impl Checker<'_> {
         let constants: Option<Vec<&Value>> = nodes.iter().map(super::constant).collect();
         if let Some(values) = constants {
             // INVARIANT: every function takes one or two arguments.
-            match apply(function, values[0], values.get(1).copied(), &mut Meter::new()) {
+            let applied = |edition| apply(edition, function, values[0], values.get(1).copied(), &mut Meter::new());
+            match applied(self.edition) {
                 Ok(value) => return Node::Constant(value),
-                Err(error) if matches!(function, Function::Convert(_) | Function::Part(_)) => {
+                // A stored expression may have a constant that only later editions reject. It fails when it is evaluated.
+                Err(error)
+                    if matches!(function, Function::Convert(_) | Function::Part(_))
+                        && applied(Edition::V8).is_err() =>
+                {
                     self.report(span.clone(), ProblemKind::Constant { error: *error });
                 }
                 // Other errors, such as division by zero, may be in a branch that never affects the result.
@@ -106,6 +108,17 @@ impl Checker<'_> {
             }
         }
         Node::Call(function, nodes.into())
+    }
+}
+
+/// Returns the type of `within[index]`, or `None` if the types do not fit.
+pub(super) fn element_kind(within: &Kind, index: &Kind) -> Option<Kind> {
+    match within {
+        Kind::Any => Some(Kind::Any),
+        Kind::List(element) => matches!(index, Kind::Any | Kind::Int | Kind::Uint).then(|| element.as_ref().clone()),
+        Kind::Map(entry) => entry.0.meets(index).then(|| entry.1.clone()),
+        Kind::Optional(content) => element_kind(content, index).map(Kind::optional),
+        _ => None,
     }
 }
 
@@ -141,7 +154,8 @@ fn sum(one: &Kind, two: &Kind) -> Option<Kind> {
         (Kind::List(_), Kind::List(_)) => Some(one.joined(two)),
         (Kind::Text | Kind::Bytes | Kind::Duration, _) if one == two => Some(one.clone()),
         (Kind::Any, other) | (other, Kind::Any) => {
-            (!matches!(other, Kind::Null | Kind::Bool | Kind::Address | Kind::Map(_))).then_some(Kind::Any)
+            (!matches!(other, Kind::Null | Kind::Bool | Kind::Address | Kind::Map(_) | Kind::Optional(_) | Kind::Type))
+                .then_some(Kind::Any)
         }
         _ => product(one, two),
     }

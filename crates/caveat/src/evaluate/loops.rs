@@ -9,9 +9,13 @@ use crate::value::Value;
 impl Evaluation<'_> {
     pub(super) fn loops(&mut self, node: &Loop) -> Evaluated {
         let operation = node.kind.name();
+        let is_optional = matches!(node.kind, LoopKind::OptMap | LoopKind::OptFlatMap);
         let elements = match self.node(&node.range)? {
-            Outcome::Known(Value::List(list)) => list.items().to_vec(),
-            Outcome::Known(Value::Map(map)) => map.entries().keys().map(crate::value::Key::value).collect(),
+            Outcome::Known(Value::Optional(content)) if is_optional => content.items().to_vec(),
+            Outcome::Known(Value::List(list)) if !is_optional => list.items().to_vec(),
+            Outcome::Known(Value::Map(map)) if !is_optional => {
+                map.entries().keys().map(crate::value::Key::value).collect()
+            }
             Outcome::Known(other) => {
                 return Err(Box::new(Error::WrongOperands { operation, given: other.kind().to_owned() }));
             }
@@ -24,7 +28,23 @@ impl Evaluation<'_> {
             LoopKind::ExistsOne => self.exactly_one(elements, &node.body),
             LoopKind::Filter => self.selected(elements, Some(&node.body), None),
             LoopKind::Map => self.selected(elements, node.filter.as_ref(), Some(&node.body)),
+            LoopKind::OptMap | LoopKind::OptFlatMap => self.mapped(elements.into_iter().next(), node),
         }
+    }
+
+    /// Evaluates `optMap` or `optFlatMap` on the content of an optional value.
+    fn mapped(&mut self, content: Option<Value>, node: &Loop) -> Evaluated {
+        let Some(content) = content else { return Value::optional(None).map(Outcome::Known) };
+        self.variables.push(Outcome::Known(content));
+        let result = self.with(&node.body, |result, _| match result {
+            _ if node.kind == LoopKind::OptMap => Value::optional(Some(result)),
+            Value::Optional(_) => Ok(result),
+            other => {
+                Err(Box::new(Error::WrongOperands { operation: node.kind.name(), given: other.kind().to_owned() }))
+            }
+        });
+        self.variables.pop();
+        result
     }
 
     /// Handles an unknown range. Evaluates the filter and body once with an unknown element to find their missing

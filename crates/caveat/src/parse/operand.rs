@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use super::{Parsed, Parser, refused};
+use crate::edition::Edition;
 use crate::problem::ProblemKind;
 use crate::syntax::{Expression, ExpressionKind, Name, UnaryOperator};
 use crate::token::{RESERVED, TokenKind};
@@ -53,9 +54,13 @@ impl Parser<'_> {
         loop {
             let (start, depth) = (operand.span.start, operand.depth);
             if self.accept(".")? {
-                self.refuse_optional()?;
+                let is_optional = self.accept_optional()?;
                 let name = self.field()?;
-                if self.accept("(")? {
+                if is_optional {
+                    let key = Expression { kind: ExpressionKind::Text(name.text), span: name.span, depth: 1 };
+                    let kind = ExpressionKind::OptionalIndex(Box::new(operand), Box::new(key));
+                    operand = Self::built(kind, start..self.end, depth)?;
+                } else if self.accept("(")? {
                     let arguments = self.list(")")?;
                     let depth = deepest(&arguments).max(depth);
                     let kind = ExpressionKind::Call { receiver: Some(Box::new(operand)), name, arguments };
@@ -64,12 +69,11 @@ impl Parser<'_> {
                     operand = Self::built(ExpressionKind::Select(name, Box::new(operand)), start..self.end, depth)?;
                 }
             } else if self.accept("[")? {
-                self.refuse_optional()?;
+                let kind = if self.accept_optional()? { ExpressionKind::OptionalIndex } else { ExpressionKind::Index };
                 let index = self.expression()?;
                 self.expect("]", "`]`")?;
                 let depth = depth.max(index.depth);
-                let kind = ExpressionKind::Index(Box::new(operand), Box::new(index));
-                operand = Self::built(kind, start..self.end, depth)?;
+                operand = Self::built(kind(Box::new(operand), Box::new(index)), start..self.end, depth)?;
             } else if self.at("{") && matches!(operand.kind, ExpressionKind::Name(_) | ExpressionKind::Select(..)) {
                 return refused(ProblemKind::Message, operand.span);
             } else {
@@ -105,7 +109,7 @@ impl Parser<'_> {
             TokenKind::Sign("[") => {
                 self.advance()?;
                 let items = self.list("]")?;
-                let depth = deepest(&items);
+                let depth = deepest(&items) + marking_depth(items.iter());
                 return Self::built(ExpressionKind::List(items), start..self.end, depth);
             }
             TokenKind::Sign("{") => {
@@ -159,8 +163,14 @@ impl Parser<'_> {
             if self.accept(close)? {
                 return Ok(items);
             }
-            self.refuse_optional()?;
+            if close == ")" && self.at("?") && self.edition >= Edition::V9 {
+                return self.unexpected("a value");
+            }
+            let is_optional = self.accept_optional()?;
             items.push(self.expression()?);
+            if is_optional {
+                Self::mark_last(&mut items)?;
+            }
             if !self.accept(",")? {
                 let expected = if close == ")" { "`,` or `)`" } else { "`,` or `]`" };
                 self.expect(close, expected)?;
@@ -175,10 +185,13 @@ impl Parser<'_> {
             if self.accept("}")? {
                 break;
             }
-            self.refuse_optional()?;
+            let is_optional = self.accept_optional()?;
             let key = self.expression()?;
             self.expect(":", "`:` and a value")?;
-            let value = self.expression()?;
+            let mut value = self.expression()?;
+            if is_optional {
+                value = Self::if_present(value)?;
+            }
             depth = depth.max(key.depth).max(value.depth);
             entries.push((key, value));
             if !self.accept(",")? {
@@ -186,19 +199,38 @@ impl Parser<'_> {
                 break;
             }
         }
+        let depth = depth + marking_depth(entries.iter().map(|(_, value)| value));
         Self::built(ExpressionKind::Map(entries), start..self.end, depth)
     }
 
-    fn refuse_optional(&self) -> Parsed<()> {
-        if self.at("?") {
+    fn if_present(value: Expression) -> Parsed<Expression> {
+        let (span, depth) = (value.span.clone(), value.depth);
+        Self::built(ExpressionKind::IfPresent(Box::new(value)), span, depth)
+    }
+
+    /// Marks the last element of a list with `?`. A separate function keeps the frames of the recursion small.
+    fn mark_last(items: &mut Vec<Expression>) -> Parsed<()> {
+        let last = items.pop().map(Self::if_present).transpose()?;
+        items.extend(last);
+        Ok(())
+    }
+
+    /// Consumes the `?` of an optional field, index or entry.
+    fn accept_optional(&mut self) -> Parsed<bool> {
+        if self.at("?") && self.edition < Edition::V9 {
             return refused(ProblemKind::Optional, self.current.span.clone());
         }
-        Ok(())
+        self.accept("?")
     }
 }
 
 fn bad_number<T>(text: &str, span: Range<usize>) -> Parsed<T> {
     refused(ProblemKind::BadNumber { text: text.to_owned() }, span)
+}
+
+/// Returns the levels that the checker adds to a literal that has entries marked with `?`.
+fn marking_depth<'e>(mut entries: impl Iterator<Item = &'e Expression>) -> usize {
+    if entries.any(|entry| matches!(entry.kind, ExpressionKind::IfPresent(_))) { 2 } else { 0 }
 }
 
 fn deepest(expressions: &[Expression]) -> usize {

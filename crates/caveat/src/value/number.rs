@@ -28,7 +28,9 @@ impl Number {
             | Value::Timestamp(_)
             | Value::Address(_)
             | Value::List(_)
-            | Value::Map(_) => None,
+            | Value::Map(_)
+            | Value::Optional(_)
+            | Value::Type(_) => None,
         }
     }
 

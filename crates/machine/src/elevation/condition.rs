@@ -42,6 +42,9 @@ pub(super) enum Answer {
 
 /// Refuses an entitlement with an invalid condition.
 pub(super) fn check_all(policy: &Policy, version: u32) -> Result<(), Refusal> {
+    if version < since::SCHEDULE_ZONES && policy.schedule.as_ref().is_some_and(|schedule| schedule.zone().is_some()) {
+        return Err(Refusal::EntitlementInvalid("a schedule with a time zone needs cluster version 9".to_owned()));
+    }
     let conditions = [("approve-if", &policy.approve_if), ("deny-if", &policy.deny_if), ("require", &policy.require)];
     for (name, condition) in conditions {
         if let Some(text) = condition {

@@ -226,6 +226,8 @@ impl WriteRequest {
             Action::WriteRelationships(updates) if updates.iter().any(is_if_absent) => since::CREATE_IF_ABSENT,
             Action::WriteRelationships(updates) if updates.iter().any(is_qualified) => since::SCHEMAS,
             Action::WriteSchema(_) => since::SCHEMAS,
+            // Earlier builds cannot decode such a schedule.
+            Action::Elevate { step, .. } if names_time_zone(step) => since::SCHEDULE_ZONES,
             Action::DeleteTuples(_) | Action::Annotated(..) => since::TUPLE_FILTERS,
             Action::InstallAuthority(_)
             | Action::DropAuthority(_)
@@ -459,6 +461,11 @@ impl Action {
             Self::ResetTime => Command::ResetTime(ResetTime),
         }
     }
+}
+
+fn names_time_zone(step: &Elevation) -> bool {
+    let Elevation::PutEntitlement(put) = step else { return false };
+    put.policy.schedule.as_ref().is_some_and(|schedule| schedule.zone().is_some())
 }
 
 /// Returns whether an elevation step adds data.

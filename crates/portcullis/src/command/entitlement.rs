@@ -174,7 +174,7 @@ struct Settings {
     /// Time without a keepalive after which a grant ends.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     keep_alive: Option<Duration>,
-    /// Times at which the role may be held, in UTC, such as `0 9 * * MON-FRI/8h`.
+    /// Times at which the role may be held, such as `0 9 * * MON-FRI/8h`; in UTC unless it starts with `CRON_TZ=ZONE`.
     #[arg(long, value_name = "CRON/DURATION")]
     schedule: Option<Schedule>,
 }

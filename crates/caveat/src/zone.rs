@@ -1,0 +1,31 @@
+//! The time zone argument of functions such as `getHours`.
+
+use portcullis_model::TimeZone;
+
+use crate::edition::Edition;
+use crate::error::{Error, shortened};
+use crate::moment::{Moment, zone_seconds};
+
+/// A fixed offset or a named zone.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Zone {
+    /// Seconds ahead of UTC.
+    Fixed(i64),
+    Named(TimeZone),
+}
+
+impl Zone {
+    pub(crate) fn parse(edition: Edition, text: &str) -> Result<Self, Box<Error>> {
+        let named = || TimeZone::named(text).filter(|_| edition >= Edition::V9).map(Self::Named);
+        let zone = zone_seconds(text).map(Self::Fixed).or_else(named);
+        zone.ok_or_else(|| Box::new(Error::NotZone { given: shortened(text) }))
+    }
+
+    /// Returns how many seconds the zone is ahead of UTC at a time.
+    pub(crate) fn offset_seconds(self, at: Moment) -> i64 {
+        match self {
+            Self::Fixed(seconds) => seconds,
+            Self::Named(zone) => zone.offset_seconds(at.seconds()),
+        }
+    }
+}
