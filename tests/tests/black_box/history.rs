@@ -256,6 +256,7 @@ async fn old_history_is_compacted_on_every_node() -> anyhow::Result<()> {
         .await?;
         assert_eq!(refused.reason(), "REVISION_NOT_RETAINED", "node {id}: {refused}");
         assert!(refused.to_string().contains("is no longer kept: history begins at revision "), "{refused}");
+        assert!(refused.to_string().contains("`history-retention-s`"), "{refused}");
         let by_time = decision(cluster.client(id), "plan", &at_time(made)).await.unwrap_err();
         assert_eq!(by_time.reason(), "TIME_NOT_RETAINED", "node {id}: {by_time}");
         let listed = listed(cluster.client(id), &allowed).await.unwrap_err();

@@ -111,7 +111,7 @@ pub enum ViewError {
     /// The revision is no longer retained.
     #[error(
         "revision {asked} is no longer kept: history begins at revision {floor}; request that revision or a later \
-     one"
+         one, and raise the setting `history-retention-s` to keep more in future"
     )]
     NotRetained {
         /// The requested revision.
@@ -131,7 +131,10 @@ pub enum ViewError {
         now: Timestamp,
     },
     /// The requested time is before the start of history.
-    #[error("the time {asked} is not retained: history begins at {begins}; request that time or a later one")]
+    #[error(
+        "the time {asked} is not retained: history begins at {begins}; request that time or a later one, and \
+         raise the setting `history-retention-s` to keep more in future"
+    )]
     TimeNotRetained {
         /// The requested time.
         asked: Timestamp,

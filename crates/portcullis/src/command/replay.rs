@@ -340,7 +340,7 @@ impl SkipReason {
 
     fn words(self) -> &'static str {
         match self {
-            Self::NotKept => "were not asked again: their revisions are no longer kept",
+            Self::NotKept => "were not asked again: their revisions are older than the setting `history-retention-s`",
             Self::TenantGone => "were not asked again: their tenants are gone, and have taken their history along",
             Self::InDoubt => "were denials while the answer was changing, which nobody can ask for again",
             Self::ClockAhead => "cannot be compared: the clock of the leader was ahead of that of the node",
