@@ -34,6 +34,7 @@
 //! - `expire-relationships` takes the tenant, relationship and expiry of each.
 //! - `create-lock` takes an id, a target, and `until TIME` or `for 90s`; `expire-locks` takes the tenant, id and
 //!   version of each.
+//! - `offboard-subject` takes a subject and the maximum number of items to end.
 //! - `create-join-token ID SECRET until TIME` and `admit-by-token NODE ID SECRET` accept any word as the secret.
 //! - `install-authority` and `drop-authority` accept any word as an authority, and `rotate-signing-key` any word as a
 //!   key.
@@ -47,7 +48,8 @@
 //! **Settings** persist until they are set again: `in TENANT`, `as [internal|token] SUBJECT [for SUBJECT]`, `because
 //! REASON…` or `because nothing`, `clock TIME ERROR_MS`, `version N`, `effects on` or `off`. Settings for a single
 //! command precede it: `key KEY`, `require role|grant|relationship X exists|missing|at REVISION`, `require only-adds`,
-//! `require rights-since REVISION` and `require holdings-since TENANT REVISION`. Two requests are identical if their
+//! `require rights-since REVISION`, `require not-suspended TENANT SUBJECT REVISION` and
+//! `require holdings-since TENANT REVISION`. Two requests are identical if their
 //! text, preconditions and reason are equal.
 //!
 //! **Queries** start with `show`: `tenant`, `quotas`, `entitlement`, `request`, `terms`, `role`, `grant`, `live`,

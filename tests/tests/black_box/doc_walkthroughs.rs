@@ -1,5 +1,4 @@
-//! Runs the walkthroughs of `docs/elevation.md`, `docs/access-reviews.md`, `docs/audit.md` and `docs/signals.md` on
-//! three real nodes.
+//! Runs the walkthroughs in `docs/` on three real nodes.
 //!
 //! A `console` block contains commands after `$ `, each followed by its output, in which `…` matches any text.
 
@@ -14,6 +13,7 @@ const ELEVATION: &str = include_str!("../../../docs/elevation.md");
 const ACCESS_REVIEWS: &str = include_str!("../../../docs/access-reviews.md");
 const AUDIT: &str = include_str!("../../../docs/audit.md");
 const SIGNALS: &str = include_str!("../../../docs/signals.md");
+const OFFBOARDING: &str = include_str!("../../../docs/offboarding.md");
 /// The marker that the shell prints after a command's output.
 const MARK: &str = "--- done ";
 /// The harness runs this command itself, so that it knows that the node's exit is expected.
@@ -69,6 +69,11 @@ fn is_as_written(printed: &str, expected: &str) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_elevation_walkthrough_works() -> anyhow::Result<()> {
     play(ELEVATION, 26).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_offboarding_walkthrough_works() -> anyhow::Result<()> {
+    play(OFFBOARDING, 10).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

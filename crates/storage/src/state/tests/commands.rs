@@ -8,9 +8,10 @@ use std::time::Duration;
 use portcullis_lease::Roster;
 use portcullis_machine::command::{
     AdmitByToken, AdmitNode, Annotated, CompactHistory, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
-    CreateLock, CreateRole, DeleteLock, DeleteRelationships, DeleteRole, DeleteTuples, DropAuthority, End,
-    ExpireGrants, ExpireLocks, ExpireRelationships, InstallAuthority, RaiseVersion, RetireNode, RevokeByFilter,
-    RevokeGrants, RevokeJoinToken, SetRisk, SettleLeases, StartGrants, UpdateRole, WriteSchema,
+    CreateLock, CreateRole, DeactivateSubject, DeleteLock, DeleteRelationships, DeleteRole, DeleteTuples,
+    DropAuthority, End, ExpireGrants, ExpireLocks, ExpireRelationships, InstallAuthority, OffboardSubject,
+    RaiseVersion, ReactivateSubject, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, SetRisk, SettleLeases,
+    StartGrants, UpdateRole, WriteSchema,
 };
 use portcullis_machine::elevation::{Elevation, RoleContents, WriteRole};
 use portcullis_machine::{Idempotency, IdempotencyRecordKey, Precondition, Target, VERSION_SUPPORTED};
@@ -165,6 +166,7 @@ impl Commands {
                 Command::ConfigureTenant(ConfigureTenant { id: self.tenant(), quotas: [(quota, most)].into() })
             }
             28..=30 => self.about_locks(kind, due),
+            31 if self.dice.below(2) == 0 => self.about_offboarding(),
             31 => Command::SetRisk(SetRisk {
                 subject: self.dice.one_of(&SCORED).parse().unwrap(),
                 score: self.dice.one_of(&[None, Some(10), Some(90)]).map(|score| score.try_into().unwrap()),
@@ -204,6 +206,15 @@ impl Commands {
                 }
                 Command::ExpireLocks(ExpireLocks { due })
             }
+        }
+    }
+
+    fn about_offboarding(&mut self) -> Command {
+        let subject = self.dice.one_of(&SCORED).parse().unwrap();
+        match self.dice.below(4) {
+            0 => Command::DeactivateSubject(DeactivateSubject { subject }),
+            1 => Command::OffboardSubject(OffboardSubject { subject, most: self.dice.one_of(&[1, 100]) }),
+            _ => Command::ReactivateSubject(ReactivateSubject { subject }),
         }
     }
 

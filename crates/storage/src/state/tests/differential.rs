@@ -107,6 +107,9 @@ fn plain(state: &Memory, tenant: &TenantId) -> Plain {
         plain.put(&Fact::Lock(Box::new(lock)));
     }
     for subject in SCORED.map(|subject| subject.parse().unwrap()) {
+        if let Some(deactivation) = state.deactivation(tenant, &subject).unwrap() {
+            plain.put(&Fact::Deactivation(deactivation.subject));
+        }
         if let Some(risk) = state.risk(tenant, &subject).unwrap() {
             plain.put(&Fact::Risk(risk));
         }
