@@ -45,4 +45,4 @@ assertions:
 validation:
   document:plan#view:
     - "[user:olga] is <document:plan#owner>"
-    - "[user:alice[...]] is <document:plan#reader>/<document:plan#member>"
+    - "[user:alice[...]] is <document:plan#banned>/<document:plan#member>/<document:plan#reader>"

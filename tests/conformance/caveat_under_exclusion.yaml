@@ -48,5 +48,5 @@ assertions:
     - 'document:plan#twice@user:alice with {"right": false}'
 validation:
   document:plan#view:
-    - "[user:alice[...]] is <document:plan#reader>"
-    - "[user:carol[...]] is <document:plan#reader>"
+    - "[user:alice[...]] is <document:plan#banned>/<document:plan#reader>"
+    - "[user:carol[...]] is <document:plan#banned>/<document:plan#reader>"

@@ -39,4 +39,4 @@ validation:
   document:plan#view:
     - "[user:alice[...]] is <document:plan#viewer>"
     - "[user:carol[...]] is <document:plan#viewer>"
-    - "[user:dave[...]] is <document:plan#viewer>"
+    - "[user:dave[...]] is <document:plan#banned>/<document:plan#viewer>"

@@ -40,8 +40,8 @@ assertions:
     - document:six#some@user:alice
 validation:
   document:one#some:
-    - "[user:alice] is <document:one#licensed>/<document:one#public>"
-    - "[user:bob] is <document:one#licensed>/<document:one#public>"
+    - "[user:alice] is <document:one#licensed>"
+    - "[user:bob] is <document:one#licensed>"
   document:two#rest:
     - "[user:* - {user:bob}] is <document:two#public>/<document:two#licensed>"
   document:six#some: []

@@ -40,4 +40,4 @@ validation:
   document:one#view:
     - "[user:* - {user:bob, user:dave}] is <document:one#viewer>"
   document:two#view:
-    - "[user:carol] is <document:two#viewer>"
+    - "[user:carol] is <document:two#pardoned>"

@@ -41,4 +41,4 @@ validation:
   document:plan#view:
     - "[user:* - {user:bob, user:carol}] is <document:plan#public>"
   document:plan#only:
-    - "[user:dave] is <document:plan#public>/<group:in#member>"
+    - "[user:dave] is <group:in#member>"

@@ -44,6 +44,7 @@ pub use expression::{Arrow, Expression, Mode, Step};
 pub use layout::has_spicedb_layout;
 pub use lint::{Warning, WarningKind, lint};
 pub use name::CaveatName;
+pub use parse::header::{Header, headers};
 pub use place::Location;
 pub use portcullis_caveat::Edition;
 pub use print::print;

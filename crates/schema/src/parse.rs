@@ -10,6 +10,7 @@
 mod caveat;
 mod comments;
 mod expression;
+pub(crate) mod header;
 mod member;
 
 use portcullis_caveat::Edition;

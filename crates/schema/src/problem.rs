@@ -119,7 +119,7 @@ pub enum ProblemKind {
         feature: &'static str,
     },
     /// An `import`, which cannot be resolved without a file system.
-    #[error("there are no files to import from here: send the compiled text, which `zed schema compile` prints")]
+    #[error("there are no files to import from here: send the combined text, which `portcullis schema fmt` prints")]
     Import,
     /// A decorator or annotation that begins with `@`.
     #[error("`@` introduces nothing in this language: remove it")]

@@ -6,10 +6,11 @@ use anyhow::{Context, anyhow, bail};
 use clap::Subcommand;
 use portcullis_client::{Client, v1};
 use portcullis_schema::limit::TEXT_BYTES_MAX;
-use portcullis_schema::{Schema, compile, diff, lint, print};
+use portcullis_schema::{Header, Schema, compile, diff, headers, lint, print};
 use serde_json::json;
 
-use super::{revision, write_options};
+use super::schema_file::Source;
+use super::{revision, validation_file, write_options};
 use crate::args::{AsOf, Output, Write};
 use crate::output;
 
@@ -18,7 +19,7 @@ use crate::output;
 pub(crate) enum Command {
     /// Write the tenant's schema, replacing any existing one.
     Write {
-        /// Schema file, or `-` for standard input.
+        /// Schema file or validation file, or `-` for standard input.
         file: PathBuf,
         #[command(flatten)]
         write: Write,
@@ -30,12 +31,12 @@ pub(crate) enum Command {
     },
     /// Compare a schema file with the stored schema.
     Diff {
-        /// Schema file, or `-` for standard input.
+        /// Schema file or validation file, or `-` for standard input.
         file: PathBuf,
     },
     /// Print a schema in canonical form, without a server.
     Fmt {
-        /// Schema file, or `-` for standard input.
+        /// Schema file or validation file, or `-` for standard input.
         file: PathBuf,
         /// In-place rewrite of the file.
         #[arg(long)]
@@ -43,7 +44,7 @@ pub(crate) enum Command {
     },
     /// Print warnings about a schema, without a server.
     Lint {
-        /// Schema file, or `-` for standard input.
+        /// Schema file or validation file, or `-` for standard input.
         file: PathBuf,
     },
 }
@@ -78,7 +79,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             output::one(output, &answer, |answer| answer.schema.trim_end().to_owned());
         }
         Command::Diff { file } => {
-            let new = compiled(&file)?;
+            let new = compiled(&file, &Source::read(&file)?)?;
             let answer = client.read_schema(v1::ReadSchemaRequest::default()).await?;
             let old =
                 compile(&answer.schema).map_err(|problems| anyhow!("the stored schema is invalid: {problems}"))?;
@@ -108,30 +109,37 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 /// Runs a command that needs no server.
 pub(crate) fn run_locally(output: Output, command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Fmt { file, write } => {
-            let source = read(&file)?;
-            let text = print(&compile(&source).map_err(|problems| anyhow!("`{}`: {problems}", file.display()))?);
-            if !write {
-                output::line(text.trim_end());
-            } else if file == Path::new("-") {
+        Command::Fmt { file, write: false } => output::line(print(&compiled(&file, &Source::read(&file)?)?).trim_end()),
+        Command::Fmt { file, write: true } => {
+            if portcullis_input::is_stdin(&file) {
                 bail!("cannot write back to standard input: omit `--write`");
-            } else if count_partials(&text) < count_partials(&source) {
+            }
+            let source = validation_file::read(&file)?;
+            let has_imports = headers(&source).iter().any(|(header, _)| matches!(header, Header::Import(_)));
+            if has_imports || validation_file::is_one(&file, &source) {
+                bail!(
+                    "`{}` has imports or is a validation file, which formatting would not keep: leave out `--write` to print the schema",
+                    file.display()
+                );
+            }
+            let text = print(&compile(&source).map_err(|problems| anyhow!("`{}`: {problems}", file.display()))?);
+            if count_partials(&text) < count_partials(&source) {
                 bail!(
                     "`{}` uses partials, which formatting would inline or delete: leave out `--write` to print the result",
                     file.display()
                 );
-            } else {
-                std::fs::write(&file, text).with_context(|| format!("cannot write `{}`", file.display()))?;
             }
+            std::fs::write(&file, text).with_context(|| format!("cannot write `{}`", file.display()))?;
         }
         Command::Lint { file } => {
-            let text = read(&file)?;
-            let schema = compile(&text).map_err(|problems| anyhow!("`{}`: {problems}", file.display()))?;
-            for warning in lint(&schema) {
-                let (line, column) = warning.place.line_and_column(&text);
+            let source = Source::read(&file)?;
+            for warning in lint(&compiled(&file, &source)?) {
+                let (line, column) = warning.place.line_and_column(&source.text);
+                let (file, line) = source.origin(line);
                 match output {
                     Output::Json => output::line(json!({
                         "warning": warning.kind.name(), "message": warning.to_string(), "line": line, "column": column,
+                        "file": file.display().to_string(),
                     })),
                     Output::Table | Output::Csv => {
                         output::line(format!("{}:{line}:{column}: {warning}", file.display()));
@@ -151,20 +159,15 @@ fn count_partials(text: &str) -> usize {
     text.split(|letter: char| !letter.is_alphanumeric() && letter != '_').filter(|word| *word == "partial").count()
 }
 
-fn compiled(file: &Path) -> anyhow::Result<Schema> {
-    compile(&read(file)?).map_err(|problems| anyhow!("`{}`: {problems}", file.display()))
+fn compiled(file: &Path, source: &Source) -> anyhow::Result<Schema> {
+    source.compile().with_context(|| format!("`{}`", file.display()))
 }
 
-/// Reads a schema that fits in a message. For a longer one, the compiler's error states the limit.
+/// Reads a schema that fits in a message. It is compiled here if the server could not name the limit, or the file of a problem.
 fn sendable(file: &Path) -> anyhow::Result<String> {
-    let text = read(file)?;
-    if text.len() > TEXT_BYTES_MAX {
-        compile(&text).map_err(|problems| anyhow!("`{}`: {problems}", file.display()))?;
+    let source = Source::read(file)?;
+    if source.text.len() > TEXT_BYTES_MAX || source.has_imports() {
+        compiled(file, &source)?;
     }
-    Ok(text)
-}
-
-/// Reads a file, or standard input.
-pub(super) fn read(file: &Path) -> anyhow::Result<String> {
-    portcullis_input::read(file, 16 * TEXT_BYTES_MAX).with_context(|| format!("cannot read `{}`", file.display()))
+    Ok(source.text)
 }

@@ -1,5 +1,8 @@
 //! `portcullis validate`: runs SpiceDB validation files in-process, without a server.
 
+mod expansion;
+mod expected;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -8,41 +11,14 @@ use anyhow::{Context as _, anyhow, bail};
 use portcullis_eval::memory::{Fact, Memory};
 use portcullis_eval::{Budget, EvaluationContext, Query, check};
 use portcullis_machine::command::check_tuple;
-use portcullis_model::{Clock, Context, Object, PermissionName, Subject, Timestamp, Tuple};
-use portcullis_schema::{Schema, compile};
-use serde::Deserialize;
+use portcullis_model::{Clock, Context, Object, PermissionName, Relationship, Subject, Timestamp, Tuple};
+use portcullis_schema::Schema;
 
-use super::{expected, schema};
+use super::schema_file::Source;
+use super::validation_file::{self, ValidationFile};
 use crate::args::Output;
 use crate::output;
-
-/// A validation file. A misspelt or misplaced key is an error, because its assertions would never run.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct File {
-    schema: Option<String>,
-    /// The path of a schema file, relative to this file.
-    #[serde(rename = "schemaFile")]
-    schema_beside: Option<PathBuf>,
-    #[serde(default)]
-    relationships: Option<String>,
-    #[serde(default)]
-    assertions: Option<Assertions>,
-    /// Expected relations: the subjects of each, and the relations that they come from.
-    #[serde(default)]
-    validation: Option<BTreeMap<String, Vec<String>>>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct Assertions {
-    #[serde(rename = "assertTrue")]
-    allowed: Option<Vec<String>>,
-    #[serde(rename = "assertFalse")]
-    denied: Option<Vec<String>>,
-    #[serde(rename = "assertCaveated")]
-    conditional: Option<Vec<String>>,
-}
+use expansion::Expander;
 
 /// Validates files, and prints each difference from their expectations.
 pub(crate) fn run(output: Output, files: &[PathBuf], now: Timestamp) -> anyhow::Result<ExitCode> {
@@ -73,17 +49,17 @@ struct Found {
 }
 
 fn validate(path: &Path, now: Timestamp) -> anyhow::Result<Found> {
-    let file: File =
-        serde_saphyr::from_str(&schema::read(path)?).map_err(|error| anyhow!("not a validation file: {error}"))?;
-    let text = match (file.schema, file.schema_beside) {
-        (Some(text), _) => text,
-        (None, Some(beside)) => schema::read(&path.parent().unwrap_or(Path::new("")).join(beside))?,
-        (None, None) => {
-            bail!("the file has no schema: add `schema`, or `schemaFile` with a path relative to this file")
-        }
+    let text = validation_file::read(path)?;
+    let (source, file) = if validation_file::is_one(path, &text) {
+        let file = ValidationFile::parse(&text)?;
+        (file.schema(path)?, file)
+    } else if text.trim().is_empty() {
+        bail!("the file is empty: give a schema or a validation file");
+    } else {
+        (Source::resolve(path, text)?, ValidationFile::default())
     };
-    let schema = compile(&text).map_err(|problems| anyhow!("{problems}"))?;
-    let world = Dataset::new(&schema, &tuples(&file.relationships.unwrap_or_default())?, now)?;
+    let schema = source.compile()?;
+    let dataset = Dataset::new(&schema, tuples(&file)?, now)?;
     let mut found = Found { assertions: 0, differences: Vec::new() };
     let assertions = file.assertions.unwrap_or_default();
     for (expected, asserted) in [
@@ -93,61 +69,62 @@ fn validate(path: &Path, now: Timestamp) -> anyhow::Result<Found> {
     ] {
         for assertion in asserted.unwrap_or_default() {
             found.assertions += 1;
-            found.differences.extend(world.assert(expected, &assertion)?);
+            found.differences.extend(dataset.assert(expected, &assertion)?);
         }
     }
-    let singles = world.without_wildcards(&schema)?;
+    let mut expander = Expander::new(&schema, &dataset.tuples);
     for (relation, expected) in file.validation.unwrap_or_default() {
         found.assertions += 1;
-        found.differences.extend(expected::compare(&world, &singles, &relation, &expected)?);
+        found.differences.extend(expected::compare(&dataset, &mut expander, &relation, &expected.unwrap_or_default())?);
     }
     Ok(found)
 }
 
-/// Parses one relationship per line, ignoring empty lines and comments.
-fn tuples(text: &str) -> anyhow::Result<Vec<Tuple>> {
-    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("//"));
-    lines.map(|line| line.parse::<Tuple>().with_context(|| format!("relationship `{line}`"))).collect()
+/// Parses the relationships. One that is repeated must have the same caveat and expiration each time.
+fn tuples(file: &ValidationFile) -> anyhow::Result<Vec<Tuple>> {
+    let mut tuples: BTreeMap<Relationship, Tuple> = BTreeMap::new();
+    for (_, line) in file.relationships() {
+        let tuple: Tuple = line.parse().with_context(|| format!("relationship `{line}`"))?;
+        let first = tuples.entry(tuple.relationship.clone()).or_insert_with(|| tuple.clone());
+        if *first != tuple {
+            bail!("relationship `{line}` contradicts `{first}`: remove one");
+        }
+    }
+    Ok(tuples.into_values().collect())
 }
 
 /// A check decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+enum Verdict {
     Allow,
     Deny,
     Conditional,
 }
 
 /// A schema and relationships.
-pub(super) struct Dataset {
+struct Dataset {
     memory: Memory,
     schema: Schema,
-    pub(super) tuples: Vec<Tuple>,
+    tuples: Vec<Tuple>,
     now: Timestamp,
 }
 
 impl Dataset {
     /// Builds the dataset, omitting relationships that have expired at `now`.
-    fn new(schema: &Schema, tuples: &[Tuple], now: Timestamp) -> anyhow::Result<Self> {
-        let mut memory = Memory::default();
-        memory.put(&Fact::Schema(schema.clone()));
-        let lasting = |tuple: &&Tuple| tuple.qualifier.expires.is_none_or(|expires| expires > now);
-        let tuples: Vec<Tuple> = tuples.iter().filter(lasting).cloned().collect();
+    fn new(schema: &Schema, mut tuples: Vec<Tuple>, now: Timestamp) -> anyhow::Result<Self> {
         for tuple in &tuples {
             check_tuple(schema, tuple).map_err(|refusal| anyhow!("{refusal}"))?;
+        }
+        tuples.retain(|tuple| tuple.qualifier.expires.is_none_or(|expires| expires > now));
+        let mut memory = Memory::default();
+        memory.put(&Fact::Schema(schema.clone()));
+        for tuple in &tuples {
             memory.put(&Fact::Tuple(tuple.clone()));
         }
         Ok(Self { memory, schema: schema.clone(), tuples, now })
     }
 
-    /// Returns a copy without wildcard relationships.
-    fn without_wildcards(&self, schema: &Schema) -> anyhow::Result<Self> {
-        let single = |tuple: &&Tuple| !matches!(tuple.relationship.subject, Subject::Wildcard(_));
-        let tuples: Vec<Tuple> = self.tuples.iter().filter(single).cloned().collect();
-        Self::new(schema, &tuples, self.now)
-    }
-
-    pub(super) fn check(
+    fn check(
         &self,
         subject: &Subject,
         permission: &PermissionName,

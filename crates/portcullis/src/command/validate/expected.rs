@@ -8,123 +8,127 @@
 //!   - "[user:* - {user:carol}] is <document:plan#viewer>"
 //! ```
 //!
-//! Every listed subject must have the permission, conditionally if marked `[...]`. Every subject that has it other than
-//! through a wildcard must be listed, as must a wildcard with all its exceptions. Each relation in angle brackets must
-//! contain the subject or a wildcard of its type.
+//! The list must equal the expansion: every subject, userset and wildcard, with all exceptions and all relations that contain it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use anyhow::{Context as _, anyhow};
-use portcullis_model::{Object, PermissionName, Relationship, Subject};
+use portcullis_model::{Object, PermissionName, Subject};
 
-use super::validate::{Dataset, Verdict};
+use super::expansion::{Expander, Found};
+use super::{Dataset, Verdict};
 
 /// One expected relation.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Line {
     subject: Subject,
-    conditional: bool,
-    /// Subjects excluded from the wildcard.
-    without: Vec<Subject>,
+    is_conditional: bool,
+    /// The subjects that a wildcard does not cover, and whether each is conditional.
+    exceptions: BTreeMap<Subject, bool>,
     /// The relations that contain the subject.
-    by: Vec<(Object, String)>,
+    sources: BTreeSet<String>,
 }
 
 /// Returns the differences between the expected and actual subjects of `object#relation`.
 pub(super) fn compare(
-    world: &Dataset,
-    singles: &Dataset,
+    dataset: &Dataset,
+    expander: &mut Expander<'_>,
     relation: &str,
     expected: &[String],
 ) -> anyhow::Result<Vec<String>> {
     let malformed = || anyhow!("`{relation}` is not `type:id#permission`");
     let (resource, permission) = relation.split_once('#').ok_or_else(malformed)?;
     let (resource, permission): (Object, PermissionName) = (resource.parse()?, permission.parse()?);
-    let mut differences = Vec::new();
-    let mut listed = BTreeSet::new();
+    let found = expander.expand(&resource, permission.as_str()).with_context(|| format!("`{relation}`"))?;
+    let check = |subject: &Subject| dataset.check(subject, &permission, &resource, None);
+    let (mut differences, mut listed) = (Vec::new(), BTreeSet::new());
     for text in expected {
-        let line = parse(text).with_context(|| format!("expected relation `{text}`"))?;
-        let wanted = if line.conditional { Verdict::Conditional } else { Verdict::Allow };
-        let verdict = world.check(&line.subject, &permission, &resource, None)?;
-        if verdict != wanted {
-            differences.push(format!("- {relation}: {text}\n  + {verdict:?}"));
-        }
-        for subject in &line.without {
-            if world.check(subject, &permission, &resource, None)? == Verdict::Allow {
-                differences.push(format!("- {relation}: {text}\n  + {subject} has it"));
+        let line = parse(text).and_then(|line| dataset.check_known(&line.subject).map(|()| line));
+        let line = line.with_context(|| format!("expected relation `{text}`"))?;
+        listed.insert(line.subject.clone());
+        let Some(actual) = found.get(&line.subject).map(|found| Line::new(&line.subject, found)) else {
+            differences.push(format!("- {relation}: {text}\n  + {} is not among the subjects", line.subject));
+            continue;
+        };
+        // The mark may be left out where stored contexts decide the caveats.
+        let is_decided = || check(&line.subject).is_ok_and(|verdict| verdict == Verdict::Allow);
+        let unmarked = Line { is_conditional: false, ..actual.clone() };
+        if line != actual && !(line == unmarked && is_decided()) {
+            differences.push(format!("- {relation}: {text}\n  + {relation}: {actual}"));
+        } else if !actual.is_conditional && matches!(line.subject, Subject::Object(_)) {
+            // Expansion is separate from the evaluator that answers checks, which has the last word.
+            let verdict = check(&line.subject)?;
+            if verdict != Verdict::Allow {
+                differences.push(format!("- {relation}: {text}\n  + {verdict:?}"));
             }
         }
-        if let Subject::Wildcard(all) = &line.subject {
-            let is_of_type = |subject: &&Subject| matches!(subject, Subject::Object(one) if one.object_type == *all);
-            for subject in subjects(world).into_iter().filter(is_of_type).filter(|one| !line.without.contains(one)) {
-                if world.check(subject, &permission, &resource, None)? == Verdict::Deny {
-                    differences.push(format!("- {relation}: {text}\n  + {subject} is an exception"));
-                }
-            }
-        }
-        for (object, name) in &line.by {
-            let holds = |one: &Relationship| {
-                one.resource == *object && one.relation.as_str() == name && is_or_holds(&one.subject, &line.subject)
-            };
-            if !world.tuples.iter().any(|tuple| holds(&tuple.relationship)) {
-                differences.push(format!("- {relation}: {text}\n  + {object}#{name} does not hold {}", line.subject));
-            }
-        }
-        listed.insert(line.subject);
     }
-    for subject in subjects(world).into_iter().filter(|subject| !matches!(subject, Subject::Userset { .. })) {
-        let is_wildcard = matches!(subject, Subject::Wildcard(_));
-        let has_it = (is_wildcard || singles.check(subject, &permission, &resource, None)? != Verdict::Deny)
-            && world.check(subject, &permission, &resource, None)? != Verdict::Deny;
-        if has_it && !listed.contains(subject) {
-            differences.push(format!("+ {relation}: [{subject}]"));
+    for (subject, found) in found.iter().filter(|(subject, _)| !listed.contains(*subject)) {
+        let is_object = matches!(subject, Subject::Object(_));
+        if !(is_object && found.is_conditional && check(subject).is_ok_and(|verdict| verdict == Verdict::Deny)) {
+            differences.push(format!("+ {relation}: {}", Line::new(subject, found)));
         }
     }
     Ok(differences)
 }
 
-fn subjects(world: &Dataset) -> BTreeSet<&Subject> {
-    world.tuples.iter().map(|tuple| &tuple.relationship.subject).collect()
+impl Line {
+    fn new(subject: &Subject, found: &Found) -> Self {
+        Self {
+            subject: subject.clone(),
+            is_conditional: found.is_conditional,
+            exceptions: found
+                .exceptions
+                .iter()
+                .map(|(subject, found)| (subject.clone(), found.is_conditional))
+                .collect(),
+            sources: found.sources.clone(),
+        }
+    }
 }
 
-fn is_or_holds(stored: &Subject, subject: &Subject) -> bool {
-    stored == subject
-        || matches!((stored, subject), (Subject::Wildcard(all), Subject::Object(one)) if one.object_type == *all)
+impl fmt::Display for Line {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let marked = |(subject, is_conditional): (&Subject, &bool)| {
+            format!("{subject}{}", if *is_conditional { "[...]" } else { "" })
+        };
+        write!(f, "[{}", marked((&self.subject, &self.is_conditional)))?;
+        if !self.exceptions.is_empty() {
+            write!(f, " - {{{}}}", self.exceptions.iter().map(marked).collect::<Vec<_>>().join(", "))?;
+        }
+        write!(f, "] is <{}>", self.sources.iter().map(String::as_str).collect::<Vec<_>>().join(">/<"))
+    }
 }
 
 fn parse(text: &str) -> anyhow::Result<Line> {
     let malformed = || anyhow!("expected `[subject] is <object#relation>`");
-    let (subject, by) = text.split_once(" is ").ok_or_else(malformed)?;
-    let subject = subject.trim().strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).ok_or_else(malformed)?;
-    let (subject, without) = match subject.split_once(" - {") {
-        Some((subject, without)) => (subject, without.strip_suffix('}').ok_or_else(malformed)?),
+    let (subject, sources) = text.split_once('[').and_then(|(_, rest)| rest.rsplit_once(']')).ok_or_else(malformed)?;
+    let (subject, exceptions) = match subject.split_once('{') {
+        Some((subject, exceptions)) => {
+            subject.trim_end().strip_suffix('-').zip(exceptions.trim_end().strip_suffix('}')).ok_or_else(malformed)?
+        }
         None => (subject, ""),
     };
-    let (subject, conditional) = match subject.strip_suffix("[...]") {
-        Some(subject) => (subject, true),
-        None => (subject, false),
-    };
-    let without = without.split(',').map(str::trim).filter(|name| !name.is_empty());
-    let by = by.trim().strip_prefix('<').and_then(|rest| rest.strip_suffix('>')).ok_or_else(malformed)?;
-    // Types and ids may themselves contain slashes.
-    let by = by.split(">/<").map(|one| {
-        let (object, relation) = one.split_once('#').ok_or_else(malformed)?;
-        Ok((object.parse()?, relation.to_owned()))
+    let (subject, is_conditional) = marked_subject(subject)?;
+    let exceptions = exceptions.split(',').filter(|name| !name.trim().is_empty()).map(marked_subject);
+    let sources = sources.split('<').skip(1).map(|source| {
+        let (object, relation) =
+            source.split_once('>').and_then(|(source, _)| source.split_once('#')).ok_or_else(malformed)?;
+        anyhow::Ok(format!("{}#{relation}", object.parse::<Object>()?))
     });
-    Ok(Line {
-        subject: plain(subject).parse()?,
-        conditional,
-        // A conditional exception is treated like any other: either way, access is not certain.
-        without: without
-            .map(|name| Ok(plain(name.strip_suffix("[...]").unwrap_or(name)).parse()?))
-            .collect::<anyhow::Result<_>>()?,
-        by: by.collect::<anyhow::Result<_>>()?,
-    })
+    let sources: BTreeSet<String> = sources.collect::<anyhow::Result<_>>()?;
+    if sources.is_empty() {
+        return Err(malformed());
+    }
+    Ok(Line { subject, is_conditional, exceptions: exceptions.collect::<anyhow::Result<_>>()?, sources })
 }
 
-/// Normalises `user:alice#...` to `user:alice`.
-fn plain(subject: &str) -> &str {
-    subject.strip_suffix("#...").unwrap_or(subject)
+/// Parses `user:alice`, optionally followed by `#...` and by `[...]`, which marks it as conditional.
+fn marked_subject(text: &str) -> anyhow::Result<(Subject, bool)> {
+    let unmarked = text.trim().strip_suffix("[...]");
+    let subject = unmarked.unwrap_or(text.trim());
+    Ok((subject.strip_suffix("#...").unwrap_or(subject).parse()?, unmarked.is_some()))
 }
 
 #[cfg(test)]
@@ -133,11 +137,11 @@ mod tests {
 
     #[test]
     fn expected_relations_are_parsed() {
-        let line =
-            parse("[user:*[...] - {user:a, user:b#...[...]}] is <acme/document:d/e#viewer>/<folder:f#viewer>").unwrap();
-        assert_eq!((line.subject.to_string(), line.conditional), ("user:*".to_owned(), true));
-        assert_eq!(line.without.iter().map(ToString::to_string).collect::<Vec<_>>(), ["user:a", "user:b"]);
-        assert_eq!(line.by.len(), 2);
+        let line = parse("[user:*[...] - {user:b#...[...],user:a}] is <folder:f#viewer>/<acme/document:d/e#viewer>");
+        assert_eq!(
+            line.unwrap().to_string(),
+            "[user:*[...] - {user:a, user:b[...]}] is <acme/document:d/e#viewer>/<folder:f#viewer>"
+        );
         for bad in ["user:a is <document:d#viewer>", "[user:a]", "[user:a] is document:d#viewer", "[a] is <b:c#d>"] {
             assert!(parse(bad).is_err(), "{bad}");
         }
