@@ -46,7 +46,7 @@ impl Dev {
         let mut command = Command::new(binary::portcullis()?);
         command.args(["dev", "--base-port", "0", "--ready-file"]).arg(&ready_file).args(flags);
         command.env_clear().env("TMPDIR", folder.path());
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(File::create(&log)?);
+        command.stdin(Stdio::null()).stdout(File::create(folder.path().join("dev.out"))?).stderr(File::create(&log)?);
         let process = command.spawn().context("cannot start `portcullis dev`")?;
         let mut dev = Self { nodes: Vec::new(), process, folder, _reservation: reservation };
         let ready = wait::until("`portcullis dev` to be ready", 2 * WAIT_TIMEOUT, async || {
@@ -60,7 +60,7 @@ impl Dev {
         Ok(dev)
     }
 
-    /// A temporary folder that is removed with the cluster.
+    /// A temporary folder that is removed with the cluster. Its file `dev.out` has the standard output.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }

@@ -140,7 +140,7 @@ pub(crate) enum Command {
     Role(role::Command),
     /// Grant a role to a subject on an object and its descendants; prints the grant's id.
     Grant(Grant),
-    /// List and show grants.
+    /// List, show and import grants.
     #[command(subcommand)]
     Grants(grants::Command),
     /// Manage entitlements: who may request a role, for how long, and who must approve.
@@ -210,7 +210,7 @@ pub(crate) enum Command {
     Webhook(webhook::Command),
     /// Run validation files without a server: schema, relationships, assertions and expected relations.
     Validate {
-        /// Validation files, in SpiceDB's format.
+        /// Validation files in SpiceDB's format, or schema files; `-` is standard input.
         #[arg(required = true)]
         files: Vec<PathBuf>,
     },

@@ -27,6 +27,7 @@ const EXAMPLES: &[&str] = &[
     "cluster status",
     "role create viewer --permission 'document#view'",
     "grant user:alice viewer folder:q3 --for 2h --reason 'quarterly close'",
+    "grants import access.csv --dry-run",
     "check user:alice view document:plan",
     "revoke GRANT_ID",
     "revoke --subject user:alice --reason 'left the team'",

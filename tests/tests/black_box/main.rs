@@ -31,6 +31,7 @@ mod fields;
 mod handover;
 mod history;
 mod hostile_connections;
+mod inputs;
 mod interface;
 mod lease_config;
 mod leases;

@@ -1,5 +1,8 @@
 //! `portcullis grant`, `portcullis grants` and `portcullis revoke`.
 
+mod import;
+mod sheet;
+
 use std::time::Duration;
 
 use clap::Subcommand;
@@ -41,9 +44,11 @@ pub(crate) enum Command {
         #[command(flatten)]
         as_of: AsOf,
     },
+    /// Create the grants in a CSV file that do not exist yet. The whole file is checked first, and it is safe to repeat.
+    Import(import::Import),
 }
 
-/// Lists or shows grants.
+/// Lists, shows or imports grants.
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
     let tenant = String::new();
     match command {
@@ -82,6 +87,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 ]
             });
         }
+        Command::Import(command) => import::run(client, output, command).await?,
         Command::Get { id, as_of } => {
             let consistency = super::as_of(&as_of)?;
             let answer = client.get_grant(v1::GetGrantRequest { tenant, id, consistency }).await?;
