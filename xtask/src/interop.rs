@@ -3,6 +3,7 @@
 //! Each suite installs pinned versions into the cache, and fails if it cannot.
 
 mod oidc;
+pub(crate) mod stock_clients;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -22,6 +23,7 @@ const SUITES: &[Suite] = &[
     Suite { name: "spicedb", run: spicedb },
     Suite { name: "oidc-provider", run: oidc::oidc_provider },
     Suite { name: "keycloak", run: oidc::keycloak },
+    Suite { name: "stock-clients", run: stock_clients::run },
 ];
 
 /// Runs the suite with this name, or all of them.

@@ -49,6 +49,8 @@ usage: cargo xtask COMMAND
   test --black-box [FILTER...]
                     rebuild `portcullis` and run only black-box tests
   interop [NAME]    test against other programs in pinned versions: authzed-python, spicedb
+  failover [FAULT...]
+                    measure failed checks and latency of the Rust, Python and Go clients during faults
   model [--deep] [SLICE [RULE]]
                     model-check the lease protocol, and check that every broken rule is detected
   sim [--seed N | --from N --seeds N | --mutants | --regions] [--seconds N]
@@ -87,6 +89,7 @@ fn dispatch(args: &[&str]) -> Result<ExitCode> {
         ["dist"] => dist::run(&root, &build::portcullis(&cargo()?)?)?.print(),
         ["dist", "--binary", binary] => dist::run(&root, Path::new(binary))?.print(),
         ["test", args @ ..] => return test::run(&root, args),
+        ["failover", faults @ ..] => interop::stock_clients::bench(&cargo()?, faults)?,
         ["interop"] => interop::run(&root, None)?,
         ["interop", name] => interop::run(&root, Some(name))?,
         ["model", args @ ..] => model::run(&cargo()?, args)?,

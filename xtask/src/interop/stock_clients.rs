@@ -1,0 +1,44 @@
+//! The Python and Go examples, and the failover benchmark that uses them. The binary `failover` of `tests` runs both.
+//!
+//! `examples/python/requirements.txt` and `examples/go/go.mod` pin the versions.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use super::{install_python, installed};
+use crate::cargo::{self, Cargo};
+use crate::{build, files};
+
+/// Runs the examples against real clusters.
+pub(super) fn run(cargo: &Cargo) -> Result<()> {
+    cargo.build(&["--bin", "portcullis"])?;
+    failover(cargo, &cargo.binary("portcullis"), "examples", &[])
+}
+
+/// Measures these faults, or all of them, on the release binary.
+pub(crate) fn bench(cargo: &Cargo, faults: &[&str]) -> Result<()> {
+    failover(cargo, &build::portcullis(cargo)?, "bench", faults)
+}
+
+fn failover(cargo: &Cargo, portcullis: &Path, mode: &str, args: &[&str]) -> Result<()> {
+    let folder = build_clients(cargo.root()).context(
+        "cannot build the examples; they need Python 3.11 or later with `venv`, Go 1.26 or later, and access to PyPI and the Go \
+         module proxy",
+    )?;
+    cargo.build(&["--bin", "failover"])?;
+    let mut command = Command::new(cargo.binary("failover"));
+    command.arg(mode).arg(folder).args(args).env("PORTCULLIS_BIN", portcullis);
+    cargo::finish(command)
+}
+
+fn build_clients(root: &Path) -> Result<PathBuf> {
+    let requirements = root.join("examples/python/requirements.txt");
+    let folder =
+        installed("stock-clients", &files::read(&requirements)?, |folder| install_python(folder, &requirements))?;
+    let mut script = Command::new(root.join("tests/interop/failover/build.sh"));
+    script.arg(&folder);
+    cargo::finish(script)?;
+    Ok(folder)
+}
