@@ -205,6 +205,12 @@ pub(crate) fn rights(error: &RightsError) -> Error {
     }
 }
 
+/// A query has no results, and names a type that the schema lacks.
+pub(crate) fn type_unknown(object_type: &TypeName) -> Error {
+    let message = format!("the schema has no definition `{object_type}`: correct the type, or add a definition");
+    Error::new(Code::FailedPrecondition, "TYPE_NOT_FOUND", message)
+}
+
 /// The caller lacks a required permission.
 pub(crate) fn denied(message: String) -> Error {
     Error::new(Code::PermissionDenied, "PERMISSION_DENIED", message)

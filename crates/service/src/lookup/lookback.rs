@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::stream::{self, StreamExt, TryStreamExt};
-use portcullis_model::{GroupId, Subject};
+use portcullis_model::{GroupId, Subject, TenantId};
 use portcullis_node::{AccessInterval, Asked, Held, Lookback, Point, When};
 use portcullis_wire::{self as wire, Freshness, v1};
 
 use crate::auth::Handle;
 use crate::call::Call;
 use crate::lookup::{names, subject_kind};
-use crate::{Error, Stream, error, size};
+use crate::{Code, Error, Stream, error, size};
 
 pub(crate) async fn past_subjects(
     call: Call<v1::LookupPastSubjectsRequest>,
@@ -28,18 +28,32 @@ pub(crate) async fn past_subjects(
     };
     let first = message.first.as_ref().map(|first| when("first", Some(first))).transpose()?;
     let last = when("last", message.last.as_ref())?;
+    let unknown = unknown_kind(&call.node, &tenant, &asked);
     let begun = call.node.look_back(&tenant, asked, (first, last), call.deadline).await;
     let lookback = begun.map_err(|problem| call.hinted(error::lookback(&problem)))?;
     // History is immutable, so results need no revalidation before they are sent.
-    let next = async |(node, mut lookback): (Handle, Lookback)| {
+    let next = async |(node, mut lookback, unknown): (Handle, Lookback, Option<Error>)| {
         let found = node.spells(&mut lookback).await.map_err(|problem| error::lookback(&problem))?;
+        // Grants and earlier schemas may use a type that the schema lacks, so only an empty result is suspect.
+        if let Some(unknown) = unknown.filter(|_| found.is_none()) {
+            return Err(unknown);
+        }
         let subject = |spell| past_subject(node.group_id(), spell);
         let parts = found.map(|spells| size::split(spells.into_iter().map(subject).collect()));
-        Ok::<_, Error>(parts.map(|parts| (parts, (node, lookback))))
+        Ok::<_, Error>(parts.map(|parts| (parts, (node, lookback, None))))
     };
     let response = |subjects| Ok::<_, Error>(v1::LookupPastSubjectsResponse { subjects });
-    let parts = stream::try_unfold((call.node.clone(), lookback), next);
+    let parts = stream::try_unfold((call.node.clone(), lookback, unknown), next);
     Ok(parts.map_ok(move |parts| stream::iter(parts).map(response)).try_flatten().boxed())
+}
+
+/// Returns the error for a subject type or relation that the tenant's schema lacks.
+fn unknown_kind(node: &Handle, tenant: &TenantId, asked: &Asked) -> Option<Error> {
+    let ((subject_type, relation), schema) = (asked.kind.as_ref()?, node.published_schema(tenant)?);
+    let Some(definition) = schema.definition(subject_type) else { return Some(error::type_unknown(subject_type)) };
+    let relation = relation.as_ref().filter(|relation| definition.member(relation.as_str()).is_none())?;
+    let message = format!("definition `{subject_type}` has no relation `{relation}`: correct the name, or add it");
+    Some(Error::new(Code::FailedPrecondition, "RELATION_NOT_FOUND", message))
 }
 
 /// Parses an endpoint of the interval: a past revision or time, or the present.

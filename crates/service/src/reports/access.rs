@@ -11,7 +11,7 @@ use portcullis_schema::Schema;
 use portcullis_wire::v1;
 
 use super::snapshot::TenantSnapshot;
-use crate::{Error, Guarded, Stream};
+use crate::{Error, Guarded, Stream, error};
 
 type Responses = Stream<Guarded<v1::ReportAccessResponse>>;
 
@@ -22,8 +22,19 @@ const EVERYTHING: &str = "*";
 
 /// Lists a subject's permissions on each object.
 pub(super) async fn of_subject(then: TenantSnapshot, subject: Subject) -> Result<Responses, Error> {
-    let mut lookups = Vec::new();
-    for (resource_type, permissions) in permissions(then.schema().await?.as_ref(), &then.roles().await?) {
+    let (mut lookups, schema) = (Vec::new(), then.schema().await?);
+    let subject_type = match &subject {
+        Subject::Object(object) | Subject::Userset { object, .. } => &object.object_type,
+        Subject::Wildcard(subject_type) => subject_type,
+    };
+    // A grant may go to a type that the schema lacks.
+    if schema.as_ref().is_some_and(|schema| schema.definition(subject_type).is_none()) {
+        let prefix = format!("{subject_type}:");
+        if !then.grants().await?.iter().any(|grant| grant.subject.starts_with(&prefix)) {
+            return Err(error::type_unknown(subject_type));
+        }
+    }
+    for (resource_type, permissions) in permissions(schema.as_ref(), &then.roles().await?) {
         for permission in permissions {
             let (tenant, consistency) = then.scope();
             let (subject, resource_type) = (subject.to_string(), resource_type.clone());
@@ -53,8 +64,11 @@ async fn resources(then: Arc<TenantSnapshot>, lookup: v1::LookupResourcesRequest
 
 /// Lists each subject's permissions on an object, with the path that grants them.
 pub(super) async fn to_resource(then: TenantSnapshot, resource: Object) -> Result<Responses, Error> {
-    let mut of_types = permissions(then.schema().await?.as_ref(), &then.roles().await?);
-    let permissions = of_types.remove(resource.object_type.as_str()).unwrap_or_default();
+    let schema = then.schema().await?;
+    let permissions = match permissions(schema.as_ref(), &then.roles().await?).remove(resource.object_type.as_str()) {
+        None if schema.is_some() => return Err(error::type_unknown(&resource.object_type)),
+        permissions => permissions.unwrap_or_default(),
+    };
     let then = Arc::new(then);
     let lookup = move |permission| subjects(Arc::clone(&then), resource.to_string(), permission);
     Ok(stream::iter(permissions).then(lookup).try_flatten().boxed())
