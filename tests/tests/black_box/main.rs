@@ -4,6 +4,7 @@ mod access_reviews;
 mod accidents;
 mod acks;
 mod alarms;
+mod audit_records;
 mod authzed;
 mod authzed_conformance;
 mod authzed_fresh;

@@ -23,7 +23,7 @@ const LOOKS: [&str; 9] = [
     "cluster join-token list",
     "cluster authority list",
     "webhook list",
-    "audit tail --since 0",
+    "audit tail --since 0 --records",
     "config",
 ];
 
@@ -99,7 +99,7 @@ fn authority() -> anyhow::Result<(String, String)> {
     Ok((params.self_signed(&key)?.pem(), key.serialize_pem()))
 }
 
-async fn metrics(cluster: &Cluster, id: u64, key: &str) -> anyhow::Result<String> {
+pub(crate) async fn metrics(cluster: &Cluster, id: u64, key: &str) -> anyhow::Result<String> {
     let mut stream = connect_to(cluster, &cluster.node(id).http_address, &rustls::version::TLS13, b"http/1.1").await?;
     stream.write_all(format!("GET /metrics HTTP/1.0\r\nauthorization: Bearer {key}\r\n\r\n").as_bytes()).await?;
     let mut answer = String::new();

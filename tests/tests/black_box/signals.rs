@@ -67,6 +67,18 @@ async fn a_burst_of_denials_is_one_alert_wherever_it_is_seen() -> anyhow::Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn denials_in_a_batch_raise_an_alert() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    make_viewer(cluster.client(1)).await?;
+    let items = (0..DENIALS).filter_map(|_| views("eve", "plan").item).collect();
+    cluster.client(1).batch_check(v1::BatchCheckRequest { items, ..<_>::default() }).await?;
+    let tail = ["--endpoint", &cluster.node(1).client_address, "audit", "tail", "--command", "RaiseAlert"];
+    let is_raised = async || Ok(shell::run_in(&[], &tail).await?.done().contains("denial-burst about user:eve"));
+    wait::until_true("the alert", WAIT_TIMEOUT, is_raised).await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn invalid_rules_keep_a_node_from_starting() -> anyhow::Result<()> {
     for (rules, says) in [
         ("bursts=1/1m", "`bursts=1/1m` is not a valid rule setting: give `RULE=VALUE` or `RULE=off`"),

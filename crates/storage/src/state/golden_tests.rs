@@ -42,6 +42,7 @@ fn global_keys() -> Vec<(&'static str, Key)> {
         ("Salt", audit::SALT.key(KEYS, Global, &tuple.resource)),
         ("Named", audit::NAMED.key(KEYS, Global, "user:~ab")),
         ("LeafReason", audit::LEAF_REASON.key(KEYS, Global, 0x0506)),
+        ("Previous", audit::PREVIOUS.key(KEYS, Global, Revision(0x0506))),
         ("WitnessedHead", audit::WITNESSED_HEAD.key(KEYS, Global, "a")),
     ]
 }
@@ -106,7 +107,7 @@ fn every_table_has_a_sample_key() {
 #[test]
 fn table_kinds_never_change() {
     let tags = |kind| tables::all().filter(|table| table.kind == kind).map(|table| table.tag).collect::<BTreeSet<_>>();
-    let hashed = [0x02, 0x03, 0x04, 0x05, 0x08, 0x0a, 0x0c, 0x40, 0x43, 0x70, 0x71, 0x72, 0x7a, 0x80, 0x82];
+    let hashed = [0x02, 0x03, 0x04, 0x05, 0x08, 0x0a, 0x0c, 0x40, 0x43, 0x70, 0x71, 0x72, 0x7a, 0x80, 0x82, 0x8a];
     let versioned =
         [0x10, 0x20, 0x24, 0x25, 0x26, 0x30, 0x32, 0x5a, 0x5b, 0x60, 0x62, 0x65, 0x68, 0x69, 0x6a, 0x6c, 0x6e];
     assert_eq!((tags(Kind::Hashed), tags(Kind::Versioned)), (hashed.into(), versioned.into()));

@@ -1,6 +1,7 @@
 //! Compares the state store with the in-memory reference state, and with the same state reached by other paths.
 
 mod audit;
+mod audit_records;
 mod batches;
 mod changes;
 mod commands;
