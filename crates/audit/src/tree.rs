@@ -165,7 +165,7 @@ where
     let reading = Reading { kept, failed: Cell::new(None) };
     ask(&reading).map_err(|error| match reading.failed.into_inner() {
         Some(failed) => failed,
-        None => panic!("INVARIANT: what is asked of a tree lies within it: {error}"),
+        None => panic!("INVARIANT: the requested range is within the tree: {error}"),
     })
 }
 

@@ -20,7 +20,7 @@ pub struct Problem {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProblemKind {
     /// The expression is longer than `limit::EXPRESSION_BYTES_MAX` and was not parsed.
-    #[error("the expression is {length} bytes long: the most is {most}")]
+    #[error("the expression is {length} bytes long: the maximum is {most}")]
     TooLong {
         /// Its length in bytes.
         length: usize,

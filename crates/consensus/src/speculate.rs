@@ -52,7 +52,7 @@ impl Speculator {
     /// regular apply then reports the outcome.
     pub(crate) fn foresee(&self, entry: Position) -> Option<Reply> {
         self.leases.points.pass(Point::ForesightBeforeDecide);
-        let mut kept = self.foreseen.lock().expect("INVARIANT: nothing panics while holding what is foreseen");
+        let mut kept = self.foreseen.lock().expect("INVARIANT: nothing panics while holding the speculation lock");
         for _ in 0..TRIES {
             // A failure leaves the speculative state unusable, so it is put back only on success.
             match self.go_on(kept.take(), entry) {
@@ -74,7 +74,7 @@ impl Speculator {
 
     /// Drops the speculative state if the replica has caught up with it, or if a write failed.
     pub(crate) fn forget(&self, is_sound: bool) {
-        let mut kept = self.foreseen.lock().expect("INVARIANT: nothing panics while holding what is foreseen");
+        let mut kept = self.foreseen.lock().expect("INVARIANT: nothing panics while holding the speculation lock");
         *kept = kept.take().filter(|foreseen| is_sound && foreseen.foresight.is_ahead().unwrap_or(false));
     }
 

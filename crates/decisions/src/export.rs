@@ -115,20 +115,20 @@ fn is_notable(entry: &Entry) -> bool {
 /// Returns the human-readable message for an entry.
 fn words(entry: &Entry) -> String {
     match &entry.kind {
-        Kind::Begin { missing_since: None, .. } => "a file of decisions begins".to_owned(),
+        Kind::Begin { missing_since: None, .. } => "segment start".to_owned(),
         Kind::Begin { missing_since: Some(since), .. } => {
-            format!("the node was killed, and what it has decided since {since} may be missing")
+            format!("the node stopped abruptly: decisions since {since} may be missing")
         }
         Kind::Decision(recorded) => {
             let may = match recorded.decision {
                 Answer::Allow => "may",
                 Answer::Deny => "may not",
-                Answer::Conditional => "may, depending on what was not said,",
+                Answer::Conditional => "may conditionally",
             };
             format!("{} {may} {} {}", recorded.subject, recorded.permission, recorded.resource)
         }
         Kind::Dropped { count } => format!("{count} decisions are missing"),
-        Kind::Seal {} => "a file of decisions ends".to_owned(),
+        Kind::Seal {} => "segment end".to_owned(),
     }
 }
 

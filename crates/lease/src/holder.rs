@@ -80,7 +80,7 @@ pub enum Refused {
         vote: Epoch,
     },
     /// The grant arrived too late, or a clock went backwards.
-    #[error("a grant that had run out when it came in")]
+    #[error("a grant that had expired on arrival")]
     RunOut,
 }
 

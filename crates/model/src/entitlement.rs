@@ -121,7 +121,7 @@ pub struct Alternative {
 pub enum StepError {
     /// The syntax is invalid.
     #[error(
-        "`{0}` is not who has to agree: give a number from 1, `of` and subjects, for example `2 of group:leads#member` or \
+        "`{0}` is not a valid approval rule: give a positive count, `of` and subjects, for example `2 of group:leads#member` or \
          `1 of user:cto or 2 of group:leads#member deny 2`"
     )]
     Malformed(String),
@@ -129,7 +129,7 @@ pub enum StepError {
     #[error(transparent)]
     Subject(#[from] NameError),
     /// The step has too many approval rules or reviewers.
-    #[error("{given} {what} given, the most is {most}: use a group")]
+    #[error("{given} {what} given, the maximum is {most}: use a group")]
     TooMany {
         /// The kind of entry.
         what: &'static str,
@@ -227,7 +227,7 @@ mod tests {
         }
         let many = (0..101).map(|nth| format!("user:{nth}")).collect::<Vec<_>>().join(",");
         let refused = format!("1 of {many}").parse::<Step>().unwrap_err();
-        assert_eq!(refused.to_string(), "101 reviewers given, the most is 100: use a group");
+        assert_eq!(refused.to_string(), "101 reviewers given, the maximum is 100: use a group");
     }
 
     #[test]

@@ -20,7 +20,7 @@ pub enum NameError {
         expected: &'static str,
     },
     /// The string is longer than its limit.
-    #[error("{kind} `{}…` is {length} bytes long: the most is {most}", shortened(value))]
+    #[error("{kind} `{}…` is {length} bytes long: the maximum is {most}", shortened(value))]
     TooLong {
         /// The kind of name being parsed.
         kind: &'static str,
@@ -496,7 +496,7 @@ mod tests {
         );
         assert_eq!(
             RelationName::new(&"x".repeat(65)).unwrap_err().to_string(),
-            format!("relation `{}…` is 65 bytes long: the most is 64", "x".repeat(40))
+            format!("relation `{}…` is 65 bytes long: the maximum is 64", "x".repeat(40))
         );
     }
 }

@@ -28,7 +28,7 @@ pub type Quotas = BTreeMap<Quota, u64>;
 
 /// An unknown quota name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no quota: give one of {names}", names = Quota::ALL.map(Quota::name).join(", "))]
+#[error("`{0}` is not a quota: give one of {names}", names = Quota::ALL.map(Quota::name).join(", "))]
 pub struct QuotaError(String);
 
 impl Quota {
@@ -79,6 +79,6 @@ mod tests {
             assert_eq!(quota.name().parse(), Ok(quota));
         }
         let refused = "grant".parse::<Quota>().unwrap_err().to_string();
-        assert!(refused.starts_with("`grant` is no quota: give one of grants, relationships, "), "{refused}");
+        assert!(refused.starts_with("`grant` is not a quota: give one of grants, relationships, "), "{refused}");
     }
 }

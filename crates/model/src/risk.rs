@@ -27,7 +27,7 @@ pub struct RiskScore(u32);
 
 /// A score is too high.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no risk score: give one from 0 to {most}", most = limit::RISK_SCORE_MAX)]
+#[error("`{0}` is not a valid risk score: give a number from 0 to {most}", most = limit::RISK_SCORE_MAX)]
 pub struct RiskScoreError(u32);
 
 impl TryFrom<u32> for RiskScore {

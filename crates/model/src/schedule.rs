@@ -40,7 +40,7 @@ pub struct Schedule {
 pub enum ScheduleError {
     /// The syntax is invalid.
     #[error(
-        "`{text}` is no schedule: {problem}; give when it begins, as the five fields of a crontab in UTC, and how long it \
+        "`{text}` is not a valid schedule: {problem}; give when it begins, as the five fields of a crontab in UTC, and how long it \
          lasts, for example `0 9 * * MON-FRI/8h`"
     )]
     Malformed {
@@ -78,14 +78,13 @@ impl FromStr for Schedule {
         let respelled = respell(text);
         let text = respelled.as_str();
         let malformed = |problem: &str| ScheduleError::Malformed { text: text.to_owned(), problem: problem.to_owned() };
-        let (fields, open) = text.rsplit_once('/').ok_or_else(|| malformed("it does not say how long it lasts"))?;
+        let (fields, open) = text.rsplit_once('/').ok_or_else(|| malformed("it has no duration"))?;
         let open = humantime::parse_duration(open).map_err(|_| malformed("it does not end with a duration"))?;
         let open_ms = u64::try_from(open.as_millis()).ok().and_then(NonZeroU64::new);
         let open_ms = open_ms.filter(|ms| ms.get() <= OPEN_MS_MAX);
-        let open_ms =
-            open_ms.ok_or_else(|| malformed("it lasts for a millisecond at the least and 7 days at the most"))?;
+        let open_ms = open_ms.ok_or_else(|| malformed("its duration is not between 1 ms and 7 days"))?;
         if fields.split_whitespace().count() != 5 || !fields.split(|c: char| " ,-/".contains(c)).all(is_plain) {
-            return Err(malformed("its fields are not those of a crontab"));
+            return Err(malformed("its crontab fields are invalid"));
         }
         let begins = Cron::from_str(fields).map_err(|error| malformed(&error.to_string()))?;
         if begins.find_next_occurrence(&ANY_DAY, true).is_err() {

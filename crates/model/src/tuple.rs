@@ -41,7 +41,7 @@ pub enum TupleError {
     #[error(transparent)]
     Name(#[from] NameError),
     /// The caveat context is invalid.
-    #[error("`{text}` says nothing that a caveat can be asked about")]
+    #[error("`{text}` has an invalid caveat context")]
     Context {
         /// The text between the brackets.
         text: String,

@@ -54,10 +54,10 @@ pub enum ContextError {
     #[error("the context is not a JSON object: give one, for example {{\"ip\": \"10.0.0.1\"}}")]
     NotObject,
     /// A number is not finite.
-    #[error("the context has a number that is infinite or none: give finite numbers only")]
+    #[error("the context has an infinite or NaN number: give finite numbers only")]
     NotFinite,
     /// The context is too large.
-    #[error("the context is {length} bytes long: the most is {most}")]
+    #[error("the context is {length} bytes long: the maximum is {most}")]
     TooLong {
         /// Its length in bytes.
         length: usize,
@@ -232,7 +232,7 @@ mod tests {
         assert!(refused("[1]").starts_with("the context is not a JSON object"));
         assert!(refused(r#"{"n": 1e999}"#).starts_with("the context is not JSON"));
         let long = format!(r#"{{"a":"{}"}}"#, "x".repeat(limit::CONTEXT_BYTES_MAX));
-        assert_eq!(refused(&long), format!("the context is {} bytes long: the most is 65536", long.len()));
+        assert_eq!(refused(&long), format!("the context is {} bytes long: the maximum is 65536", long.len()));
         let deep = format!(r#"{{"a":{}{}}}"#, "[".repeat(10_000), "]".repeat(10_000));
         assert!(refused(&deep).contains("recursion"));
         assert_eq!(Value::number(f64::NAN), Err(ContextError::NotFinite));

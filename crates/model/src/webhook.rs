@@ -54,7 +54,7 @@ pub enum EventKind {
 
 /// An unknown event kind name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no kind of event: give one of {names}", names = EventKind::ALL.map(EventKind::name).join(", "))]
+#[error("`{0}` is not an event kind: give one of {names}", names = EventKind::ALL.map(EventKind::name).join(", "))]
 pub struct EventKindError(String);
 
 impl EventKind {
@@ -200,7 +200,7 @@ mod tests {
             assert_eq!(kind.name().parse(), Ok(kind));
         }
         let refused = "grant".parse::<EventKind>().unwrap_err().to_string();
-        assert!(refused.starts_with("`grant` is no kind of event: give one of grant.created, "), "{refused}");
+        assert!(refused.starts_with("`grant` is not an event kind: give one of grant.created, "), "{refused}");
     }
 
     #[test]

@@ -73,7 +73,7 @@ mod told {
                     HookAction::Nothing
                 }
                 Act::Exit => {
-                    tracing::warn!(%point, "this node ends here on purpose");
+                    tracing::warn!(%point, "stopping at a failpoint");
                     crate::logging::flush();
                     // Skips the graceful shutdown.
                     kill(Pid::this(), Signal::SIGKILL).expect("INVARIANT: a process may end itself");

@@ -28,7 +28,7 @@ fn named(name: &str) -> anyhow::Result<Faults> {
     let (name, gateless) = name.strip_suffix(GATELESS).map_or((name, false), |name| (name, true));
     let fault = Fault::ALL.iter().find(|(fault, _)| format!("{fault:?}") == name);
     let (fault, what) = fault.with_context(|| format!("{VARIABLE}: no rule is called `{name}`"))?;
-    tracing::warn!(name, what = what.trim(), "this node breaks a rule on purpose");
+    tracing::warn!(name, what = what.trim(), "a mutant is enabled on this node");
     let faults = Faults::plant(*fault);
     Ok(if gateless { faults.without_gates() } else { faults })
 }

@@ -137,6 +137,6 @@ fn admitted(applicant: PendingKey, answer: v1::JoinResponse, config: &Config) ->
     let authorities: Vec<Authority> = answer.authorities.into_iter().map(authority).collect::<Result<_, _>>()?;
     let key = ClusterKey::from_bytes(&answer.cluster_key).ok_or_else(|| anyhow!("the cluster key is invalid"))?;
     let name = NodeName { cluster, node: config.id };
-    tracing::info!(%cluster, "let in");
+    tracing::info!(%cluster, "joined the cluster");
     Ok(applicant.admitted(name, answer.certificate, &authorities, key))
 }

@@ -37,7 +37,7 @@ pub struct Problems {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProblemKind {
     /// The text is longer than `limit::TEXT_BYTES_MAX` and was not parsed.
-    #[error("the schema is {length} bytes long: the most is {most}")]
+    #[error("the schema is {length} bytes long: the maximum is {most}")]
     TextTooLong {
         /// Its length in bytes.
         length: usize,

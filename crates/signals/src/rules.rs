@@ -206,7 +206,7 @@ mod tests {
             ("probing=off,dormant", "probing: `off,dormant` is not a valid limit"),
             ("probing=many", "probing: `many` is not a valid limit: give a count up to 1000 and a window up to a day"),
             ("self-expansion=2/1m", "self-expansion: `2/1m` is neither `on` nor `off`"),
-            ("elevation-hours=09:00-17:00", "elevation-hours: `09:00-17:00` is no schedule: "),
+            ("elevation-hours=09:00-17:00", "elevation-hours: `09:00-17:00` is not a valid schedule: "),
             ("dormant=0s", "dormant: `0s` is not a valid duration"),
             ("dormant=36h", "dormant: `36h` is not a valid duration"),
             ("dormant=1h", "dormant: `1h` is not a valid duration: give whole days, such as `90d`"),

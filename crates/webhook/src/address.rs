@@ -58,7 +58,7 @@ pub enum Forbidden {
         what: &'static str,
     },
     /// Plain HTTP would expose events to eavesdroppers.
-    #[error("events are sent over `https` only, but for addresses that `--webhook-allow` names: give such a URL")]
+    #[error("events are sent over `https` only, except to addresses that `--webhook-allow` names: give such a URL")]
     Plain,
 }
 
@@ -105,11 +105,11 @@ fn what(address: IpAddr) -> Option<&'static str> {
     // All of `0.0.0.0/8` is "this host on this network".
     let is_nobody = address.is_unspecified() || matches!(address, IpAddr::V4(address) if address.octets()[0] == 0);
     if address.is_loopback() {
-        Some("of the node's own machine")
+        Some("a loopback address")
     } else if is_link_local {
         Some("link-local")
     } else if METADATA.contains(&address) {
-        Some("where machines of a cloud learn their secrets")
+        Some("a cloud metadata address")
     } else if is_nobody {
         Some("unspecified")
     } else {
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn node_local_addresses_are_forbidden_in_every_notation() {
         let (own, link, metadata, nobody) =
-            ("of the node's own machine", "link-local", "where machines of a cloud learn their secrets", "unspecified");
+            ("a loopback address", "link-local", "a cloud metadata address", "unspecified");
         for (address, expected) in [
             ("127.0.0.1", own),
             ("127.9.8.7", own),
@@ -201,7 +201,7 @@ mod tests {
         for bad in ["", "10.0.0.0", "10.0.0.0/33", "::/129", "localhost/8", "10.0.0.0/-1", "010.0.0.0/8"] {
             assert!(bad.parse::<Range>().is_err(), "{bad}");
         }
-        let says = Forbidden::Inside { address: "::1".parse().unwrap(), what: "of the node's own machine" }.to_string();
+        let says = Forbidden::Inside { address: "::1".parse().unwrap(), what: "a loopback address" }.to_string();
         assert!(says.contains("the address ::1 is forbidden") && says.ends_with("`--webhook-allow ::1/128`"), "{says}");
     }
 }

@@ -71,7 +71,7 @@ pub enum SendError {
     #[error("the name of the host cannot be resolved")]
     Unresolved,
     /// The connection failed.
-    #[error("the host cannot be connected to: {}", .0.kind())]
+    #[error("cannot connect to the host: {}", .0.kind())]
     Unreachable(io::Error),
     /// The proxy is unreachable, or its response is invalid.
     #[error("the connection to the proxy failed: {}", .0.kind())]
@@ -80,7 +80,7 @@ pub enum SendError {
     #[error("the proxy refused the tunnel with status {}", .0.as_u16())]
     ProxyStatus(StatusCode),
     /// The TLS handshake failed.
-    #[error("the host does not prove who it is: {0}")]
+    #[error("the host's TLS certificate is not accepted: {0}")]
     Tls(io::Error),
     /// The connection ended without a valid HTTP response.
     #[error("the connection ended before there was an answer")]

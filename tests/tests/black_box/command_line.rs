@@ -194,7 +194,7 @@ async fn wrong_input_is_refused_by_name_and_changes_nothing() -> anyhow::Result<
         ("grants list --at yesterday", &["`yesterday`", "token"]),
         ("whoami --as bob", &["bob", "`type:id`"]),
         // Values that are too long.
-        (&create_long, &["129 bytes long", "the most is 128"]),
+        (&create_long, &["129 bytes long", "the maximum is 128"]),
         // Times.
         ("grant user:bob viewer folder:q3 --for -5s", &["-5s", "is not a duration", "`2h`"]),
         ("grant user:bob viewer folder:q3 --for=-5s", &["-5s", "is not a duration", "`2h`"]),
@@ -230,7 +230,7 @@ async fn wrong_input_is_refused_by_name_and_changes_nothing() -> anyhow::Result<
     }
     let reason = "r".repeat(limit::REASON_BYTES_MAX + 1);
     let ran = shell.run(&["revoke", "g1", "--reason", &reason]).await;
-    ran.assert_refused(&["options.reason", "4097 bytes long", "the most is 4096"]);
+    ran.assert_refused(&["options.reason", "4097 bytes long", "the maximum is 4096"]);
     assert_eq!(shell.everything().await, before);
     cluster.finish()
 }

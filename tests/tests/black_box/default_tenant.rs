@@ -34,7 +34,7 @@ async fn calls_that_name_no_tenant_go_to_the_keys() -> anyhow::Result<()> {
     run(&cluster, &key, "role create viewer --permission page#view").await?;
     run(&cluster, &key, "grant user:bob viewer page:a").await?;
     assert!(run(&cluster, &key, "report standing").await?.contains("user:bob"));
-    assert!(run(&cluster, &key, "whoami").await?.contains("may: check"));
+    assert!(run(&cluster, &key, "whoami").await?.contains("permissions: check"));
     assert!(run(&cluster, &root, "--tenant acme relationship read doc").await?.contains("user:ann"));
     assert!(!run(&cluster, &root, "grants list").await?.contains("user:bob"));
     run_by(&cluster, &key, &["--tenant", "default", "role", "list"]).await?.assert_refused(&["in tenant `default`"]);

@@ -73,7 +73,7 @@ async fn an_elevated_only_role_is_obtained_only_by_request() -> anyhow::Result<(
     assert_denied(&cluster, &views("alice", "plan")).await;
     assert_eq!(run("check user:alice view document:plan --explain").await?.status, Some(1));
     assert!(run("role get viewer").await?.done().contains("elevated only"));
-    assert!(run("role list").await?.done().contains("by asking only"));
+    assert!(run("role list").await?.done().contains("request only"));
 
     // The pages exclude requested grants and include dormant ones.
     let mut request = v1::ListGrantsRequest { standing_only: true, page_size: 1, ..v1::ListGrantsRequest::default() };

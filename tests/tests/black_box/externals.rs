@@ -67,7 +67,7 @@ async fn the_cli_registers_extends_and_removes_an_external_subject() -> anyhow::
     let environment = [("PORTCULLIS_ENDPOINT", cluster.node(1).client_address.as_str())];
     let run = async |line: &str| run_in(&environment, &line.split(' ').collect::<Vec<_>>()).await;
     let added = run("external add user:alice --sponsor user:boss --until 30d --reason audit").await?.done();
-    assert!(added.contains("user:boss answers for it"), "{added}");
+    assert!(added.contains("sponsored by user:boss"), "{added}");
     let listed = run("external list").await?.done();
     assert!(listed.contains("user:alice") && listed.contains("audit"), "{listed}");
     assert!(run("external get user:alice").await?.done().contains("external until"));

@@ -71,7 +71,7 @@ async fn invalid_calls(client: &Client) -> Vec<(Error, [&'static str; 2])> {
     refused.push((client.check(tenant).await.unwrap_err(), ["tenant", "`a!b`"]));
     let id = "x".repeat(1_025);
     let long = requests::grant(&id, "user:alice", "viewer", "document:plan");
-    refused.push((client.create_grant(long).await.unwrap_err(), ["1025 bytes long", "the most is 1024"]));
+    refused.push((client.create_grant(long).await.unwrap_err(), ["1025 bytes long", "the maximum is 1024"]));
     let page = v1::ListGrantsRequest { page_size: 10_001, ..v1::ListGrantsRequest::default() };
     refused.push((client.list_grants(page).await.unwrap_err(), ["`10001` is too large", "10000"]));
     let cursor = v1::ListGrantsRequest { page_token: "nonsense".to_owned(), ..v1::ListGrantsRequest::default() };

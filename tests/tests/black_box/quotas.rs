@@ -168,7 +168,7 @@ async fn invalid_quotas_are_refused_and_change_nothing() -> anyhow::Result<()> {
         (
             v1::ConfigureTenantRequest { lifted: vec!["grant".to_owned()], ..nothing() },
             "INVALID_FIELD",
-            "`grant` is no quota",
+            "`grant` is not a quota",
         ),
         (
             v1::ConfigureTenantRequest { quotas: some, lifted: vec!["grants".to_owned()], ..nothing() },

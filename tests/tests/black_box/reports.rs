@@ -47,8 +47,8 @@ async fn reports_are_exact_at_one_revision() -> anyhow::Result<()> {
     assert_eq!(column("unused", "id").await?, ["owner", "spare", "idle", "stuck"]);
     assert_eq!(column("unused --for 1ms", "id").await?, ["owner", "spare", "idle", "see", "stuck"]);
     let expected = [
-        "nobody is in group:gone#member",
-        "too few can agree at step 1",
+        "group:gone#member has no members",
+        "too few approvers at step 1",
         "its sponsor user:left has no grant and is in no relationship",
     ];
     assert_eq!(column("orphans", "problem").await?, expected);

@@ -70,6 +70,9 @@ async fn the_permission_to_set_scores_does_not_allow_reading_them() -> anyhow::R
     assert_eq!(watcher.get_risk_score(get.clone()).await.unwrap_err().reason(), "PERMISSION_DENIED");
     assert_eq!(root.get_risk_score(get).await?.risk_score.map(|risk| risk.score), Some(7));
     let too_high = watcher.set_risk_score(score("user:alice", 101)).await.unwrap_err();
-    assert!(too_high.to_string().contains("`101` is no risk score: give one from 0 to 100"), "{too_high}");
+    assert!(
+        too_high.to_string().contains("`101` is not a valid risk score: give a number from 0 to 100"),
+        "{too_high}"
+    );
     cluster.finish()
 }

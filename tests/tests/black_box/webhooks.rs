@@ -244,7 +244,7 @@ async fn internal_addresses_are_forbidden_with_a_reason() -> anyhow::Result<()> 
     for (url, says) in [
         (endpoint.url(), "the address 127.0.0.1 is forbidden to webhooks"),
         ("https://[::1]/".to_owned(), "the address ::1 is forbidden"),
-        ("https://[::ffff:127.0.0.1]/".to_owned(), "of the node's own machine"),
+        ("https://[::ffff:127.0.0.1]/".to_owned(), "a loopback address"),
         ("https://169.254.169.254/latest/meta-data".to_owned(), "link-local"),
         ("https://0.0.0.0/".to_owned(), "unspecified"),
         ("http://example.org/".to_owned(), "over `https` only"),
@@ -257,7 +257,7 @@ async fn internal_addresses_are_forbidden_with_a_reason() -> anyhow::Result<()> 
     // A host name is resolved only when the node connects.
     make(client, &endpoint.url().replace("http://127.0.0.1", "https://localhost")).await?;
     let refused = run(&cluster, &["test", "hook"]).await?;
-    refused.assert_refused(&["is forbidden to webhooks, because it is of the node's own machine"]);
+    refused.assert_refused(&["is forbidden to webhooks, because it is a loopback address"]);
     assert!(endpoint.taken().is_empty());
     cluster.finish()
 }

@@ -27,7 +27,7 @@ pub(super) fn grant<S: State>(
         end: End::After(duration),
     };
     let (outcome, _) = create.make(&Context { reason: request.reason.as_ref(), ..*context })?;
-    let Outcome::Grant(mut grant) = outcome else { unreachable!("INVARIANT: who creates a grant is told of it") };
+    let Outcome::Grant(mut grant) = outcome else { unreachable!("INVARIANT: a successful creation returns the grant") };
 
     let begins = request.start.unwrap_or(context.clock.earliest()).max(context.clock.earliest());
     let closes = policy.schedule.as_ref().and_then(|schedule| schedule.open_until(begins.max(context.clock.reading)));

@@ -381,7 +381,7 @@ pub enum Refusal {
     },
     /// Under a strict entitlement, each caller gives one approval.
     #[error(
-        "`{who}` is already behind an approval of request `{request}`, and a strict entitlement counts each caller once: have \
+        "`{who}` has already approved request `{request}`, and a strict entitlement counts each caller once: have \
          another caller approve, or name `{who}` as a relay"
     )]
     CallerApproved {

@@ -41,7 +41,7 @@ pub enum AuditLogError {
         size: u64,
     },
     /// The requested size exceeds the tree size.
-    #[error("the tree has {size} leaves, and never had {asked}: ask for no more than there are")]
+    #[error("the tree has {size} leaves, fewer than the requested {asked}: request a smaller size")]
     TreeSmaller {
         /// The requested size.
         asked: u64,
@@ -49,7 +49,7 @@ pub enum AuditLogError {
         size: u64,
     },
     /// The later tree is the smaller one.
-    #[error("a tree of {from} leaves does not come before one of {to}: exchange the two")]
+    #[error("a tree of {from} leaves is not a prefix of one of {to}: swap the two sizes")]
     Backwards {
         /// The earlier size.
         from: u64,

@@ -217,10 +217,7 @@ async fn prove_growth(client: &Client, output: Output, from: u64, to: Option<u64
     output::one(output, &proof, |proof| {
         let path = lines(&proof.path);
         let id = key.id();
-        format!(
-            "the log of {} leaves is that of {} and what came since, signed by key {id:08x}, by\n{path}",
-            after.size, before.size
-        )
+        format!("the log of {} leaves extends that of {}, signed by key {id:08x}, by\n{path}", after.size, before.size)
     });
     Ok(())
 }

@@ -48,7 +48,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let options = Some(write_options(write));
             let request = v1::DropAuthorityRequest { fingerprint: fingerprint.clone(), options };
             let answer = client.drop_authority(request).await?;
-            output::one(output, &answer, |_| format!("authority {fingerprint} counts no more"));
+            output::one(output, &answer, |_| format!("certificate authority {fingerprint} is no longer trusted"));
         }
     }
     Ok(())

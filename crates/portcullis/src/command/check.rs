@@ -23,7 +23,7 @@ pub(crate) async fn run(client: &Client, output: Output, check: Check) -> anyhow
             let mut lines = vec![headline(answer.decision(), &answer.missing, answer.evaluation.as_ref())];
             lines.extend(answer.evaluation.as_ref().and_then(|evaluation| evaluation.lease.as_ref()).map(freshness));
             lines.extend(answer.steps.iter().map(|step| format!("  {step}")));
-            lines.extend(answer.truncated.then(|| "  … more was left out".to_owned()));
+            lines.extend(answer.truncated.then(|| "  … truncated".to_owned()));
             lines.join("\n")
         });
         answer.decision()
@@ -44,9 +44,9 @@ fn freshness(lease: &v1::LeaseUsed) -> String {
     let of_lease = format!("its lease of epoch {}, {} ms left", lease.epoch, lease.left_ms);
     match lease.by.as_str() {
         "lease" => format!("  answered by the node alone, under {of_lease}"),
-        "waited" => format!("  answered by the node after a change of the answer was visible, under {of_lease}"),
-        "leader" => "  the node holds no lease, and asked the leader how fresh it has to be".to_owned(),
-        _ => "  the answer need not be fresh".to_owned(),
+        "waited" => format!("  answered by the node after a pending write became visible, under {of_lease}"),
+        "leader" => "  the node holds no lease, and obtained a read index from the leader".to_owned(),
+        _ => "  stale reads were permitted".to_owned(),
     }
 }
 

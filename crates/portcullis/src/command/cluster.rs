@@ -104,7 +104,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         Command::LeaderPreference(command) => leader_preference::run(client, output, command).await?,
         Command::TransferLeader { to } => {
             let answer = client.transfer_leader(v1::TransferLeaderRequest { to }).await?;
-            output::one(output, &answer, |answer| format!("node {} leads", answer.leader));
+            output::one(output, &answer, |answer| format!("node {} is the leader", answer.leader));
         }
     }
     Ok(())

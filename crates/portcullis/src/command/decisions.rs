@@ -156,9 +156,11 @@ fn words(found: &Intact) -> String {
     let Intact { from, entries, decisions, dropped, gaps, sealed, hash } = found;
     let lines = [
         Some(format!("intact: {decisions} decisions in {entries} entries from {from} on, up to {hash}")),
-        (*dropped > 0).then(|| format!("{dropped} decisions had no room, where the log says so")),
-        (*gaps > 0)
-            .then(|| format!("the node was killed {gaps} times, and what it had decided last may be missing there")),
+        (*dropped > 0)
+            .then(|| format!("{dropped} decisions were dropped because the queue was full; the log marks where")),
+        (*gaps > 0).then(|| {
+            format!("the node was killed {gaps} times, and its last decisions may be missing at those points")
+        }),
         (!sealed).then(|| "there is no seal at the end: the node is running, or was killed".to_owned()),
     ];
     lines.into_iter().flatten().collect::<Vec<_>>().join("\n")

@@ -121,7 +121,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let options = Some(write_options(write));
             let request = v1::DeleteExternalSubjectRequest { tenant, subject: subject.to_string(), options };
             let answer = client.delete_external_subject(request).await?;
-            output::one(output, &answer, |_| format!("{subject} is not external any more"));
+            output::one(output, &answer, |_| format!("{subject} is no longer external"));
         }
     }
     Ok(())
@@ -129,7 +129,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 
 fn print(output: Output, external: &v1::ExternalSubject, capped: u64) {
     output::one(output, external, |one| {
-        let told = format!("{}: external until {}, {} answers for it", one.subject, until(one), one.sponsor);
+        let told = format!("{}: external until {}, sponsored by {}", one.subject, until(one), one.sponsor);
         match capped {
             0 => told,
             1 => format!("{told}\n1 grant ends sooner"),

@@ -105,7 +105,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let request = v1::RevokeApiKeyRequest { id: id.to_string(), secret, options: Some(write_options(write)) };
             let answer = client.revoke_api_key(request).await?;
             output::one(output, &answer, |answer| match answer.secrets.len() {
-                0 => format!("nothing of key {id} counted any more"),
+                0 => format!("key {id} had no valid secret"),
                 1 => format!("1 secret of key {id} is revoked"),
                 count => format!("{count} secrets of key {id} are revoked"),
             });
@@ -164,7 +164,7 @@ pub(crate) async fn set_not_before(client: &Client, output: Output, command: Not
     let options = Some(write_options(write));
     let request = v1::SetNotBeforeRequest { subject: subject.to_string(), time: time.map(wire_timestamp), options };
     let answer = client.set_not_before(request).await?;
-    output::one(output, &answer, |_| format!("{subject} has to prove anew who it is"));
+    output::one(output, &answer, |_| format!("{subject} must authenticate with newer credentials"));
     Ok(())
 }
 
@@ -177,7 +177,7 @@ pub(crate) async fn who_am_i(client: &Client, output: Output) -> anyhow::Result<
         let groups =
             if answer.groups.is_empty() { String::new() } else { format!("\nin {}", answer.groups.join(", ")) };
         let rights = if answer.rights.is_empty() { "nothing".to_owned() } else { answer.rights.join(", ") };
-        format!("{}{other}\nknown by: {}{groups}\nmay: {rights}", actor.caller, actor.verified)
+        format!("{}{other}\nauthenticated by: {}{groups}\npermissions: {rights}", actor.caller, actor.verified)
     });
     Ok(())
 }

@@ -86,7 +86,8 @@ fn describe(config: &v1::LeaseConfig) -> String {
         }
         Some(_) | None => "all members".to_owned(),
     };
-    let settled = if config.settled { "" } else { "\nlonger leases of the configuration before may be left" };
+    let settled =
+        if config.settled { "" } else { "\nlonger leases from the previous configuration may still be valid" };
     format!(
         "length   {}\nrenewal  {}\nlag      {}\ndrift    {} ppm\nroster   {roster}\nchanged  at revision {}{settled}",
         time(config.length),

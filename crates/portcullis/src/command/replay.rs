@@ -341,10 +341,10 @@ impl SkipReason {
     fn words(self) -> &'static str {
         match self {
             Self::NotKept => "were not asked again: their revisions are older than the setting `history-retention-s`",
-            Self::TenantGone => "were not asked again: their tenants are gone, and have taken their history along",
-            Self::InDoubt => "were denials while the answer was changing, which nobody can ask for again",
+            Self::TenantGone => "were not replayed: their tenants were deleted, with their history",
+            Self::InDoubt => "were denials during a pending write, which cannot be replayed",
             Self::ClockAhead => "cannot be compared: the clock of the leader was ahead of that of the node",
-            Self::Unanswered => "cannot be compared: the question is too much for a state of the past",
+            Self::Unanswered => "cannot be compared: the check exceeds the limits on historical reads",
             Self::Erased => "cannot be compared: their subjects have been erased",
         }
     }
@@ -361,12 +361,12 @@ impl Tally {
             }
             return output::line(summary);
         }
-        output::line(format!("{same} decisions are made again as they were, and {differ} are not"));
+        output::line(format!("{same} decisions match on replay, and {differ} differ"));
         for why in SkipReason::ALL.iter().filter(|why| count(why) > 0) {
             output::line(format!("{} {}", count(why), why.words()));
         }
         if let Some(flaw) = flaw {
-            output::line(format!("NOT INTACT: {flaw}; what is behind that was not asked again"));
+            output::line(format!("NOT INTACT: {flaw}; later entries were not replayed"));
         }
     }
 }

@@ -340,8 +340,8 @@ pub(super) fn state_text(request: &v1::AccessRequest) -> String {
     let found = match request.r#use() {
         Use::Unspecified => "",
         Use::ToReview => ", use to be reviewed",
-        Use::Right => ", use was right",
-        Use::Wrong => ", use was wrong",
+        Use::Right => ", use approved",
+        Use::Wrong => ", use rejected",
     };
     format!("{state}{found}")
 }

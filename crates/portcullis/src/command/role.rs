@@ -129,8 +129,13 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 }
                 request.page_token = page.next_page_token;
             }
-            output::many(output, &roles, &["id", "permissions", "inherits", "to be had"], |role| {
-                let how = if role.elevated_only { "by asking only" } else { "by any grant" };
+            // Programs read the CSV form, so it keeps its released wording.
+            let [column, by_request, by_grant] = match output {
+                Output::Csv => ["to be had", "by asking only", "by any grant"],
+                Output::Table | Output::Json => ["granted by", "request only", "grant or request"],
+            };
+            output::many(output, &roles, &["id", "permissions", "inherits", column], |role| {
+                let how = if role.elevated_only { by_request } else { by_grant };
                 vec![role.id.clone(), role.permissions.join(" "), role.inherits.join(" "), how.to_owned()]
             });
         }

@@ -80,7 +80,12 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         Command::Create(create) => self::create(client, output, create).await?,
         Command::List => {
             let webhooks = client.list_webhooks(v1::ListWebhooksRequest { tenant }).await?.webhooks;
-            output::many(output, &webhooks, &["id", "url", "events", "told up to", "given up"], |webhook| {
+            // Programs read the CSV form, so it keeps its released wording.
+            let [delivered, dead] = match output {
+                Output::Csv => ["told up to", "given up"],
+                Output::Table | Output::Json => ["delivered up to", "dead letters"],
+            };
+            output::many(output, &webhooks, &["id", "url", "events", delivered, dead], |webhook| {
                 vec![
                     webhook.id.clone(),
                     webhook.url.clone(),
@@ -134,7 +139,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let request = v1::RedeliverEventsRequest { tenant, id: id.to_string(), revisions, options };
             let answer = client.redeliver_events(request).await?;
             output::one(output, &answer, |answer| match answer.events {
-                0 => format!("webhook {id} has given up nothing"),
+                0 => format!("webhook {id} has no dead letters"),
                 1 => "1 event queued for redelivery".to_owned(),
                 count => format!("{count} events queued for redelivery"),
             });

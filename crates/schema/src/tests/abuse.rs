@@ -39,7 +39,7 @@ fn permission(expression: &str) -> String {
 #[test]
 fn an_oversized_schema_is_not_parsed() {
     let text = "definition user {}\n".repeat(600_000);
-    assert_eq!(refused(text), ["the schema is 11400000 bytes long: the most is 4194304"]);
+    assert_eq!(refused(text), ["the schema is 11400000 bytes long: the maximum is 4194304"]);
 }
 
 #[test]

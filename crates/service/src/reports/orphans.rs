@@ -115,7 +115,7 @@ impl Holdings {
         };
         for grant in &self.grants {
             if self.empty_groups.contains(&grant.subject) {
-                report("grant", &grant.id, format!("nobody is in {}", grant.subject));
+                report("grant", &grant.id, format!("{} has no members", grant.subject));
             }
             if self.unnamed.contains(&grant.scope) {
                 report("grant", &grant.id, format!("no relationship names {}", grant.scope));
@@ -127,11 +127,15 @@ impl Holdings {
                 report("entitlement", id, format!("there is no role {}", entitlement.role));
             }
             if entitlement.who.iter().all(|who| self.empty_groups.contains(who)) {
-                report("entitlement", id, format!("nobody is in {}, so nobody may ask", entitlement.who.join(", ")));
+                report(
+                    "entitlement",
+                    id,
+                    format!("{} is empty, so no subject is eligible", entitlement.who.join(", ")),
+                );
             }
             for (nth, step) in (1..).zip(&entitlement.steps) {
                 if !step.alternatives.iter().any(|alternative| self.can_agree(alternative)) {
-                    report("entitlement", id, format!("too few can agree at step {nth}"));
+                    report("entitlement", id, format!("too few approvers at step {nth}"));
                 }
             }
         }
@@ -214,11 +218,11 @@ mod tests {
         let described: Vec<String> =
             holdings.orphans().into_iter().map(|row| [row.kind, row.id, row.problem].join(" ")).collect();
         let expected = [
-            "grant g1 nobody is in group:old#member",
+            "grant g1 group:old#member has no members",
             "grant g2 no relationship names folder:gone",
             "entitlement roleless there is no role editor",
-            "entitlement unasked nobody is in group:old#member, so nobody may ask",
-            "entitlement stuck too few can agree at step 2",
+            "entitlement unasked group:old#member is empty, so no subject is eligible",
+            "entitlement stuck too few approvers at step 2",
             "external user:eve its sponsor user:left has no grant and is in no relationship",
         ];
         assert_eq!(described, expected);

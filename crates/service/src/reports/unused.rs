@@ -37,7 +37,7 @@ fn keys_unused(secrets: &[v1::ApiKey], since: Timestamp) -> Vec<ReportFinding> {
         *known = last.max(*known);
     }
     let unused = keys.into_iter().filter(|(_, last)| last.is_none_or(|last| last < since));
-    unused.map(|(id, last)| row("key", id, last, "no running node knows of a use")).collect()
+    unused.map(|(id, last)| row("key", id, last, "no running node has recorded a use")).collect()
 }
 
 /// Returns the roles that are not granted, inherited or offered by an entitlement.
@@ -47,7 +47,7 @@ fn roles_unused(roles: &[v1::Role], grants: &[v1::Grant], entitlements: &[v1::En
     let inherited = roles.iter().flat_map(|role| &role.inherits);
     let used: BTreeSet<&String> = granted.chain(offered).chain(inherited).collect();
     let unused = roles.iter().filter(|role| !used.contains(&role.id));
-    unused.map(|role| row("role", &role.id, None, "nobody has it, inherits it or may ask for it")).collect()
+    unused.map(|role| row("role", &role.id, None, "no grant, role or entitlement uses it")).collect()
 }
 
 /// Returns the entitlements without a request since the given time.
@@ -64,7 +64,9 @@ fn entitlements_unused(
     }
     let last = |entitlement: &v1::Entitlement| asked.get(entitlement.id.as_str()).copied();
     let unused = entitlements.iter().filter(|entitlement| last(entitlement).is_none_or(|last| last < since));
-    unused.map(|entitlement| row("entitlement", &entitlement.id, last(entitlement), "nobody has asked by it")).collect()
+    unused
+        .map(|entitlement| row("entitlement", &entitlement.id, last(entitlement), "it has never been requested"))
+        .collect()
 }
 
 #[cfg(test)]

@@ -35,7 +35,9 @@ const ROWS_BETWEEN_LOOKS: usize = 1_000;
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
     /// The revision has been compacted.
-    #[error("revision {asked} is no longer kept: history begins at revision {floor}; ask for that or a later one")]
+    #[error(
+        "revision {asked} is no longer kept: history begins at revision {floor}; request that revision or a later one"
+    )]
     Compacted {
         /// The requested revision.
         asked: Revision,
