@@ -71,6 +71,7 @@ mod signals;
 mod snapshots;
 mod stock_clients;
 mod stock_limits;
+mod strict;
 mod tenant_isolation;
 mod tls;
 mod versions;

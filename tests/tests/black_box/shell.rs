@@ -73,7 +73,14 @@ impl CommandOutput {
 
     /// Asserts that the command succeeded, and returns its standard output.
     pub(crate) fn done(self) -> String {
-        let is_quiet = self.stderr.lines().all(|line| line.starts_with("the grant ends "));
+        let notes = [
+            "the grant ends ",
+            "it is usable ",
+            "warning: entitlement ",
+            "warning: the approval ",
+            "warning: the update dropped ",
+        ];
+        let is_quiet = self.stderr.lines().all(|line| notes.iter().any(|note| line.starts_with(note)));
         assert!(self.status == Some(0) && is_quiet, "{self:?}");
         self.stdout
     }

@@ -7,7 +7,7 @@ use crate::script::play;
 
 const CRATE: &str = env!("CARGO_MANIFEST_DIR");
 /// The elevation commands, except those that the leader issues.
-const ELEVATION: [&str; 23] = [
+const ELEVATION: [&str; 28] = [
     "create-entitlement",
     "update-entitlement",
     "delete-entitlement",
@@ -31,6 +31,11 @@ const ELEVATION: [&str; 23] = [
     "reject",
     "complete-review",
     "cancel-review",
+    "strict",
+    "renewal",
+    "retract",
+    "edit-entitlement",
+    "edit-role",
 ];
 
 #[test]

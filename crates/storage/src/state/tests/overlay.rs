@@ -135,3 +135,75 @@ fn count(bounds: Bounds, answers: &[Bounds], counts: &mut Counts) {
     counts.stayed_low += u32::from(low);
     counts.stayed_high += u32::from(high);
 }
+
+/// Records, for each command while it is pending, which holders' grants are undecided. Checks the bounds against its result.
+struct Pending<'a>(Bench, &'a std::cell::RefCell<Vec<Vec<&'static str>>>);
+
+impl portcullis_machine::script::Machine for Pending<'_> {
+    type State = crate::state::reads::Reads;
+
+    fn apply(&mut self, _: Revision, envelope: Envelope) -> Result<Applied, portcullis_machine::Fault> {
+        let (tenant, footprint) = (TenantId::default_tenant(), envelope.command.footprint(&envelope.tenant));
+        // The spilled store also rebuilds its index from the rows before the last command.
+        if self.0.store.options.memory_budget_bytes == 0 && self.0.next == 10 {
+            self.0.reopen();
+        }
+        let base = self.0.store.reader().view().clone();
+        let applied = self.0.apply(envelope);
+        assert!(applied.result.is_ok(), "{:?}", applied.result);
+        let after = self.0.store.reader().view().clone();
+        let overlay = PendingOverlay::new(&base.resident, &tenant, std::iter::once(Some(&footprint)));
+        let mut undecided = Vec::new();
+        for holder in ["user:ann", "user:bob", "user:cat"] {
+            let (Some(before), Some(after)) = (base.tenant(&tenant), after.tenant(&tenant)) else { continue };
+            let asked = (holder.parse().unwrap(), "restart".parse().unwrap(), "server:db".parse().unwrap());
+            let asked = (&asked.0, &asked.1, &asked.2);
+            let bounds = query_bounds(before, overlay.in_tenant(), asked);
+            assert!(bounds.lower <= query_bounds(after, None, asked).lower, "{holder}: {:?}", applied.change.command);
+            undecided.extend(bounds.decided().is_none().then_some(holder));
+        }
+        self.1.borrow_mut().push(undecided);
+        Ok(applied)
+    }
+
+    fn state(&self) -> &Self::State {
+        &self.0.store.reads
+    }
+}
+
+#[test]
+fn a_pending_removal_leaves_only_the_strict_grants_that_it_may_end_undecided() {
+    let setup = "clock 2090-01-01T00:00:00Z 50
+in system
+initialise 00112233445566778899aabbccddeeff 1
+in default
+create-role ops server#restart
+create-role lax server#restart
+write-relationships create group:a#member@user:ann group:a#member@user:cat group:b#member@user:bob group:a#member@group:b#member
+strict yes create-entitlement strict ops server:db group:a#member
+create-entitlement lax lax server:db group:a#member
+as user:ann
+request ann strict user:ann ops server:db
+as user:bob
+request bob strict user:bob ops server:db
+as user:cat
+request cat lax user:cat lax server:db";
+    let both = ["user:ann", "user:bob"];
+    for (command, expected) in [
+        ("write-relationships delete group:a#member@user:ann", &["user:ann"][..]),
+        ("write-relationships delete group:a#member@user:cat", &[][..]),
+        ("write-relationships create group:c#member@user:ann", &[][..]),
+        ("write-relationships delete group:a#member@group:b#member", &both[..]),
+        ("delete-relationships group:a", &both[..]),
+        ("update-entitlement strict ops server:db group:b#member", &both[..]),
+        ("strict yes update-entitlement lax lax server:db group:b#member", &["user:ann", "user:bob", "user:cat"][..]),
+    ] {
+        // Without a memory budget, relationships are spilled.
+        for budget in [u64::MAX, 0] {
+            let seen = std::cell::RefCell::default();
+            let script = format!("{setup}\n{command}");
+            portcullis_machine::script::play(&script, || Pending(Bench::within(budget), &seen)).unwrap();
+            assert_eq!(seen.into_inner().pop().unwrap(), expected, "{command}");
+        }
+    }
+}
