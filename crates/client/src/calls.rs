@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
 use portcullis_wire::v1;
 use portcullis_wire::v1::access_requests_client::AccessRequestsClient;
 use portcullis_wire::v1::access_reviews_client::AccessReviewsClient;
@@ -35,10 +35,6 @@ use crate::error::Error;
 
 /// The timeout for a finite response stream.
 pub const STREAM_TIMEOUT: Duration = Duration::from_mins(5);
-
-/// The deadline of an import. The server ends an import after a minute without progress; the deadline is set because
-/// older servers limit a stream without one to a minute in total.
-const IMPORT_TIMEOUT: Duration = Duration::from_hours(7 * 24);
 
 /// The messages of a response stream.
 ///
@@ -151,56 +147,6 @@ impl Client {
         /// Streams all matching relationships at one revision.
         export_relationships: RelationshipsClient, ExportRelationshipsRequest => stream ExportRelationshipsResponse, tenant
     );
-
-    /// Touches every relationship in a stream and reports progress. Each relationship may appear only once.
-    ///
-    /// The import is sent to a node that has just responded, and is not retried. Relationships reported as imported are
-    /// written, and touching them again is safe. The import runs for as long as it makes progress.
-    pub fn import_relationships(
-        &self,
-        messages: impl Stream<Item = v1::ImportRelationshipsRequest> + Send + 'static,
-    ) -> BoxFuture<'static, Result<Messages<v1::ImportRelationshipsResponse>, Error>> {
-        let tenant = self.options.tenant.clone();
-        let messages = messages.map(move |mut message| {
-            if message.tenant.is_empty() {
-                message.tenant.clone_from(&tenant);
-            }
-            message
-        });
-        let client = self.clone();
-        async move {
-            let channel = client.responsive_channel().await?;
-            let request = client.request(messages, IMPORT_TIMEOUT);
-            let opened = RelationshipsClient::new(channel).import_relationships(request).await;
-            let stream = opened.map_err(|status| Error::answered(&status))?.into_inner();
-            Ok(stream.map_err(|status| Error::answered(&status)).boxed())
-        }
-        .boxed()
-    }
-
-    /// Like [`Client::import_relationships`], with a choice of what happens to existing relationships, and a mode that only validates.
-    pub fn load_relationships(
-        &self,
-        messages: impl Stream<Item = v1::LoadRelationshipsRequest> + Send + 'static,
-    ) -> BoxFuture<'static, Result<Messages<v1::ImportRelationshipsResponse>, Error>> {
-        let tenant = self.options.tenant.clone();
-        let messages = messages.map(move |mut message| {
-            if message.tenant.is_empty() {
-                message.tenant.clone_from(&tenant);
-            }
-            message
-        });
-        let client = self.clone();
-        async move {
-            let channel = client.responsive_channel().await?;
-            let request = client.request(messages, IMPORT_TIMEOUT);
-            let opened = RelationshipsClient::new(channel).load_relationships(request).await;
-            let stream = opened.map_err(|status| Error::answered(&status))?.into_inner();
-            Ok(stream.map_err(|status| Error::answered(&status)).boxed())
-        }
-        .boxed()
-    }
-
     method!(
         /// Sets a tenant's schema.
         write_schema: SchemasClient, WriteSchemaRequest => WriteSchemaResponse, write, tenant, key

@@ -30,6 +30,7 @@ mod endpoints;
 mod error;
 mod failover;
 mod identity;
+mod import;
 mod node;
 mod plain;
 mod shortcuts;

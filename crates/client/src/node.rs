@@ -150,3 +150,31 @@ impl Node {
         self.record.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use portcullis_model::Fingerprint;
+    use portcullis_wire::v1::StatusRequest;
+    use portcullis_wire::v1::cluster_client::ClusterClient;
+    use tokio::io::AsyncReadExt;
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::Trust;
+
+    #[tokio::test]
+    async fn a_node_at_one_address_keeps_the_name_of_its_host_for_tls() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let connector = Trust::Fingerprint(Fingerprint([0; 32])).connector(None).unwrap();
+        let node = Node::new("localhost:1", Some(connector)).unwrap().at(listener.local_addr().unwrap());
+        let mut cluster = ClusterClient::new(node.channel.clone());
+        let client_hello = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let mut bytes = vec![0; 4_096];
+            let length = stream.read(&mut bytes).await.unwrap();
+            String::from_utf8_lossy(&bytes[..length]).into_owned()
+        };
+        let (result, client_hello) = tokio::join!(cluster.status(StatusRequest {}), client_hello);
+        assert!(result.is_err() && client_hello.contains("localhost"));
+    }
+}

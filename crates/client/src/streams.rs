@@ -1,17 +1,14 @@
-//! Failover for streams.
+//! Failover for response streams.
 
 use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt, TryFutureExt, stream};
-use portcullis_wire::v1;
-use portcullis_wire::v1::credentials_client::CredentialsClient;
+use futures::{StreamExt, TryFutureExt, stream};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::calls::{Messages, STREAM_TIMEOUT};
-use crate::client::{Client, is_retryable};
+use crate::client::Client;
 use crate::error::Error;
-use crate::failover::{LOOKUP_SHARE, Policy};
-use crate::identity::is_mismatch;
+use crate::failover::Policy;
 use crate::watch::is_resumable;
 
 impl Client {
@@ -43,29 +40,6 @@ impl Client {
             }
         });
         Ok(begun.try_flatten_stream().boxed())
-    }
-
-    /// Returns the channel to a node that has just responded, for a request stream, which cannot be sent twice.
-    pub(crate) fn responsive_channel(&self) -> BoxFuture<'_, Result<Channel, Error>> {
-        async move {
-            self.endpoints.resolve(self.options.timeout / LOOKUP_SHARE).await;
-            if self.endpoints.nodes().len() == 1 {
-                return Ok(self.channel());
-            }
-            let request = v1::WhoAmIRequest { tenant: self.options.tenant.clone() };
-            let (node, ()) = self.call_with(&request, &probe, Policy::UNARY).await?;
-            Ok(node.channel.clone())
-        }
-        .boxed()
-    }
-}
-
-/// Succeeds if a node responds. A refusal is left for the real call to report.
-async fn probe(channel: Channel, request: Request<v1::WhoAmIRequest>) -> Result<Response<()>, Status> {
-    match CredentialsClient::new(channel).who_am_i(request).await {
-        Ok(response) => Ok(response.map(drop)),
-        Err(status) if is_retryable(&status) || is_mismatch(&status) => Err(status),
-        Err(_) => Ok(Response::new(())),
     }
 }
 
