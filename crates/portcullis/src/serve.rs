@@ -80,7 +80,8 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
         if papers.founding.is_none() {
             node.adopt(papers.name.cluster).map_err(|why| anyhow!(why))?;
         }
-        renew::keep(&node, credentials.clone(), config.data_dir.clone(), node_credentials::hosts(&config));
+        let hosts = [node_credentials::hosts(&config), settings.tls_name.value.clone()].concat();
+        renew::keep(&node, credentials.clone(), config.data_dir.clone(), hosts);
     }
     let authzed_key = settings.authzed_key.value.as_ref().map(|key| key.reveal().to_owned());
     let decisions = decisions::start(recorded, &node)?;
@@ -184,6 +185,9 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
     }
     if settings.watcher_patience_s.value == 0 {
         bail!("watcher-patience-s: `0` is not allowed, because no watcher reads a change instantly: use at least 1");
+    }
+    if !settings.tls.value && !settings.tls_name.value.is_empty() {
+        bail!("tls-name: the node has no certificate without TLS: add `--tls`, or remove the name");
     }
     logging::check_level(&settings.log_level.value)?;
     webhooks(settings)?;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::{TryStreamExt, stream};
-use portcullis_client::{Client, Options, v1};
+use portcullis_client::{Client, Options, Trust, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, schedule, wait};
 use portcullis_wire::v1::authorization_client::AuthorizationClient;
@@ -13,6 +13,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 use crate::checks::{make_viewer, may_view, views};
+use crate::shell::run_in;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_cut_off_refuses_reads_before_their_deadline_and_recovers() -> anyhow::Result<()> {
@@ -91,5 +92,20 @@ async fn every_kind_of_call_passes_over_a_hung_node() -> anyhow::Result<()> {
     let found: Vec<_> = found.try_collect().await?;
     assert_eq!(found.iter().map(|page| page.resources.len()).sum::<usize>(), 1);
     assert!(!imported.try_collect::<Vec<_>>().await?.is_empty());
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_node_is_verified_under_a_shared_tls_name() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with_tls_and_flags(2, &["--tls-name", "localhost"]).await?;
+    let trust = Some(Trust::Authorities(std::fs::read_to_string(cluster.authorities(1))?));
+    for id in [1, 2] {
+        let endpoint = cluster.node(id).client_address.replace("127.0.0.1", "localhost");
+        let client = Client::new(Options { trust: trust.clone(), timeout: WAIT_TIMEOUT, ..Options::new([endpoint]) })?;
+        assert_eq!(client.status(v1::StatusRequest {}).await?.answered_by, id);
+    }
+    run_in(&[], &["serve", "--tls", "--tls-name", "a.example:8620"])
+        .await?
+        .assert_refused(&["`a.example:8620`", "DNS name"]);
     cluster.finish()
 }

@@ -4,7 +4,7 @@ use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use portcullis_client::v1;
+use portcullis_client::{Client, Credential, Options, Trust, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 use tokio::process::Command;
@@ -32,10 +32,17 @@ pub(crate) async fn run(programs: &Programs) -> anyhow::Result<()> {
 }
 
 async fn secured_with_a_dead_node(mut example: Command) -> anyhow::Result<()> {
-    let mut cluster = Cluster::start_authenticated(3, &[]).await?;
+    let mut cluster = Cluster::start_authenticated(3, &["--tls-name", "localhost"]).await?;
     cluster.client(1).create_role(requests::role("viewer", ["document#view"])).await?;
     let request = v1::CreateApiKeyRequest { subject: "user:root".to_owned(), ..Default::default() };
     let key = cluster.client(1).create_api_key(request).await?.key;
+    // A node adds the name to its certificate shortly after it starts.
+    for id in [2, 3] {
+        let endpoint = cluster.node(id).client_address.replace("127.0.0.1", "localhost");
+        let trust = Some(Trust::Authorities(std::fs::read_to_string(cluster.authorities(id))?));
+        let options = Options { trust, credential: Some(Credential::new(&key)), ..Options::new([endpoint]) };
+        Client::new(Options { timeout: WAIT_TIMEOUT, ..options })?.status(v1::StatusRequest {}).await?;
+    }
     cluster.kill(1)?;
     cluster.leader().await?;
     example.arg("--ca-file").arg(cluster.authorities(2)).env("PORTCULLIS_API_KEY", key);
