@@ -48,7 +48,8 @@ usage: cargo xtask COMMAND
                     --mirror  build in a cached copy of the checkout, so that a fresh clone reuses earlier builds
   test --black-box [FILTER...]
                     rebuild `portcullis` and run only black-box tests
-  interop [NAME]    test against other programs in pinned versions: authzed-python, spicedb
+  interop [NAME]    test against other programs in pinned versions: authzed-python, spicedb, oidc-provider, keycloak,
+                    stock-clients
   failover [FAULT...]
                     measure failed checks and latency of the Rust, Python and Go clients during faults
   model [--deep] [SLICE [RULE]]
