@@ -2,8 +2,10 @@
 //!
 //! Each suite installs pinned versions into the cache, and fails if it cannot.
 
+mod authzed_node;
 mod oidc;
 pub(crate) mod stock_clients;
+mod zed;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -21,6 +23,8 @@ struct Suite {
 const SUITES: &[Suite] = &[
     Suite { name: "authzed-python", run: authzed_python },
     Suite { name: "spicedb", run: spicedb },
+    Suite { name: "authzed-node", run: authzed_node::run },
+    Suite { name: "zed", run: zed::run },
     Suite { name: "oidc-provider", run: oidc::oidc_provider },
     Suite { name: "keycloak", run: oidc::keycloak },
     Suite { name: "stock-clients", run: stock_clients::run },

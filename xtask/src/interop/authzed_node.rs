@@ -1,0 +1,27 @@
+//! Runs SpiceDB's Node client against a development cluster.
+
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use crate::cargo::{self, Cargo};
+use crate::files;
+
+pub(super) fn run(cargo: &Cargo) -> Result<()> {
+    let suite = cargo.root().join("tests/interop/authzed-node");
+    let folder = super::installed("authzed-node", &files::read(&suite.join("package-lock.json"))?, |folder| {
+        for name in ["package.json", "package-lock.json"] {
+            files::copy(&suite.join(name), &folder.join(name))?;
+        }
+        let mut npm = Command::new("npm");
+        npm.args(["ci", "--silent", "--ignore-scripts", "--no-audit"]).current_dir(folder);
+        cargo::finish(npm)
+    })
+    .context("cannot install the Node client; it needs Node 20 or later, and access to npm")?;
+    cargo.build(&["--bin", "portcullis"])?;
+    // Node looks for packages beside the script.
+    files::copy(&suite.join("test.mjs"), &folder.join("test.mjs"))?;
+    let mut tests = Command::new("node");
+    tests.arg(folder.join("test.mjs")).arg(cargo.binary("portcullis"));
+    cargo::finish(tests)
+}
