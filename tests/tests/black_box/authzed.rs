@@ -17,7 +17,7 @@ pub(crate) const SCHEMA: &str = "
     caveat in_office(ip ipaddress) { ip.in_cidr('10.0.0.0/8') }
     definition user {}
     /** A group. */
-    definition group { relation member: user | group#member }
+    definition group { relation member: user | group#member; }
     definition document {
         relation viewer: user | group#member | user with in_office
         relation banned: user

@@ -168,10 +168,9 @@ async fn a_trace_that_no_client_could_read_is_refused() -> anyhow::Result<()> {
     assert_eq!(services.check(asked("folder:f48")).await?, Answer::HasPermission);
     let refused = services.permissions.check_permission(traced("folder:f48")).await.unwrap_err();
     assert_eq!(told(&refused), (Code::ResourceExhausted, "TRACE_TOO_LARGE".to_owned()), "{refused}");
-    let item = v1::CheckBulkPermissionsRequestItem::default();
+    let item = crate::authzed_tools::item("user:alice", "view", "folder:f48");
     let bulk = v1::CheckBulkPermissionsRequest { items: vec![item], with_tracing: true, ..<_>::default() };
     let refused = services.permissions.check_bulk_permissions(bulk).await.unwrap_err();
-    assert_eq!(refused.code(), Code::InvalidArgument, "{refused}");
-    assert!(refused.message().contains("with_tracing"), "{refused}");
+    assert_eq!(told(&refused), (Code::ResourceExhausted, "TRACE_TOO_LARGE".to_owned()), "{refused}");
     cluster.finish()
 }

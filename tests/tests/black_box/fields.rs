@@ -1,7 +1,8 @@
-//! Every request field of `portcullis.v1` is honoured or refused: setting it changes the answer.
+//! Every request field of both APIs is honoured or refused: setting it changes the answer.
 //!
-//! `tests/fields.txt` gives a base request for each method, and a value for each field. A write is repeated under one idempotency
-//! key, so a field that reaches the state machine makes it a different request, and an ignored field repeats the first outcome.
+//! `tests/fields.txt` and `tests/fields-authzed.txt` give a base request for each method, and a value for each field. A native
+//! write is repeated under one idempotency key, so a field that reaches the state machine makes it a different request, and an
+//! ignored field repeats the first outcome.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,6 +20,8 @@ use crate::methods::Method;
 /// Response fields that differ between two equal requests.
 const VOLATILE: [&str; 9] =
     ["nextPageToken", "position", "evaluation", "usage", "time", "head", "lastUsedAt", "eventId", "logTime"];
+/// The tokens and cursors of `authzed.api.v1`, which hold the revision, are messages with this one field.
+const TOKEN: &str = "token";
 /// The value of a field that only the server sets. It is ignored on input, so that a resource can be read, edited and written.
 const OUTPUT_ONLY: &str = "output-only";
 
@@ -36,9 +39,9 @@ struct Table {
 }
 
 impl Table {
-    fn read(key_id: &str) -> anyhow::Result<Self> {
+    fn read(file: &str, key_id: &str) -> anyhow::Result<Self> {
         let mut table = Self::default();
-        let text = std::fs::read_to_string(tests().join("fields.txt"))?.replace("KEY_ID", key_id);
+        let text = std::fs::read_to_string(tests().join(file))?.replace("KEY_ID", key_id);
         for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
             let [kind, name, value] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else { bail!("malformed: {line}") };
             let (name, value) = (name.to_owned(), serde_json::from_str(value).with_context(|| line.to_owned())?);
@@ -59,7 +62,7 @@ impl Table {
             let path = format!("{prefix}{}", field.name());
             let value = own.get(&path).or(self.defaults.get(&path)).or(self.defaults.get(field.name()));
             match field.kind() {
-                Kind::Message(inner) if value.is_none() && inner.package_name() == "portcullis.v1" => {
+                Kind::Message(inner) if value.is_none() && inner.package_name() == message.package_name() => {
                     self.cases(own, &inner, &format!("{path}{}.", if field.is_list() { ".0" } else { "" }))
                 }
                 _ => vec![(path, value.cloned())],
@@ -106,6 +109,7 @@ async fn answer(client: &Client, key: &str, method: &Method, request: &Value) ->
 
 fn stable(value: Value) -> Value {
     match value {
+        Value::Object(fields) if fields.len() == 1 && fields.contains_key(TOKEN) => Value::Null,
         Value::Object(fields) => {
             let kept = fields.into_iter().filter(|(name, _)| !VOLATILE.contains(&name.as_str()));
             kept.map(|(name, value)| (name, stable(value))).collect()
@@ -117,22 +121,34 @@ fn stable(value: Value) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_request_field_changes_the_answer() -> anyhow::Result<()> {
+    check_fields("fields.txt", &Method::native()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_authzed_request_field_changes_the_answer() -> anyhow::Result<()> {
+    check_fields("fields-authzed.txt", &Method::authzed()).await
+}
+
+async fn check_fields(file: &str, api: &[Method]) -> anyhow::Result<()> {
     let cluster = Cluster::start_authenticated(1, &["--webhook-allow", "127.0.0.0/8"]).await?;
     let client = cluster.client(1);
     let key = key_of(client, "user:root").await?.key;
-    let methods: BTreeMap<String, Method> =
-        Method::native().into_iter().map(|method| (method.name().to_owned(), method)).collect();
+    let methods: BTreeMap<String, Method> = Method::native()
+        .into_iter()
+        .chain(Method::authzed())
+        .map(|method| (method.name().to_owned(), method))
+        .collect();
     let method = |name: &String| methods.get(name).with_context(|| format!("there is no method {name}"));
     let of_ann = key_of(client, "user:ann").await?;
-    let (key_of_ann, table) = (of_ann.key, Table::read(&of_ann.api_key.context("there is no key")?.id)?);
+    let (key_of_ann, table) = (of_ann.key, Table::read(file, &of_ann.api_key.context("there is no key")?.id)?);
     for (name, request, is_by_ann) in &table.setup {
         let answer = answer(client, if *is_by_ann { &key_of_ann } else { &key }, method(name)?, request).await?;
         assert!(answer.get("error").is_none(), "{name} {request}: {answer}");
     }
-    let is_listed = |name: &String| table.methods.iter().any(|(listed, ..)| listed == name);
+    let is_listed = |name: &str| table.methods.iter().any(|(listed, ..)| listed == name);
     let has_fields = |method: &Method| method.input.as_ref().is_some_and(|input| input.fields().len() > 0);
-    let unlisted = methods.iter().filter(|(name, method)| has_fields(method) && !is_listed(name));
-    let mut faults: Vec<String> = unlisted.map(|(name, _)| format!("{name} has no `call` line")).collect();
+    let unlisted = api.iter().filter(|method| has_fields(method) && !is_listed(method.name()));
+    let mut faults: Vec<String> = unlisted.map(|method| format!("{} has no `call` line", method.name())).collect();
     for (name, base, own) in &table.methods {
         let (method, mut base) = (method(name)?, base.clone());
         let input = method.input.as_ref().context("the method has no descriptors")?;
@@ -164,6 +180,6 @@ async fn every_request_field_changes_the_answer() -> anyhow::Result<()> {
             }
         }
     }
-    assert!(faults.is_empty(), "in tests/fields.txt:\n{}", faults.join("\n"));
+    assert!(faults.is_empty(), "in tests/{file}:\n{}", faults.join("\n"));
     cluster.finish()
 }

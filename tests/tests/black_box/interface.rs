@@ -15,6 +15,7 @@ use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
 use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 use tonic_reflection::pb::v1::{ListServiceResponse, ServerReflectionRequest};
+use tonic_reflection::pb::v1alpha;
 
 use crate::checks::{make_viewer, may_view, views};
 
@@ -121,6 +122,22 @@ async fn health_and_reflection_are_served() -> anyhow::Result<()> {
     for name in ["Authorization", "Relationships", "Schemas", "Roles", "Grants", "Tenants", "Cluster"] {
         let name = format!("portcullis.v1.{name}");
         assert!(service.iter().any(|service| service.name == name), "{name} in {service:?}");
+    }
+    let names: Vec<&str> = service.iter().map(|service| service.name.as_str()).collect();
+    for name in ["authzed.api.v1.SchemaService", "grpc.health.v1.Health", "grpc.reflection.v1alpha.ServerReflection"] {
+        assert!(names.contains(&name), "{name} in {names:?}");
+    }
+    assert!(!names.contains(&"portcullis.peer.v1.Peer"), "{names:?}");
+
+    let mut reflection = v1alpha::server_reflection_client::ServerReflectionClient::new(cluster.client(1).channel());
+    for name in names {
+        let symbol = v1alpha::server_reflection_request::MessageRequest::FileContainingSymbol(name.to_owned());
+        let request = v1alpha::ServerReflectionRequest { host: String::new(), message_request: Some(symbol) };
+        let mut answers = reflection.server_reflection_info(futures::stream::iter([request])).await?.into_inner();
+        let answer = answers.message().await?.and_then(|answer| answer.message_response);
+        let is_described =
+            matches!(answer, Some(v1alpha::server_reflection_response::MessageResponse::FileDescriptorResponse(_)));
+        assert!(is_described, "{name}: {answer:?}");
     }
     cluster.finish()
 }

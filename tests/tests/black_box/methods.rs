@@ -13,7 +13,7 @@ const NOT_BY_RIGHTS: [&str; 2] = ["Cluster/Init", "Cluster/Join"];
 
 pub(crate) struct Method {
     path: String,
-    /// The request type; unknown for `authzed.api.v1`.
+    /// The request type; [`Method::all`] omits it for `authzed.api.v1`.
     pub(crate) input: Option<MessageDescriptor>,
     /// The response type, likewise.
     pub(crate) output: Option<MessageDescriptor>,
@@ -22,9 +22,18 @@ pub(crate) struct Method {
 impl Method {
     /// Returns the methods of `portcullis.v1`.
     pub(crate) fn native() -> Vec<Self> {
-        let pool = DescriptorPool::decode(portcullis_wire::DESCRIPTORS).unwrap();
+        Self::described(portcullis_wire::DESCRIPTORS, "portcullis.v1")
+    }
+
+    /// Returns the methods of `authzed.api.v1`, with their message types.
+    pub(crate) fn authzed() -> Vec<Self> {
+        Self::described(portcullis_wire::authzed::DESCRIPTORS, "authzed.api.v1")
+    }
+
+    fn described(descriptors: &[u8], package: &str) -> Vec<Self> {
+        let pool = DescriptorPool::decode(descriptors).unwrap();
         let mut all = Vec::new();
-        for service in pool.services().filter(|service| service.package_name() == "portcullis.v1") {
+        for service in pool.services().filter(|service| service.package_name() == package) {
             all.extend(service.methods().map(|method| Self {
                 path: format!("/{}/{}", service.full_name(), method.name()),
                 input: Some(method.input()),

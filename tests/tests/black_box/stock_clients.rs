@@ -222,6 +222,32 @@ async fn a_watched_grant_has_the_same_fields_as_one_that_is_read() -> anyhow::Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn suspension_and_confirmations_are_shown_by_writes_watches_and_webhooks() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with(1, &["--webhook-allow", "127.0.0.0/8"]).await?;
+    let (client, endpoint) = (cluster.client(1), crate::endpoint::Endpoint::open().await?);
+    let (id, url, events) = ("hook".to_owned(), endpoint.url(), vec!["grant.created".to_owned()]);
+    client.create_webhook(v1::CreateWebhookRequest { id, url, events, confirms: true, ..<_>::default() }).await?;
+    client.create_role(requests::role("r", ["document#view"])).await?;
+    let since = client.create_lock(requests::lock("l", "user:alice")).await?.position.unwrap_or_default().token;
+    let created = client.create_grant(requests::grant("g", "user:alice", "r", "document:plan")).await?.grant;
+    // Events show the locks of their own revision.
+    client.delete_lock(requests::unlock("l")).await?;
+
+    let mut watch = client.watch(v1::WatchRequest { since, ..<_>::default() });
+    assert!(watch.message().await?.is_checkpoint);
+    let change = watch.message().await?.changes.pop().and_then(|change| change.change);
+    let Some(v1::change::Change::Grant(watched)) = change else { panic!("not a grant: {change:?}") };
+    for grant in [created.unwrap_or_default(), *watched] {
+        assert_eq!((grant.state(), grant.confirmations.len()), (v1::grant::State::Suspended, 1));
+    }
+    let timeout = portcullis_tests::cluster::WAIT_TIMEOUT;
+    let delivered = portcullis_tests::wait::until("the event", timeout, async || Ok(endpoint.taken().pop())).await?;
+    assert!(delivered.body.contains("STATE_SUSPENDED") && delivered.body.contains("STATE_PENDING"), "{delivered:?}");
+    drop(watch);
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn write_options_of_keys_and_erasures_are_honoured_or_refused() -> anyhow::Result<()> {
     let cluster = Cluster::start_authenticated(1, &[]).await?;
     let client = cluster.client(1);

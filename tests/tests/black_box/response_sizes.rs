@@ -1,0 +1,162 @@
+//! Responses that would exceed 4 MiB. The generated clients used here refuse such messages, as every stock client does.
+
+use anyhow::Context as _;
+use futures::TryStreamExt;
+use portcullis_client::{Client, v1};
+use portcullis_tests::{Cluster, requests};
+use portcullis_wire::authzed::v1 as authzed;
+use portcullis_wire::v1::audit_client::AuditClient;
+use portcullis_wire::v1::authorization_client::AuthorizationClient;
+use portcullis_wire::v1::grants_client::GrantsClient;
+use portcullis_wire::v1::relationships_client::RelationshipsClient;
+use portcullis_wire::v1::reports_client::ReportsClient;
+use portcullis_wire::v1::watch_client::WatchClient;
+
+use crate::authzed_tools::item;
+
+const GRANTS: usize = 4_300;
+
+/// Returns an id of 1,000 bytes.
+fn long_id(nth: usize) -> String {
+    format!("{nth:01000}")
+}
+
+#[test]
+fn every_list_is_bounded_by_bytes() {
+    let adapter = include_str!("../../../crates/api-grpc/src/native.rs");
+    let is_list = |method: &&crate::methods::Method| {
+        method.input.as_ref().is_some_and(|input| input.get_field_by_name("page_size").is_some())
+    };
+    let methods = crate::methods::Method::native();
+    let outputs = methods.iter().filter(is_list).filter_map(|method| method.output.as_ref());
+    let unbounded: Vec<&str> = outputs
+        .map(prost_reflect::MessageDescriptor::name)
+        .filter(|name| adapter.contains(&format!("v1::{name};")))
+        .collect();
+    // The service bounds this one itself, as it does streams.
+    assert_eq!(unbounded, ["ReadRelationshipsResponse"], "add `=> FIELD` to the other rows in native.rs");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_large_grants_are_listed_checked_and_revoked() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let client = cluster.client(1);
+    client.create_role(requests::role("r", ["document#view"])).await?;
+    let create = |nth: usize| {
+        let options = Some(v1::WriteOptions { reason: format!("{nth:04000}"), ..<_>::default() });
+        let grant = requests::grant(&long_id(nth), "user:ann", "r", &format!("document:{}", long_id(nth)));
+        client.create_grant(v1::CreateGrantRequest { options, ..grant })
+    };
+    for first in (0..GRANTS).step_by(20) {
+        futures::future::try_join_all((first..first + 20).map(create)).await?;
+    }
+
+    let mut grants = GrantsClient::new(client.channel());
+    let (mut request, mut ids) = (v1::ListGrantsRequest::default(), Vec::new());
+    while ids.is_empty() || !request.page_token.is_empty() {
+        let page = grants.list_grants(unhurried(request.clone())).await?.into_inner();
+        ids.extend(page.grants.into_iter().map(|grant| grant.id));
+        request.page_token = page.next_page_token;
+    }
+    assert!(ids.into_iter().eq((0..GRANTS).map(long_id)));
+    let report = ReportsClient::new(client.channel()).report_grants(v1::ReportGrantsRequest::default()).await?;
+    assert_eq!(report.into_inner().map_ok(|part| part.grants).try_concat().await?.len(), GRANTS);
+
+    // Each result names a grant of 1,000 bytes.
+    client.create_grant(requests::grant(&long_id(GRANTS), "user:bob", "r", "document:plan")).await?;
+    let items = requests::question("user:bob", "view", "document:plan").item.into_iter().cycle().take(GRANTS).collect();
+    let batch = unhurried(v1::BatchCheckRequest { items, ..<_>::default() });
+    let results = AuthorizationClient::new(client.channel()).batch_check(batch).await?.into_inner().results;
+    assert_eq!(results.iter().filter(|result| result.decision() == v1::Decision::Allow).count(), GRANTS);
+
+    let filter = Some(v1::GrantFilter { subject: "user:ann".to_owned(), ..<_>::default() });
+    let revoke = unhurried(v1::RevokeGrantsByFilterRequest { filter, ..<_>::default() });
+    let revoked = grants.revoke_grants_by_filter(revoke).await?.into_inner();
+    assert!(revoked.ids_omitted > 0);
+    assert_eq!(revoked.ids.len() + usize::try_from(revoked.ids_omitted)?, GRANTS);
+    cluster.finish()
+}
+
+fn unhurried<T>(message: T) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    request.set_timeout(std::time::Duration::from_mins(2));
+    request
+}
+
+/// Writes 3,000 relationships of 2 KB, and returns the token of the last write.
+async fn write_long_relationships(client: &Client) -> anyhow::Result<String> {
+    let update = |nth| v1::RelationshipUpdate {
+        operation: v1::relationship_update::Operation::Create.into(),
+        relationship: format!("group:{0}#member@user:{0}", long_id(nth)),
+    };
+    let mut token = String::new();
+    for first in (0..3_000).step_by(8) {
+        let write =
+            v1::WriteRelationshipsRequest { updates: (first..first + 8).map(update).collect(), ..<_>::default() };
+        let written = RelationshipsClient::new(client.channel()).write_relationships(unhurried(write)).await?;
+        token = written.into_inner().position.unwrap_or_default().token;
+    }
+    Ok(token)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_commit_is_watched_in_parts() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let client = cluster.client(1);
+    let since = write_long_relationships(client).await?;
+    let filter = Some(v1::RelationshipFilter { resource_type: "group".to_owned(), ..<_>::default() });
+    let delete = unhurried(v1::DeleteRelationshipsRequest { filter, ..<_>::default() });
+    let deleted = RelationshipsClient::new(client.channel()).delete_relationships(delete).await?.into_inner();
+    let deleted = deleted.position.unwrap_or_default().token;
+
+    // The second round resumes from the token of an unfinished commit, and must get all of it again.
+    let mut resume = since.clone();
+    for _ in 0..2 {
+        let watch = v1::WatchRequest { since: resume.clone(), ..<_>::default() };
+        let mut parts = WatchClient::new(client.channel()).watch_in_parts(watch).await?.into_inner();
+        let mut changes = 0;
+        while changes < 3_000 {
+            let v1::WatchPart { response, more } = parts.message().await?.context("the watch ended")?;
+            let response = response.unwrap_or_default();
+            changes += response.changes.len();
+            let token = response.position.unwrap_or_default().token;
+            assert_eq!((more, token == deleted), (changes > 0 && changes < 3_000, changes == 3_000));
+            if more {
+                resume = token;
+            }
+        }
+    }
+
+    let mut watch = client.watch(v1::WatchRequest { since: since.clone(), ..<_>::default() });
+    assert!(watch.message().await?.is_checkpoint);
+    assert_eq!(watch.message().await?.changes.len(), 3_000);
+
+    let watching =
+        authzed::WatchRequest { optional_start_cursor: Some(authzed::ZedToken { token: since }), ..<_>::default() };
+    let mut events =
+        authzed::watch_service_client::WatchServiceClient::new(client.channel()).watch(watching).await?.into_inner();
+    let mut updates = 0;
+    while updates < 3_000 {
+        let event = events.message().await?.context("the watch ended")?;
+        updates += event.updates.len();
+        assert_eq!(event.changes_through.unwrap_or_default().token == deleted, updates == 3_000);
+    }
+    drop((watch, events));
+
+    let leaves = AuditClient::new(client.channel()).read_leaves(v1::ReadLeavesRequest::default()).await?;
+    let leaves: Vec<v1::ReadLeavesResponse> = leaves.into_inner().try_collect().await?;
+    let size = leaves.last().and_then(|last| last.head.as_ref()).context("no tree head")?.tree_size;
+    assert_eq!(leaves.iter().map(|part| part.leaves.len() as u64).sum::<u64>(), size);
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_bulk_check_does_not_repeat_its_request() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let mut services = crate::authzed::services(&cluster, 1).await?;
+    let items = (0..3_900).map(|nth| item("user:ann", "view", &format!("nosuch:{}", long_id(nth)))).collect();
+    let bulk = unhurried(authzed::CheckBulkPermissionsRequest { items, ..<_>::default() });
+    let pairs = services.permissions.check_bulk_permissions(bulk).await?.into_inner().pairs;
+    assert_eq!(pairs.iter().filter(|pair| pair.request.is_none() && pair.response.is_some()).count(), 3_900);
+    cluster.finish()
+}
