@@ -45,8 +45,8 @@ pub struct Outcome {
     pub bounds: Bounds,
     /// The missing parameters if the decision is conditional, and otherwise empty.
     pub missing: BTreeSet<Arc<str>>,
-    /// The grant that allowed the check, if it is a certain allow that the schema alone does not give. If several
-    /// grants certainly apply, this is an arbitrary one of them.
+    /// The grant that allowed the check, if it is a certain allow that the schema alone does not give, or one for which
+    /// the term `granted` held. If several grants certainly apply, this is an arbitrary one of them.
     pub grant: Option<GrantId>,
     /// Whether a lock on the subject or the resource overrode access that would otherwise be possible.
     pub locked: bool,

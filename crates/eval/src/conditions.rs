@@ -21,7 +21,7 @@ pub(crate) struct Conditions<'a> {
     known: Vec<(QualifierKey, Held)>,
     /// Errors of failed caveats, keyed by the placeholder that represents each among the missing parameters.
     failures: BTreeMap<Arc<str>, Error>,
-    /// Whether a relationship with an expiry was evaluated.
+    /// Whether a relationship or grant with an expiry was evaluated.
     pub(crate) ends: bool,
 }
 
@@ -64,6 +64,12 @@ impl<'a> Conditions<'a> {
             Some(Scored::At(score)) => Some(Cow::Owned(given.with(SUBJECT_RISK, Said::Int(u32::from(score).into())))),
             Some(Scored::InDoubt) => None,
         }
+    }
+
+    /// Returns whether the time is before the end of a grant.
+    pub(crate) fn is_before(&mut self, end: Option<Timestamp>) -> Bounds {
+        self.ends |= end.is_some();
+        before(end, self.circumstances.clock)
     }
 
     /// Returns whether a relationship holds.

@@ -16,7 +16,8 @@ use crate::walk::Scratch;
 
 /// Returns whether `subject` holds, through grants, every permission of `role` on `scope` and its descendants. Access
 /// through relationships is ignored, because it may apply to the scope alone. A role that does not exist has no
-/// permissions. Nothing is held if a lock covers the subject or the scope.
+/// permissions. Nothing is held if a lock covers the subject or the scope. A permission of the scope that has the term
+/// `granted` must also hold by the schema.
 pub fn covers<'a, S: Snapshot>(
     snapshot: &'a S,
     subject: &'a Subject,
@@ -44,7 +45,19 @@ pub fn covers<'a, S: Snapshot>(
         };
         held.iter().fold(Value::NO, |known, (role, has)| known.or(has.clone().and(holds(*role).into()))).held()
     };
-    Ok(patterns(snapshot, role).iter().fold(free, |all, pattern| all.and(covers(pattern))))
+    let patterns = patterns(snapshot, role);
+    let mut all = patterns.iter().fold(free, |all, pattern| all.and(covers(pattern)));
+    let definition = snapshot.program().and_then(|program| program.schema().definition(&scope.object_type));
+    for name in definition.iter().flat_map(|definition| definition.permissions()).map(|one| &one.name) {
+        let is_listed = |pattern: &PermissionPattern| match pattern {
+            PermissionPattern::One(one) => one.object_type == scope.object_type && one.name == *name,
+            PermissionPattern::All(object_type) => *object_type == scope.object_type,
+        };
+        if joined.names_granted(name) && patterns.iter().any(is_listed) {
+            all = all.and(joined.by_schema(name)?.held());
+        }
+    }
+    Ok(all)
 }
 
 /// Returns the permission patterns of a role, including inherited ones.

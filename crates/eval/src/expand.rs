@@ -3,12 +3,14 @@
 //! The tree is the permission's expression with the subjects of each relation filled in. Usersets among those subjects
 //! are listed but not followed; expanding one takes a separate request.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use portcullis_model::{Object, PermissionName};
 use portcullis_schema::Mode;
 
 use crate::budget::{Budget, Error, Meter};
+use crate::granted::grants_above;
 use crate::joined::require_listed_by_role;
 use crate::members::UNKNOWN;
 use crate::program::{Expr, ItemKey, Kind, Program};
@@ -84,9 +86,9 @@ impl<S: Snapshot> Expansion<'_, '_, S> {
                 Parts::Subjects(self.subjects(NodeKey { relation: item.name, object: object.0 })?)
             }
             // An alias of another permission becomes a union of one, so that both names appear.
-            Kind::Permission(expr @ (Expr::Computed(_) | Expr::Arrow(_) | Expr::Nil | Expr::Itself)) => {
-                Parts::Union(vec![self.expr(object, &relation, expr)?])
-            }
+            Kind::Permission(
+                expr @ (Expr::Computed(_) | Expr::Arrow(_) | Expr::Nil | Expr::Itself | Expr::Granted(_)),
+            ) => Parts::Union(vec![self.expr(object, &relation, expr)?]),
             Kind::Permission(expr) => self.expr(object, &relation, expr)?.parts,
         };
         self.path.pop();
@@ -97,6 +99,13 @@ impl<S: Snapshot> Expansion<'_, '_, S> {
         let parts = match expr {
             Expr::Nil => Parts::Subjects(Vec::new()),
             Expr::Itself => Parts::Subjects(vec![Arc::clone(&object.1)]),
+            Expr::Granted(permission) => {
+                let rows = grants_above(self.snapshot, object.0, permission, &mut self.meter)?;
+                let rows = rows.iter().filter(|row| row.certainty.lower);
+                let subjects: BTreeSet<Arc<str>> = rows.map(|row| self.snapshot.name(row.subject)).collect();
+                let parts = Parts::Subjects(subjects.into_iter().collect());
+                return Ok(Expanded { object: Arc::clone(&object.1), relation: "granted".into(), parts });
+            }
             Expr::Computed(item) => return self.item(object, *item),
             Expr::Arrow(arrow) => return self.arrow(object, relation, (&arrow.steps, arrow.target)),
             Expr::Union(operands) => Parts::Union(self.all(object, relation, operands)?),

@@ -62,17 +62,19 @@ pub fn explain<'a, S: Snapshot>(
     let by_schema = joined.by_schema(query.permission)?;
     let mut value = by_schema.clone();
     let mut rows = Vec::new();
-    joined.by_grants(&mut scratch, Order::ByName, |row, joined| {
-        let judged = EvaluatedGrant {
-            row,
-            joined,
-            held: snapshot.holds(row.role, &query.resource.object_type, query.permission),
-            now: before(row.end, circumstances.clock),
-        };
-        value = std::mem::take(&mut value).or(judged.value());
-        rows.push(judged);
-        false
-    })?;
+    if !joined.names_granted(query.permission) {
+        joined.by_grants(&mut scratch, Order::ByName, |row, joined| {
+            let judged = EvaluatedGrant {
+                row,
+                joined,
+                held: snapshot.holds(row.role, &query.resource.object_type, query.permission),
+                now: before(row.end, circumstances.clock),
+            };
+            value = std::mem::take(&mut value).or(judged.value());
+            rows.push(judged);
+            false
+        })?;
+    }
     rows.sort_by_cached_key(|judged| snapshot.grant_id(judged.row.handle));
     let (locked, told_of_locks) = locks(&mut joined, snapshot)?;
     let winner = rows.iter().find(|judged| judged.value().is_yes()).filter(|_| locked.is_no());
@@ -97,7 +99,7 @@ pub fn explain<'a, S: Snapshot>(
     steps.splice(0..0, describe_deactivation(query.subject, &joined.deactivated()));
     let value = joined.apply_locks(value, locked);
     let outcome = joined.outcome(&value)?;
-    let outcome = Outcome { grant: path.as_ref().map(|path| path.grant.clone()), ..outcome };
+    let outcome = Outcome { grant: path.as_ref().map(|path| path.grant.clone()).or(outcome.grant), ..outcome };
     truncated |= steps.len() > STEPS_MAX;
     steps.truncate(STEPS_MAX);
     Ok(Explanation { outcome, path, steps, truncated })
@@ -269,7 +271,7 @@ fn deny_steps<S: Snapshot>(
     (steps, truncated)
 }
 
-fn describe<S: Snapshot>(snapshot: &S, row: &GrantRow) -> String {
+pub(crate) fn describe<S: Snapshot>(snapshot: &S, row: &GrantRow) -> String {
     let (grant, role) = (snapshot.grant_id(row.handle), snapshot.role_id(row.role));
     let (subject, scope) = (snapshot.name(row.subject), snapshot.name(NodeKey::object(row.scope)));
     let until = row.end.map(|end| format!(" until {end}")).unwrap_or_default();

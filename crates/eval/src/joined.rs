@@ -123,9 +123,11 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
     /// Returns whether the subject has `permission` on the resource.
     pub(crate) fn value(&mut self, scratch: &mut Scratch, permission: &PermissionName) -> Result<Value, Error> {
         let mut value = self.by_schema(permission)?;
-        (self.grant, self.is_lessened) = (None, false);
+        self.is_lessened = false;
         // Most tenants have a schema or grants, and few have both.
-        if !value.is_yes() && (self.snapshot.program().is_none() || self.snapshot.has_grants()) {
+        if !value.is_yes()
+            && (self.snapshot.program().is_none() || (self.snapshot.has_grants() && !self.names_granted(permission)))
+        {
             let (snapshot, resource, clock) = (self.snapshot, self.resource, self.circumstances.clock);
             let (mut ends, mut grant) = (false, None);
             self.by_grants(scratch, Order::AsStored, |row, joined| {
@@ -147,6 +149,14 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         Ok(value)
     }
 
+    /// Returns whether a permission of the resource has the term `granted`, so that grants count only through the schema.
+    pub(crate) fn names_granted(&self, permission: &PermissionName) -> bool {
+        self.snapshot.program().is_some_and(|program| {
+            let item = program.item_named(&self.resource.object_type, permission.as_str());
+            item.is_some_and(|item| program.item(item).names_granted)
+        })
+    }
+
     /// Applies locks to a result.
     pub(crate) fn apply_locks(&mut self, value: Value, locked: Value) -> Value {
         self.is_lessened = !value.is_no() && !locked.is_no();
@@ -164,6 +174,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
     /// Evaluates the permission by the schema, if there is one.
     pub(crate) fn by_schema(&mut self, permission: &PermissionName) -> Result<Value, Error> {
         let (subject, resource) = (self.subject, self.resource);
+        self.grant = None;
         let Side::BySchema(members) = &mut self.side else { return Ok(Value::NO) };
         let Some(item) = members.program.item_named(&resource.object_type, permission.as_str()) else {
             require_listed_by_role(self.snapshot, &resource.object_type, permission)?;
@@ -180,7 +191,9 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         };
         let itself = itself.map(|relation| NodeKey { relation, object });
         members.switch_subject(CheckedSubject { subject: itself.or(self.asked.subject), ..self.asked });
-        members.item(object, item)
+        let value = members.item(object, item)?;
+        self.grant = members.grant.take();
+        Ok(value)
     }
 
     /// Explains the schema's result in at most `most` steps, plus one to signal truncation. Returns `None` if the

@@ -7,6 +7,8 @@
 //! subject is in few groups and a resource has few ancestors, while a group has many members and a folder many
 //! documents.
 //!
+//! A permission that has the term `granted` is evaluated through the schema alone, and grants count where the term is.
+//!
 //! In both cases, access is denied if a lock covers the subject or the resource.
 //!
 //! A result is no, conditional or yes, and has a lower and an upper bound. Certain data contributes to both bounds.
@@ -24,6 +26,7 @@ mod conditions;
 mod covers;
 mod expand;
 mod explain;
+mod granted;
 mod joined;
 mod key_binding;
 mod lookup;

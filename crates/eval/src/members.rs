@@ -18,7 +18,7 @@ use crate::budget::{Error, Meter};
 use crate::conditions::{Conditions, Held};
 use crate::memo::Memo;
 use crate::program::{Arrow, Expr, ItemKey, Kind, Leads, Program};
-use crate::snapshot::{Edge, NodeKey, ObjectKey, RelationKey, Snapshot};
+use crate::snapshot::{Edge, GrantHandle, NodeKey, ObjectKey, RelationKey, Snapshot};
 use crate::value::Value;
 use crate::walk::Reached;
 
@@ -50,6 +50,8 @@ pub(crate) struct Members<'a, 'b, S> {
     pub(crate) asked: CheckedSubject,
     pub(crate) conditions: Conditions<'a>,
     pub(crate) meter: Meter<'b>,
+    /// The last grant that made the term `granted` hold.
+    pub(crate) grant: Option<GrantHandle>,
     groups: Groups,
     memory: Memory,
     /// The lowest index in the path that the current result depends on.
@@ -92,6 +94,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
             asked,
             conditions,
             meter,
+            grant: None,
             groups: Groups::NotCollected,
             memory: Memory::default(),
             depends_on: usize::MAX,
@@ -274,6 +277,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         match expr {
             Expr::Itself if self.asked.subject == Some(NodeKey::object(object)) => Ok(Value::YES),
             Expr::Nil | Expr::Itself => Ok(Value::NO),
+            Expr::Granted(permission) => self.granted(object, permission),
             Expr::Computed(item) => self.item(object, *item),
             Expr::Arrow(arrow) => self.arrow(object, arrow, 0),
             Expr::Union(operands) => {

@@ -54,13 +54,19 @@ pub fn permissions<'a, S: Snapshot>(
         roles.iter().fold(Value::NO, |known, (role, has)| known.or(has.clone().and(holds(*role).into())))
     };
     let object_type = &resource.object_type;
-    let all = any(&|role| snapshot.holds_all(role, object_type)).without(locked.clone());
-    let mut held = Held { permissions: Vec::new(), conditional: Vec::new(), all: all.held(), visited: 0 };
+    let mut all = any(&|role| snapshot.holds_all(role, object_type)).without(locked.clone());
+    let mut held = Held { permissions: Vec::new(), conditional: Vec::new(), all: Bounds::NO, visited: 0 };
     let mut names: BTreeSet<PermissionName> = snapshot.named_permissions(object_type).into_iter().collect();
     let definition = snapshot.program().and_then(|program| program.schema().definition(object_type));
     names.extend(definition.iter().flat_map(|definition| definition.permissions()).map(|one| one.name.clone()));
     for name in names {
-        let value = any(&|role| snapshot.holds(role, object_type, &name)).or(joined.by_schema(&name)?);
+        let mut value = joined.by_schema(&name)?;
+        if joined.names_granted(&name) {
+            // Even a role with every permission of the type gives this one only on the terms of the schema.
+            all = all.and(value.clone());
+        } else {
+            value = any(&|role| snapshot.holds(role, object_type, &name)).or(value);
+        }
         let value = value.without(locked.clone());
         if let Some(failure) = joined.failure(&value) {
             return Err(failure);
@@ -71,6 +77,6 @@ pub fn permissions<'a, S: Snapshot>(
             held.permissions.push((name, value.bounds()));
         }
     }
-    held.visited = joined.visited();
+    (held.all, held.visited) = (all.held(), joined.visited());
     Ok(held)
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use foldhash::fast::FixedState;
-use portcullis_model::{CaveatName, TypeName};
+use portcullis_model::{CaveatName, Permission, TypeName};
 use portcullis_schema::{Expression, Member, Mode, Schema, SubjectKind};
 
 use crate::snapshot::{RelationKey, TypeKey};
@@ -23,7 +23,7 @@ pub struct Program {
     items: Vec<Item>,
     types: HashMap<TypeName, TypeKey, FixedState>,
     names: HashMap<Box<str>, RelationKey, FixedState>,
-    /// The items of each type, indexed by type key.
+    /// The items of each type, indexed by type key and sorted by name key.
     by_type: Vec<Vec<(RelationKey, ItemKey)>>,
     groups: Vec<RelationKey>,
     /// For each item, the usersets that its relationships may lead to.
@@ -43,6 +43,8 @@ pub(crate) struct Item {
     pub(crate) kind: Kind,
     /// Whether its result can depend on the evaluation path and so must not be cached. See `members`.
     pub(crate) wavers: bool,
+    /// Whether its expression has the term `granted`, so that grants count only there.
+    pub(crate) names_granted: bool,
 }
 
 /// The kinds of userset that a relation allows as subjects.
@@ -75,6 +77,8 @@ impl Kind {
 pub(crate) enum Expr {
     Nil,
     Itself,
+    /// The holders of grants that give this permission.
+    Granted(Box<Permission>),
     /// A relation or permission of the same object.
     Computed(ItemKey),
     Arrow(Arrow),
@@ -91,7 +95,7 @@ pub(crate) struct Arrow {
 }
 
 impl Program {
-    /// Compiles a schema.
+    /// Compiles a schema. This runs while a command is applied, so it is linear in the expanded size of the schema.
     pub fn new(schema: &Schema, keys: &mut impl Keys) -> Self {
         let mut program = Self {
             schema: schema.clone(),
@@ -109,28 +113,36 @@ impl Program {
             let mut of_type = Vec::new();
             for member in definition.members() {
                 let item = ItemKey(u32::try_from(program.items.len()).expect("INVARIANT: a schema has a limit"));
-                let name = keys.relation_key(member.name());
+                let name = program.name_key(member.name(), keys);
                 let wavers = schema.wavers(definition.name(), member.name());
-                program.items.push(Item { object_type, name, kind: Kind::Relation(Leads::Nowhere), wavers });
-                program.names.insert(member.name().into(), name);
+                let names_granted = matches!(member, Member::Permission(one) if one.expression.names_granted());
+                program.items.push(Item {
+                    object_type,
+                    name,
+                    kind: Kind::Relation(Leads::Nowhere),
+                    wavers,
+                    names_granted,
+                });
                 of_type.push((name, item));
             }
+            of_type.sort_unstable();
             let place = object_type.0 as usize;
             program.by_type.resize(program.by_type.len().max(place + 1), Vec::new());
             program.by_type[place] = of_type;
         }
         let mut next = 0;
         for definition in schema.definitions() {
-            let object_type = keys.type_key(definition.name());
+            let object_type = program.types[definition.name()];
             for member in definition.members() {
-                program.items[next].kind = program.kind(object_type, member, keys);
+                let kind = program.kind((definition.name(), object_type), member, keys);
+                program.items[next].kind = kind;
                 next += 1;
             }
         }
         for caveat in schema.caveats() {
             program.caveats.insert(caveat.name.clone(), caveat.program().clone());
         }
-        program.find_groups(keys);
+        program.find_groups();
         program
     }
 
@@ -146,7 +158,7 @@ impl Program {
     /// Looks up a relation or permission of a type by key.
     pub(crate) fn item_of(&self, object_type: TypeKey, name: RelationKey) -> Option<ItemKey> {
         let items = self.by_type.get(object_type.0 as usize)?;
-        items.iter().find(|(known, _)| *known == name).map(|(_, item)| *item)
+        items.binary_search_by_key(&name, |(known, _)| *known).ok().map(|place| items[place].1)
     }
 
     /// Looks up a relation or permission of a type by name.
@@ -179,52 +191,72 @@ impl Program {
         self.caveats.get(name)
     }
 
-    fn kind(&self, object_type: TypeKey, member: Member<'_>, keys: &mut impl Keys) -> Kind {
+    /// Interns a name once, however often partials repeat it.
+    fn name_key(&mut self, name: &str, keys: &mut impl Keys) -> RelationKey {
+        if let Some(key) = self.names.get(name) {
+            return *key;
+        }
+        let key = keys.relation_key(name);
+        self.names.insert(name.into(), key);
+        key
+    }
+
+    fn kind(
+        &mut self,
+        (type_name, object_type): (&TypeName, TypeKey),
+        member: Member<'_>,
+        keys: &mut impl Keys,
+    ) -> Kind {
         match member {
             Member::Relation(relation) => {
                 let usersets = relation.subjects.iter().any(|subject| matches!(subject.kind, SubjectKind::Userset(_)));
                 Kind::Relation(if usersets { Leads::ToUsersets } else { Leads::Nowhere })
             }
-            Member::Permission(permission) => Kind::Permission(self.expr(object_type, &permission.expression, keys)),
+            Member::Permission(permission) => {
+                let named = Permission { object_type: type_name.clone(), name: permission.name.clone() };
+                Kind::Permission(self.expr((&named, object_type), &permission.expression, keys))
+            }
         }
     }
 
-    fn expr(&self, object_type: TypeKey, expression: &Expression, keys: &mut impl Keys) -> Expr {
+    fn expr(&mut self, owner: (&Permission, TypeKey), expression: &Expression, keys: &mut impl Keys) -> Expr {
         let mut all = |operands: &[Expression]| -> Vec<Expr> {
-            operands.iter().map(|operand| self.expr(object_type, operand, keys)).collect()
+            operands.iter().map(|operand| self.expr(owner, operand, keys)).collect()
         };
         match expression {
             Expression::Nil => Expr::Nil,
             Expression::SelfObject => Expr::Itself,
-            Expression::Computed(name) => {
-                let item = self.item_of(object_type, keys.relation_key(name.as_str()));
-                Expr::Computed(item.expect("INVARIANT: a schema names only what it defines"))
-            }
+            Expression::Granted => Expr::Granted(Box::new(owner.0.clone())),
+            Expression::Computed(name) => Expr::Computed(self.place(owner.1, name.as_str())),
             Expression::Arrow(arrow) => Expr::Arrow(Arrow {
-                steps: arrow.steps.iter().map(|step| (keys.relation_key(step.relation.as_str()), step.mode)).collect(),
-                target: keys.relation_key(arrow.target.as_str()),
+                steps: arrow
+                    .steps
+                    .iter()
+                    .map(|step| (self.name_key(step.relation.as_str(), keys), step.mode))
+                    .collect(),
+                target: self.name_key(arrow.target.as_str(), keys),
             }),
             Expression::Union(operands) => Expr::Union(all(operands)),
             Expression::Intersection(operands) => Expr::Intersection(all(operands)),
             Expression::Exclusion(base, taken) => {
-                let base = self.expr(object_type, base, keys);
-                Expr::Exclusion(Box::new([base, self.expr(object_type, taken, keys)]))
+                let base = self.expr(owner, base, keys);
+                Expr::Exclusion(Box::new([base, self.expr(owner, taken, keys)]))
             }
         }
     }
 
     /// Finds the groups: relations that are used as usersets and whose membership comes from relationships alone.
-    fn find_groups(&mut self, keys: &mut impl Keys) {
+    fn find_groups(&mut self) {
         // For each relation, the usersets that its relationships may lead to, and the reverse edges.
         let mut leads_to: Vec<Vec<ItemKey>> = vec![Vec::new(); self.items.len()];
         let mut led_from: Vec<Vec<usize>> = vec![Vec::new(); self.items.len()];
         for definition in self.schema.definitions() {
-            let object_type = keys.type_key(definition.name());
+            let object_type = self.types[definition.name()];
             for relation in definition.relations() {
-                let from = self.place(object_type, keys.relation_key(relation.name.as_str())).0 as usize;
                 for subject in &relation.subjects {
                     if let SubjectKind::Userset(name) = &subject.kind {
-                        let to = self.place(keys.type_key(&subject.object_type), keys.relation_key(name.as_str()));
+                        let from = self.place(object_type, relation.name.as_str()).0 as usize;
+                        let to = self.place(self.types[&subject.object_type], name.as_str());
                         leads_to[from].push(to);
                         led_from[to.0 as usize].push(from);
                     }
@@ -257,7 +289,38 @@ impl Program {
     }
 
     /// Returns the key of a relation or permission that a valid schema refers to.
-    fn place(&self, object_type: TypeKey, name: RelationKey) -> ItemKey {
-        self.item_of(object_type, name).expect("INVARIANT: a schema names only what it defines")
+    fn place(&self, object_type: TypeKey, name: &str) -> ItemKey {
+        self.item_of(object_type, self.names[name]).expect("INVARIANT: a schema names only what it defines")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Gives every call a new key.
+    struct Counter(u32);
+
+    impl Keys for Counter {
+        fn type_key(&mut self, _: &TypeName) -> TypeKey {
+            self.0 += 1;
+            TypeKey(self.0)
+        }
+
+        fn relation_key(&mut self, _: &str) -> RelationKey {
+            self.0 += 1;
+            RelationKey(self.0)
+        }
+    }
+
+    #[test]
+    fn each_name_is_interned_once() {
+        let mut text = "use partial partial common { relation link: d0 | d0#link ".to_owned();
+        text.extend((0..50).map(|n| format!("permission p{n} = link + link->p0 ")));
+        text.push('}');
+        text.extend((0..40).map(|n| format!(" definition d{n} {{ ...common }}")));
+        let mut keys = Counter(0);
+        let program = Program::new(&portcullis_schema::compile(&text).unwrap(), &mut keys);
+        assert_eq!((program.items.len(), keys.0), (40 * 51, 40 + 51));
     }
 }

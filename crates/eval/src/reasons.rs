@@ -6,7 +6,10 @@
 
 use std::collections::BTreeSet;
 
+use portcullis_model::Permission;
+
 use crate::budget::Error;
+use crate::explain::describe;
 use crate::joined::Order;
 use crate::members::Members;
 use crate::program::{Arrow, Expr, ItemKey, Kind};
@@ -66,6 +69,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
                 let itself = format!("self is {}", name.split('#').next().unwrap_or(name));
                 self.say(depth, &itself);
             }
+            Expr::Granted(permission) => self.granted(object, permission, depth)?,
             Expr::Computed(item) => {
                 let relation = self.members.program.item(*item).name;
                 let node = self.name(object, name, relation);
@@ -97,6 +101,20 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
                     self.expr(object, name, taken, depth + 1)?;
                 }
             }
+        }
+        Ok(())
+    }
+
+    fn granted(&mut self, object: ObjectKey, permission: &Permission, depth: usize) -> Result<(), Error> {
+        let rows = self.members.grants(object, permission)?;
+        let value = rows.iter().fold(Value::NO, |value, (_, by_grant)| value.or(by_grant.clone()));
+        self.say(depth, &format!("granted {}", answer(&value)));
+        if rows.is_empty() {
+            let Permission { object_type, name } = permission;
+            self.say(depth + 1, &format!("no grant gives {} {object_type}#{name} here", self.subject));
+        }
+        for (row, _) in rows.iter().take(self.most) {
+            self.say(depth + 1, &describe(self.members.snapshot, row));
         }
         Ok(())
     }

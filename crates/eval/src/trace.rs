@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use portcullis_model::{CaveatName, GrantId, LockId, Timestamp, Value as Said};
+use portcullis_model::{CaveatName, GrantId, LockId, Permission, Timestamp, Value as Said};
 use portcullis_schema::Mode;
 
 use crate::budget::{Budget, Error};
@@ -20,7 +20,7 @@ use crate::conditions::{FAILURE, Held, before};
 use crate::joined::{Evaluator, Order};
 use crate::members::Members;
 use crate::program::{Arrow, Expr, ItemKey, Kind};
-use crate::snapshot::{Edge, LockRow, NodeKey, ObjectKey, Snapshot};
+use crate::snapshot::{Edge, GrantRow, LockRow, NodeKey, ObjectKey, Snapshot};
 use crate::value::Value;
 use crate::walk::Scratch;
 
@@ -113,7 +113,7 @@ pub fn trace<'a, S: Snapshot>(
     let mut joined = Evaluator::new(snapshot, (query.subject, query.resource), circumstances, budget);
     let (mut value, mut grant) = (joined.by_schema(query.permission)?, None);
     let (mut step, truncated) = joined.traced(query.permission, STEPS_MAX)?;
-    if !value.is_yes() {
+    if !value.is_yes() && !joined.names_granted(query.permission) {
         let mut rows = Vec::new();
         joined.by_grants(&mut Scratch::default(), Order::ByName, |row, joined| {
             let held = snapshot.holds(row.role, &query.resource.object_type, query.permission);
@@ -129,17 +129,8 @@ pub fn trace<'a, S: Snapshot>(
                 break;
             }
             step.expires = earliest(step.expires, row.end);
-            grant = by_grant.is_yes().then(|| id.clone());
-            step.steps.push(Step {
-                object: snapshot.name(NodeKey::object(row.scope)),
-                name: snapshot.role_id(row.role).as_str().into(),
-                kind: StepKind::Grant(id),
-                answer: step_answer(&by_grant),
-                caveats: Vec::new(),
-                expires: row.end,
-                repeated: false,
-                steps: Vec::new(),
-            });
+            grant = by_grant.is_yes().then_some(id);
+            step.steps.push(grant_step(snapshot, &row, &by_grant));
             value = value.or(by_grant);
         }
         step.answer = step_answer(&value);
@@ -150,8 +141,22 @@ pub fn trace<'a, S: Snapshot>(
         value = joined.apply_locks(value, locked);
         step.answer = step_answer(&value);
     }
-    let outcome = Outcome { grant: grant.filter(|_| value.is_yes()), ..joined.outcome(&value)? };
+    let outcome = joined.outcome(&value)?;
+    let outcome = Outcome { grant: grant.filter(|_| value.is_yes()).or(outcome.grant), ..outcome };
     Ok(Traced { outcome, step, truncated })
+}
+
+fn grant_step<S: Snapshot>(snapshot: &S, row: &GrantRow, value: &Value) -> Step {
+    Step {
+        object: snapshot.name(NodeKey::object(row.scope)),
+        name: snapshot.role_id(row.role).as_str().into(),
+        kind: StepKind::Grant(snapshot.grant_id(row.handle)),
+        answer: step_answer(value),
+        caveats: Vec::new(),
+        expires: row.end,
+        repeated: false,
+        steps: Vec::new(),
+    }
 }
 
 /// Returns the step for a subject that may be deactivated.
@@ -294,6 +299,7 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
     ) -> Result<Value, Error> {
         match expr {
             Expr::Nil | Expr::Itself => self.members.expr_value(object, expr),
+            Expr::Granted(permission) => self.granted(object, permission, so_far),
             Expr::Computed(item) => self.below(object, name, *item, so_far),
             Expr::Arrow(arrow) => self.arrow(object, name, arrow, 0, so_far),
             Expr::Union(operands) => {
@@ -322,6 +328,23 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
                 if value.is_no() { Ok(value) } else { Ok(value.without(self.expr(object, name, taken, so_far)?)) }
             }
         }
+    }
+
+    fn granted(&mut self, object: ObjectKey, permission: &Permission, so_far: &mut StepParts) -> Result<Value, Error> {
+        let mut value = Value::NO;
+        for (row, by_grant) in self.members.grants(object, permission)? {
+            if value.is_yes() {
+                break;
+            }
+            so_far.expires = earliest(so_far.expires, row.end);
+            self.truncated |= self.left == 0;
+            self.left = self.left.saturating_sub(1);
+            if !self.truncated {
+                so_far.steps.push(grant_step(self.members.snapshot, &row, &by_grant));
+            }
+            value = value.or(by_grant);
+        }
+        Ok(value)
     }
 
     fn arrow(

@@ -14,6 +14,7 @@ mod types;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use portcullis_caveat::Edition;
 use portcullis_model::TypeName;
 
 use crate::caveat::Caveat;
@@ -28,7 +29,7 @@ use crate::syntax;
 
 /// Builds a schema from a parsed file. The schema is valid only if `found` has no problems, from here or from the
 /// parser.
-pub(crate) fn check(mut file: syntax::File, found: &mut Diagnostics) -> Option<Schema> {
+pub(crate) fn check(edition: Edition, mut file: syntax::File, found: &mut Diagnostics) -> Option<Schema> {
     names(&mut file, found);
     let items = expand::expand(file.items, found)?;
     let Ok(graph) = Graph::of(&items) else {
@@ -37,7 +38,7 @@ pub(crate) fn check(mut file: syntax::File, found: &mut Diagnostics) -> Option<S
         found.add(Location::default(), ProblemKind::TooLarge { what, most: limit::REFERENCES_MAX });
         return None;
     };
-    let world = SymbolTable::new(&items, &graph, file.features);
+    let world = SymbolTable::new(edition, &items, &graph, file.features);
     for item in &items {
         match item {
             Item::Definition(definition) => {
@@ -54,9 +55,11 @@ pub(crate) fn check(mut file: syntax::File, found: &mut Diagnostics) -> Option<S
     if world.features.contains("typechecking") {
         types::check(&world, found);
     }
-    let directives = [Directive::Expiration, Directive::SelfObject, Directive::Typechecking];
+    let directives = [Directive::Expiration, Directive::Grants, Directive::SelfObject, Directive::Typechecking];
     let directives = directives.into_iter().filter(|directive| world.features.contains(directive.word())).collect();
-    Some(Schema::new(directives, items, graph))
+    let schema = Schema::new(directives, items, graph);
+    crate::granted::check(&schema, found);
+    Some(schema)
 }
 
 /// Rejects duplicate names. Definitions, partials and caveats share one namespace, and the first use of a name is kept.
@@ -77,6 +80,7 @@ fn names(file: &mut syntax::File, found: &mut Diagnostics) {
 
 /// The symbol table: everything that a definition can refer to.
 struct SymbolTable<'a> {
+    edition: Edition,
     definitions: BTreeMap<&'a TypeName, &'a Definition>,
     caveats: BTreeMap<&'a CaveatName, &'a Caveat>,
     graph: &'a Graph,
@@ -86,10 +90,11 @@ struct SymbolTable<'a> {
 }
 
 impl<'a> SymbolTable<'a> {
-    fn new(items: &'a [Item], graph: &'a Graph, features: BTreeSet<&'static str>) -> Self {
+    fn new(edition: Edition, items: &'a [Item], graph: &'a Graph, features: BTreeSet<&'static str>) -> Self {
         let definitions = items.iter().filter_map(Item::as_definition);
         let caveats = items.iter().filter_map(Item::as_caveat);
         Self {
+            edition,
             definitions: definitions.map(|definition| (definition.name(), definition)).collect(),
             caveats: caveats.map(|caveat| (&caveat.name, caveat)).collect(),
             graph,

@@ -24,7 +24,7 @@ pub fn compile_in(edition: Edition, text: &str) -> Result<Schema, Problems> {
         found.add(Location::default(), kind);
     } else {
         let file = parse(edition, text, &mut found);
-        schema = check(file, &mut found);
+        schema = check(edition, file, &mut found);
     }
     found.into_result(text)?;
     // INVARIANT: if no schema was produced, a problem was reported.

@@ -57,7 +57,8 @@ impl Schema {
     /// Returns whether a relation or permission can depend on its own negation if the data has a cycle, as with `view =
     /// viewer - parent->view` when an object is its own grandparent. False if there is no such member.
     pub fn wavers(&self, object_type: &TypeName, name: &str) -> bool {
-        self.graph().id(object_type, name).is_some_and(|id| self.wavering().contains(&id))
+        !self.wavering().is_empty()
+            && self.graph().id(object_type, name).is_some_and(|id| self.wavering().contains(&id))
     }
 }
 

@@ -192,7 +192,12 @@ const OPERANDS_MAX: usize = 1_000;
 /// Returns whether `after` clearly holds wherever `before` did, because it is a union that includes all of its
 /// operands.
 fn is_wider(before: &Expression, after: &Expression) -> bool {
+    let starts_naming_granted = after.names_granted() && !before.names_granted();
     let Expression::Union(after) = after else { return false };
+    // Grants counted everywhere before, and now count only where they are named.
+    if starts_naming_granted && !after.contains(&Expression::Granted) {
+        return false;
+    }
     let before = match before {
         Expression::Union(operands) => operands.as_slice(),
         single => std::slice::from_ref(single),

@@ -11,6 +11,8 @@ pub enum Expression {
     Nil,
     /// `self`: the object itself, as a subject.
     SelfObject,
+    /// `granted`: the subjects that a grant gives this permission on the object.
+    Granted,
     /// A relation or permission of the same definition.
     Computed(RelationName),
     /// `folder->view`: a relation or permission on the objects that a relation leads to.
@@ -55,14 +57,24 @@ pub enum Mode {
 }
 
 impl Expression {
-    /// Returns the leaves (names, arrows, `nil` and `self`) from left to right, each with whether it is on the right of
+    /// Returns whether the expression has the term `granted`, in which case grants count only there.
+    pub fn names_granted(&self) -> bool {
+        match self {
+            Self::Granted => true,
+            Self::Nil | Self::SelfObject | Self::Computed(_) | Self::Arrow(_) => false,
+            Self::Union(operands) | Self::Intersection(operands) => operands.iter().any(Self::names_granted),
+            Self::Exclusion(base, taken) => base.names_granted() || taken.names_granted(),
+        }
+    }
+
+    /// Returns the leaves (names, arrows, `nil`, `self` and `granted`) from left to right, each with whether it is on the right of
     /// a `-`.
     pub(crate) fn leaves(&self) -> Vec<(&Expression, bool)> {
         let mut leaves = Vec::new();
         let mut waiting = vec![(self, false)];
         while let Some((expression, subtracted)) = waiting.pop() {
             match expression {
-                Self::Nil | Self::SelfObject | Self::Computed(_) | Self::Arrow(_) => {
+                Self::Nil | Self::SelfObject | Self::Granted | Self::Computed(_) | Self::Arrow(_) => {
                     leaves.push((expression, subtracted));
                 }
                 Self::Union(operands) | Self::Intersection(operands) => {

@@ -184,6 +184,7 @@ impl Links<'_> {
                         // Operators are not leaves.
                         Expression::Nil
                         | Expression::SelfObject
+                        | Expression::Granted
                         | Expression::Union(_)
                         | Expression::Intersection(_)
                         | Expression::Exclusion(..) => {}

@@ -24,8 +24,9 @@ use crate::syntax::{Block, BlockMember, File, Item};
 use crate::token::{Token, TokenKind, Tokens};
 
 /// The features that `use` can enable, each with the first edition that has it.
-const FEATURES: [(&str, Edition); 5] = [
+const FEATURES: [(&str, Edition); 6] = [
     ("expiration", Edition::V8),
+    ("grants", Edition::V9),
     ("import", Edition::V8),
     ("partial", Edition::V8),
     ("self", Edition::V8),
@@ -336,7 +337,8 @@ impl<'t> Parser<'t, '_> {
 
     fn is_reserved(&self, word: &str) -> bool {
         RESERVED.contains(&word)
-            || (features(self.edition).any(|feature| feature == word) && self.uses(word))
+            || (word != "grants" && self.uses(word))
+            || (word == "granted" && self.uses("grants"))
             || (word == "and" && self.uses("expiration"))
     }
 

@@ -97,6 +97,7 @@ impl Display for Expression {
         match self {
             Self::Nil => f.write_str("nil"),
             Self::SelfObject => f.write_str("self"),
+            Self::Granted => f.write_str("granted"),
             Self::Computed(name) => write!(f, "{name}"),
             Self::Arrow(arrow) => write!(f, "{arrow}"),
             Self::Union(operands) => row(operands, " + ", f),
@@ -142,7 +143,11 @@ fn row(operands: &[Expression], sign: &str, f: &mut Formatter<'_>) -> fmt::Resul
 /// Prints an operand, in parentheses unless it is a leaf.
 fn operand(expression: &Expression, f: &mut Formatter<'_>) -> fmt::Result {
     match expression {
-        Expression::Nil | Expression::SelfObject | Expression::Computed(_) | Expression::Arrow(_) => {
+        Expression::Nil
+        | Expression::SelfObject
+        | Expression::Granted
+        | Expression::Computed(_)
+        | Expression::Arrow(_) => {
             write!(f, "{expression}")
         }
         Expression::Union(_) | Expression::Intersection(_) | Expression::Exclusion(..) => write!(f, "({expression})"),

@@ -318,6 +318,12 @@ pub enum ProblemKind {
         /// The caveat.
         name: String,
     },
+    /// `granted` is on the right of a `-`, or in a permission that is.
+    #[error("`granted` in `{name}` is excluded by a `-`, so a grant could remove access: exclude a relation instead")]
+    GrantedExcluded {
+        /// The permission that has the term.
+        name: String,
+    },
 }
 
 fn remedy(similar: Option<&str>, otherwise: &str) -> String {

@@ -9,16 +9,18 @@ use portcullis_model::{PermissionName, RelationName, TypeName};
 use crate::caveat::Caveat;
 use crate::dependency;
 use crate::expression::Expression;
+use crate::granted;
 use crate::graph::Graph;
 use crate::name::CaveatName;
 use crate::place::Location;
+use crate::shared::Shared;
 
 /// A valid schema. Cheap to clone.
 ///
 /// Two schemas are equal if they have the same declarations and comments in the same order, regardless of layout.
 /// Partials are already expanded: a definition includes the members of those that it spreads.
 #[derive(Clone, Debug)]
-pub struct Schema(Arc<Inner>);
+pub struct Schema(Arc<Inner>, #[expect(dead_code, reason = "it is held for its lifetime")] Option<Shared>);
 
 #[derive(Debug)]
 struct Inner {
@@ -30,6 +32,7 @@ struct Inner {
     /// Node indexes in `graph`.
     subtracted: BTreeSet<usize>,
     wavering: BTreeSet<usize>,
+    granting: BTreeSet<usize>,
 }
 
 /// A top-level declaration.
@@ -46,6 +49,8 @@ pub enum Item {
 pub enum Directive {
     /// `use expiration`: relationships may expire.
     Expiration,
+    /// `use grants`: the word `granted` denotes the holders of grants.
+    Grants,
     /// `use self`: the word `self` denotes the object itself.
     SelfObject,
     /// `use typechecking`: the declared types of permissions are checked.
@@ -152,7 +157,13 @@ impl Schema {
         }
         let subtracted = dependency::subtracted(&graph);
         let wavering = dependency::wavering(&graph);
-        Self(Arc::new(Inner { directives, items, definitions, caveats, graph, subtracted, wavering }))
+        let granting = granted::dependents(&items, &graph);
+        Self(Arc::new(Inner { directives, items, definitions, caveats, graph, subtracted, wavering, granting }), None)
+    }
+
+    /// Returns a copy that keeps `shared` alive, so that its text is not compiled again while the copy is in use.
+    pub(crate) fn holding(&self, shared: Shared) -> Self {
+        Self(Arc::clone(&self.0), Some(shared))
     }
 
     /// Returns the `use` directives.
@@ -196,6 +207,10 @@ impl Schema {
     pub(crate) fn wavering(&self) -> &BTreeSet<usize> {
         &self.0.wavering
     }
+
+    pub(crate) fn granting(&self) -> &BTreeSet<usize> {
+        &self.0.granting
+    }
 }
 
 impl PartialEq for Schema {
@@ -227,6 +242,7 @@ impl Directive {
     pub fn word(self) -> &'static str {
         match self {
             Self::Expiration => "expiration",
+            Self::Grants => "grants",
             Self::SelfObject => "self",
             Self::Typechecking => "typechecking",
         }

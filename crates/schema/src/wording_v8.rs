@@ -131,6 +131,8 @@ fn problem(kind: &ProblemKind) -> String {
         ProblemKind::EmptyCaveat { name } => {
             format!("caveat `{name}` has no expression: write a condition between the braces")
         }
+        // This does not occur in version 8.
+        ProblemKind::GrantedExcluded { .. } => kind.to_string(),
         ProblemKind::Caveat(kind) => kind.message(Edition::V8),
         ProblemKind::UnterminatedCaveat { name } => format!(
             "the expression of caveat `{name}` does not end: close what is open in it, and then the caveat by `}}`"

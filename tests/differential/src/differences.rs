@@ -218,7 +218,7 @@ fn has_long_arrows(schema: &Schema) -> bool {
 
 fn is_long(expression: &Expression) -> bool {
     match expression {
-        Expression::Nil | Expression::SelfObject | Expression::Computed(_) => false,
+        Expression::Nil | Expression::SelfObject | Expression::Granted | Expression::Computed(_) => false,
         Expression::Arrow(arrow) => arrow.steps.len() > 1,
         Expression::Union(operands) | Expression::Intersection(operands) => operands.iter().any(is_long),
         Expression::Exclusion(base, taken) => is_long(base) || is_long(taken),

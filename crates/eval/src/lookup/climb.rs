@@ -82,7 +82,9 @@ impl<S: Snapshot> Climb<'_, '_, S> {
 
     fn by_schema(&mut self, plan: &Plan<'_>) -> Result<(), Error> {
         let snapshot = self.snapshot;
+        let mut scopes = BTreeSet::new();
         while let Some(node) = self.waiting.pop() {
+            self.by_granted(plan, node, &mut scopes)?;
             for relation in plan.relations() {
                 for edge in snapshot.usersets_of(node, *relation) {
                     self.meter.visit()?;
@@ -93,6 +95,39 @@ impl<S: Snapshot> Climb<'_, '_, S> {
             }
             for above in plan.above(snapshot, node, || self.meter.visit())? {
                 self.arrive(above);
+            }
+        }
+        Ok(())
+    }
+
+    /// Follows the grants to `node` into the permissions that have the term `granted`, on their scopes and below. `seen`
+    /// holds the objects already visited for each of those permissions.
+    fn by_granted(
+        &mut self,
+        plan: &Plan<'_>,
+        node: NodeKey,
+        seen: &mut BTreeSet<(usize, ObjectKey)>,
+    ) -> Result<(), Error> {
+        let snapshot = self.snapshot;
+        for (nth, (item, permission)) in plan.granted().enumerate() {
+            let mut waiting = Vec::new();
+            for row in snapshot.grants_of(node) {
+                self.meter.visit()?;
+                if snapshot.holds(row.role, &permission.object_type, &permission.name).upper {
+                    waiting.push(row.scope);
+                }
+            }
+            while let Some(object) = waiting.pop() {
+                if !seen.insert((nth, object)) {
+                    continue;
+                }
+                if snapshot.type_of(object) == item.object_type {
+                    self.arrive(NodeKey { relation: item.name, object });
+                }
+                for edge in snapshot.usersets_of(NodeKey::object(object), RelationKey::PARENT) {
+                    self.meter.visit()?;
+                    waiting.push(edge.node.object);
+                }
             }
         }
         Ok(())

@@ -3,14 +3,14 @@
 use std::collections::{BTreeSet, HashSet};
 
 use foldhash::fast::FixedState;
-use portcullis_model::ObjectKey as ObjectId;
+use portcullis_model::{ObjectKey as ObjectId, Permission};
 
 use super::{SubjectCandidates, SubjectQuery, id_of};
 use crate::budget::{Budget, Error, Meter};
+use crate::granted::grants_above;
 use crate::joined::require_listed_by_role;
 use crate::program::{Expr, Kind, Program};
 use crate::snapshot::{NodeKey, ObjectKey, RelationKey, Snapshot};
-use crate::walk;
 
 /// Collects the candidate subjects, including those that may have to be excluded from a wildcard. `budget` applies to
 /// the whole traversal.
@@ -32,7 +32,10 @@ pub fn subject_candidates<S: Snapshot>(
             }
         }
     }
-    descent.by_grants(query, resource)?;
+    if let Some(resource) = resource {
+        let permission = Permission { object_type: query.resource.object_type.clone(), name: query.permission.clone() };
+        descent.by_grants(resource, &permission)?;
+    }
     descent.all()?;
     let mut found = descent.matching(query);
     if found.1 && snapshot.has_locks() {
@@ -68,24 +71,10 @@ impl<S: Snapshot> Descent<'_, '_, S> {
         }
     }
 
-    /// Adds the subjects of grants on the resource and its ancestors.
-    fn by_grants(&mut self, query: SubjectQuery<'_>, resource: Option<ObjectKey>) -> Result<(), Error> {
-        let snapshot = self.snapshot;
-        let mut scopes: HashSet<ObjectKey, FixedState> = resource.into_iter().collect();
-        let mut waiting: Vec<ObjectKey> = resource.into_iter().collect();
-        while let Some(scope) = waiting.pop() {
-            for row in snapshot.grants_on(scope) {
-                self.meter.visit()?;
-                if snapshot.holds(row.role, &query.resource.object_type, query.permission).upper {
-                    self.arrive(row.subject);
-                }
-            }
-            for edge in walk::parents_of(snapshot, NodeKey::object(scope)) {
-                self.meter.visit()?;
-                if scopes.insert(edge.node.object) {
-                    waiting.push(edge.node.object);
-                }
-            }
+    /// Adds the subjects of grants on an object and its ancestors.
+    fn by_grants(&mut self, object: ObjectKey, permission: &Permission) -> Result<(), Error> {
+        for row in grants_above(self.snapshot, object, permission, &mut self.meter)? {
+            self.arrive(row.subject);
         }
         Ok(())
     }
@@ -113,6 +102,7 @@ impl<S: Snapshot> Descent<'_, '_, S> {
         match expr {
             Expr::Nil => {}
             Expr::Itself => self.arrive(NodeKey::object(object)),
+            Expr::Granted(permission) => self.by_grants(object, permission)?,
             Expr::Computed(item) => self.arrive(NodeKey { relation: program.item(*item).name, object }),
             Expr::Arrow(arrow) => {
                 let mut objects = vec![object];

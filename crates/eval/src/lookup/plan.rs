@@ -4,9 +4,10 @@
 use std::collections::{HashMap, HashSet};
 
 use foldhash::fast::FixedState;
+use portcullis_model::Permission;
 use portcullis_schema::Mode;
 
-use crate::program::{Expr, ItemKey, Kind, Program};
+use crate::program::{Expr, Item, ItemKey, Kind, Program};
 use crate::snapshot::{NodeKey, RelationKey, Snapshot};
 
 /// The relations that an arrow follows.
@@ -26,6 +27,8 @@ pub(super) struct Plan<'a> {
     arrows: HashMap<RelationKey, Vec<(ItemKey, Steps<'a>)>, FixedState>,
     /// The permissions that an object has on itself.
     itself: Vec<ItemKey>,
+    /// The permissions that have the term `granted`.
+    granted: Vec<(ItemKey, &'a Permission)>,
 }
 
 impl<'a> Plan<'a> {
@@ -38,6 +41,7 @@ impl<'a> Plan<'a> {
             computed: HashMap::default(),
             arrows: HashMap::default(),
             itself: Vec::new(),
+            granted: Vec::new(),
         };
         let mut waiting = items;
         while let Some(item) = waiting.pop() {
@@ -60,6 +64,7 @@ impl<'a> Plan<'a> {
         match expr {
             Expr::Nil => {}
             Expr::Itself => self.itself.push(item),
+            Expr::Granted(permission) => self.granted.push((item, &**permission)),
             Expr::Computed(from) => {
                 self.computed.entry(*from).or_default().push(item);
                 waiting.push(*from);
@@ -79,6 +84,11 @@ impl<'a> Plan<'a> {
     /// Returns the relations over which subjects are followed upwards.
     pub(super) fn relations(&self) -> &[RelationKey] {
         &self.relations
+    }
+
+    /// Returns the permissions that grants lead to through the term `granted`.
+    pub(super) fn granted(&self) -> impl Iterator<Item = (&Item, &Permission)> {
+        self.granted.iter().map(|(item, permission)| (self.program.item(*item), *permission))
     }
 
     /// Returns whether `node` can lead to a requested item.

@@ -12,7 +12,7 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 
 use super::fixtures::{CLOCK, in_time, load, runner};
-use super::schemas::{schema, tuple};
+use super::schemas::{schema, schema_with_grants, tuple};
 use crate::memory::{Fact, Memory};
 use crate::script::{grant, lock, role};
 use crate::{
@@ -66,7 +66,7 @@ fn grants() -> impl Strategy<Value = Vec<Fact>> {
             let words = [&format!("g{nth}"), subject, "reader", scope];
             Fact::Grant(Box::new(grant(words, None, GrantState::Active).unwrap()))
         };
-        let role = Fact::Role(role("reader", &["document#view", "folder#comment"]).unwrap());
+        let role = Fact::Role(role("reader", &["document#view", "folder#view", "folder#comment"]).unwrap());
         rows.into_iter().enumerate().map(row).chain([role]).collect()
     })
 }
@@ -110,11 +110,11 @@ pub(super) fn worlds() -> impl Strategy<Value = World> {
     let doubted = prop_oneof![Just(Vec::new()), prop::collection::vec(any::<Index>(), 1..6)];
     let conditional = prop::collection::vec(conditional(), 0..8);
     let facts = (grants(), locks());
-    (schema(), tuples, conditional, facts, doubted).prop_map(
+    (prop_oneof![2 => schema(), 1 => schema_with_grants()], tuples, conditional, facts, doubted).prop_map(
         |(schema, tuples, conditional, (grants, locks), doubted)| {
             let allowed = "relation viewer: user | user with tied | user:* with tied |";
             let schema = schema.replace("relation viewer: user |", allowed);
-            let schema = format!("caveat tied(x int) {{ x == 1 }} {schema}");
+            let schema = format!("{schema} caveat tied(x int) {{ x == 1 }}");
             // Deduplicate by relationship.
             let tuples = tuples.into_iter().chain(conditional).map(|tuple| (tuple.relationship.clone(), tuple));
             let tuples: BTreeMap<_, _> = tuples.collect();

@@ -1,5 +1,7 @@
 //! Compares schema evaluation with a naive reference implementation, on dense fixtures and random schemas.
 
+mod granted;
+
 use std::cell::Cell;
 use std::collections::BTreeSet;
 
@@ -17,6 +19,8 @@ use crate::{Bounds, Budget, Error, Query, check, explain};
 /// The reference semantics, written as directly as possible.
 struct Oracle<'a> {
     schema: &'a Schema,
+    /// The relationships and grants that the term `granted` reads. Every grant gives `view` on folders and documents.
+    facts: &'a [Fact],
     relationships: &'a [&'a Relationship],
     subject: &'a Subject,
 }
@@ -36,15 +40,21 @@ impl Oracle<'_> {
         let holds = match definition.and_then(|definition| definition.member(name)) {
             None => false,
             Some(Member::Permission(permission)) => self.expression(object, &permission.expression, path),
-            Some(Member::Relation(_)) => self.subjects(object, name).into_iter().any(|subject| match subject {
-                _ if subject == self.subject => true,
-                Subject::Object(_) => false,
-                Subject::Wildcard(all) => matches!(self.subject, Subject::Object(one) if one.object_type == *all),
-                Subject::Userset { object, relation } => self.holds(object, relation.as_str(), path),
-            }),
+            Some(Member::Relation(_)) => {
+                self.subjects(object, name).into_iter().any(|subject| self.is_in(subject, path))
+            }
         };
         path.pop();
         holds
+    }
+
+    fn is_in(&self, subject: &Subject, path: &mut Vec<(Object, String)>) -> bool {
+        match subject {
+            _ if subject == self.subject => true,
+            Subject::Object(_) => false,
+            Subject::Wildcard(all) => matches!(self.subject, Subject::Object(one) if one.object_type == *all),
+            Subject::Userset { object, relation } => self.holds(object, relation.as_str(), path),
+        }
     }
 
     /// Returns whether a lock on `target` covers the subject or the resource.
@@ -63,6 +73,10 @@ impl Oracle<'_> {
         match expression {
             Expression::Nil => false,
             Expression::SelfObject => *self.subject == Subject::Object(object.clone()),
+            Expression::Granted => self.facts.iter().any(|fact| {
+                matches!(fact, Fact::Grant(grant)
+                    if lies_in(self.facts, object, &grant.scope, &mut Vec::new()) && self.is_in(&grant.subject, path))
+            }),
             Expression::Computed(name) => self.holds(object, name.as_str(), path),
             Expression::Arrow(arrow) => self.arrow(object, &arrow.steps, arrow.target.as_str(), path),
             Expression::Union(operands) => operands.iter().any(|one| self.expression(object, one, path)),
@@ -123,17 +137,36 @@ pub(super) fn schema() -> impl Strategy<Value = String> {
     any_schema().prop_filter("a permission may exclude itself", |text| !may_exclude_itself(&compile(text).unwrap()))
 }
 
+/// Schemas in which `view` has the term `granted` on documents, and often on folders too.
+pub(super) fn schema_with_grants() -> impl Strategy<Value = String> {
+    let places = ["granted + $", "(granted + $) - banned", "$ & granted", "(granted & owner->all) + $", "granted - $"];
+    let place = move || prop::sample::select(places.to_vec());
+    let parts = (prop::option::weighted(0.7, place()), place(), expression(), expression());
+    parts.prop_filter_map(
+        "an exclusion depends on a grant or on itself",
+        |(in_folder, in_document, folder, document)| {
+            let (folder, document) =
+                (in_folder.unwrap_or("$").replace('$', &folder), in_document.replace('$', &document));
+            let text = format!("use grants {}", schema_of(&folder, &document, "member - guest"));
+            compile(&text).is_ok_and(|schema| !may_exclude_itself(&schema)).then_some(text)
+        },
+    )
+}
+
 fn may_exclude_itself(schema: &Schema) -> bool {
     schema.wavers(&"folder".parse().unwrap(), "view")
 }
 
 fn any_schema() -> impl Strategy<Value = String> {
     (expression(), expression(), prop::sample::select(&["member + guest", "member & guest", "member - guest"][..]))
-        .prop_map(|(folder, document, all)| {
-            let members = "relation viewer: user | user:* | team#member | group#member | group#all | folder#banned
+        .prop_map(|(folder, document, all)| schema_of(&folder, &document, all))
+}
+
+fn schema_of(folder: &str, document: &str, all: &str) -> String {
+    let members = "relation viewer: user | user:* | team#member | group#member | group#all | folder#banned
                  relation owner: group relation banned: user | team#member";
-            format!(
-                "definition user {{}}
+    format!(
+        "definition user {{}}
                  definition team {{ relation member: user | team#member }}
                  definition group {{
                     relation member: user | team#member | group#member | group#all relation guest: user | user:*
@@ -141,8 +174,7 @@ fn any_schema() -> impl Strategy<Value = String> {
                  }}
                  definition folder {{ relation parent: folder {members} permission view = {folder} }}
                  definition document {{ relation parent: folder {members} permission view = {document} }}"
-            )
-        })
+    )
 }
 
 pub(super) fn tuple() -> impl Strategy<Value = Tuple> {
@@ -236,7 +268,7 @@ fn schemas_agree_with_the_oracle() {
         let (memory, budget) = (load(&facts), Budget::new(&in_time));
         let relationships: Vec<&Relationship> = tuples.iter().map(|tuple| &tuple.relationship).collect();
         for (subject, permission, resource) in &questions() {
-            let oracle = Oracle { schema: &schema, relationships: &relationships, subject };
+            let oracle = Oracle { schema: &schema, facts: &[], relationships: &relationships, subject };
             let is_locked = target.as_ref().is_some_and(|target| oracle.is_locked(&facts, target, resource));
             let expected = !is_locked && oracle.holds(resource, permission.as_str(), &mut Vec::new());
             let query = Query { subject, permission, resource };
@@ -274,7 +306,7 @@ fn exclusion_cycles_are_errors_and_other_checks_agree_with_the_oracle() {
                 errors.set(errors.get() + 1);
                 continue;
             }
-            let oracle = Oracle { schema: &schema, relationships: &relationships, subject };
+            let oracle = Oracle { schema: &schema, facts: &[], relationships: &relationships, subject };
             let expected = oracle.holds(resource, permission.as_str(), &mut Vec::new());
             prop_assert_eq!(checked.unwrap().bounds.decided(), Some(expected));
             answers.set(answers.get() + u32::from(may_exclude_itself(&schema)));
@@ -309,7 +341,7 @@ fn long_lists_of_groups_agree_with_the_oracle() {
             let (subject, permission): (Subject, PermissionName) = (subject.parse().unwrap(), "view".parse().unwrap());
             for resource in ["document:0", "document:1"] {
                 let resource = resource.parse().unwrap();
-                let oracle = Oracle { schema: &schema, relationships: &relationships, subject: &subject };
+                let oracle = Oracle { schema: &schema, facts: &[], relationships: &relationships, subject: &subject };
                 let expected = oracle.holds(&resource, "view", &mut Vec::new());
                 let query = Query { subject: &subject, permission: &permission, resource: &resource };
                 let checked = check(&memory, query, Some(CLOCK), &budget).unwrap();
@@ -351,7 +383,7 @@ fn pending_changes_stay_between_the_bounds() {
             for subset in 0..1_usize << pending.len() {
                 let chosen = pending.iter().enumerate().filter(|(at, _)| subset >> at & 1 == 1).map(|(_, one)| one);
                 let shown: Vec<&Relationship> = certain.iter().chain(chosen).map(|one| &one.relationship).collect();
-                let oracle = Oracle { schema: &schema, relationships: &shown, subject };
+                let oracle = Oracle { schema: &schema, facts: &[], relationships: &shown, subject };
                 answers.insert(oracle.holds(resource, permission.as_str(), &mut Vec::new()));
             }
             for answer in &answers {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use portcullis_caveat::Edition;
 use portcullis_model::TypeName;
 
 use super::{SymbolTable, cycles, unknown_member};
@@ -22,6 +23,7 @@ pub(super) fn check(world: &SymbolTable<'_>, definition: &Definition, found: &mu
                 // Operators are not leaves.
                 Expression::Nil
                 | Expression::SelfObject
+                | Expression::Granted
                 | Expression::Union(_)
                 | Expression::Intersection(_)
                 | Expression::Exclusion(..) => {}
@@ -36,6 +38,8 @@ fn computed(world: &SymbolTable<'_>, definition: &Definition, name: &str, place:
     }
     let kind = if name == "self" && !world.features.contains("self") {
         ProblemKind::NotInUse { what: "`self`", feature: "self" }
+    } else if name == "granted" && world.edition >= Edition::V9 && !world.features.contains("grants") {
+        ProblemKind::NotInUse { what: "`granted`", feature: "grants" }
     } else {
         unknown_member(definition, name)
     };

@@ -15,7 +15,11 @@ struct Deep(Expression, usize);
 impl Deep {
     fn is_operator(&self) -> bool {
         match self.0 {
-            Expression::Nil | Expression::SelfObject | Expression::Computed(_) | Expression::Arrow(_) => false,
+            Expression::Nil
+            | Expression::SelfObject
+            | Expression::Granted
+            | Expression::Computed(_)
+            | Expression::Arrow(_) => false,
             Expression::Union(_) | Expression::Intersection(_) | Expression::Exclusion(..) => true,
         }
     }
@@ -114,7 +118,7 @@ impl Parser<'_, '_> {
         NeedsRecovery
     }
 
-    /// Parses a name, an arrow, `nil`, `self`, or a parenthesised expression.
+    /// Parses a name, an arrow, `nil`, `self`, `granted`, or a parenthesised expression.
     fn base(&mut self) -> Parsed<Deep> {
         let place = self.current.place;
         if self.accept(TokenKind::ParenOpen) {
@@ -135,6 +139,9 @@ impl Parser<'_, '_> {
         }
         if self.is_word("self") && self.uses("self") {
             return Ok(self.leaf(Expression::SelfObject));
+        }
+        if self.is_word("granted") && self.uses("grants") {
+            return Ok(self.leaf(Expression::Granted));
         }
         self.arrow()
     }

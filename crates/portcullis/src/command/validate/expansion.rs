@@ -108,7 +108,8 @@ impl<'a> Expander<'a> {
 
     fn expression(&mut self, object: &Object, here: &str, expression: &Expression) -> anyhow::Result<Subjects> {
         Ok(match expression {
-            Expression::Nil => Subjects::new(),
+            // A validation file has no grants.
+            Expression::Nil | Expression::Granted => Subjects::new(),
             Expression::SelfObject => single(Subject::Object(object.clone()), here.to_owned()),
             Expression::Computed(name) => self.visit(object, name.as_str())?,
             Expression::Arrow(arrow) => self.arrow(object, &arrow.steps, arrow.target.as_str())?,
