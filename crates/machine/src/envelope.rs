@@ -55,6 +55,8 @@ pub mod since {
     pub const ESCAPED_IDS: u32 = 9;
     /// An audit leaf also commits to the values that its change replaced, and to no secret.
     pub const PREVIOUS_VALUES: u32 = 9;
+    /// A schema write scans the relationships of each narrowed type once, and not once for each relation.
+    pub const SINGLE_SCHEMA_SCAN: u32 = 9;
     /// A schedule may name a time zone.
     pub const SCHEDULE_ZONES: u32 = 9;
     /// The cluster has a preference for the region of its leader.

@@ -464,6 +464,11 @@ pub enum Refusal {
     /// A deactivated subject cannot request, approve or receive elevated access.
     #[error("`{0}` is deactivated: lift that with `deactivation remove {0}`")]
     Deactivated(Object),
+    /// A lock would cover the holders of grants, so that creating a grant could remove access.
+    #[error(
+        "a lock cannot target `{0}`, which the schema computes from `granted`: lock a relation, a subject or an object"
+    )]
+    LockOnGrants(LockTarget),
 }
 
 impl From<elevation::Refusal> for Refusal {
@@ -544,6 +549,7 @@ impl Refusal {
             | Self::Deactivated(_)
             | Self::LastAdministratorKey
             | Self::SchemaLocked { .. }
+            | Self::LockOnGrants(_)
             | Self::RoleBuiltIn(_) => RefusalKind::FailedPrecondition,
             Self::InheritanceCycle(_)
             | Self::EndsBeforeStart { .. }
@@ -619,6 +625,7 @@ impl Refusal {
             Self::TenantNotSystem(_) => "TENANT_NOT_SYSTEM",
             Self::HistoryFloorOutOfRange { .. } => "HISTORY_FLOOR_OUT_OF_RANGE",
             Self::SchemaInvalid(_) => "SCHEMA_INVALID",
+            Self::LockOnGrants(_) => "LOCK_ON_GRANTS",
             Self::SchemaInUse { .. } | Self::SchemaLocked { .. } => "SCHEMA_IN_USE",
             Self::TypeUnknown(_) => "TYPE_NOT_FOUND",
             Self::RelationUnknown { .. } => "RELATION_NOT_FOUND",

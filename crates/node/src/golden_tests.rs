@@ -209,7 +209,8 @@ fn message_after(previous: Option<&Message>) -> Option<Message> {
         Some(Message::Proofs) => Message::StateHash(Revision(300)),
         Some(Message::StateHash(_)) => Message::Replication,
         Some(Message::Replication) => Message::CallBack,
-        Some(Message::CallBack) => return None,
+        Some(Message::CallBack) => Message::CompileSchema("t".parse().unwrap(), 9, "s".to_owned()),
+        Some(Message::CompileSchema(..)) => return None,
     })
 }
 
@@ -298,7 +299,8 @@ fn answer_after(previous: Option<&Answer>) -> Option<Answer> {
         Some(Answer::Crowded(_)) => Answer::StateHash(Some([4; 32])),
         Some(Answer::StateHash(_)) => Answer::Replication(Some(replication_report())),
         Some(Answer::Replication(_)) => Answer::Reaches(true),
-        Some(Answer::Reaches(_)) => return None,
+        Some(Answer::Reaches(_)) => Answer::SchemaCompiled,
+        Some(Answer::SchemaCompiled) => return None,
     })
 }
 

@@ -31,6 +31,8 @@ pub(crate) enum Message {
     Replication,
     /// Asks the receiver to call the sender over its own connection.
     CallBack,
+    /// Asks the receiver to compile a tenant's schema for a cluster version, because it is about to be proposed.
+    CompileSchema(TenantId, u32, String),
 }
 
 /// A membership or leadership change.
@@ -114,6 +116,8 @@ pub(crate) enum Answer {
     Replication(Option<ReplicationReport>),
     /// Whether the requested call-back reached its target.
     Reaches(bool),
+    /// The request to compile a schema was handled.
+    SchemaCompiled,
 }
 
 /// A node's self-reported status.

@@ -31,6 +31,7 @@ use crate::tasks::replication::RaisedAlarms;
 use crate::time::Time;
 use crate::watch::Watchers;
 use crate::write::fair_queue::FairQueue;
+use crate::write::precompile::Precompiler;
 use crate::write::write_budget::WriteBudget;
 
 /// A running node.
@@ -65,6 +66,8 @@ pub struct Node {
     pub(crate) writers: Arc<FairQueue>,
     /// Bounds the bytes of writes that are not yet visible, while this node leads.
     pub(crate) write_budget: Arc<WriteBudget>,
+    /// Compiles schemas before they are applied.
+    pub(crate) precompiler: Precompiler,
     /// The replication alarms, while this node leads.
     pub(crate) replication_alarms: RaisedAlarms,
     /// Injected faults (mutants). Empty outside tests.
@@ -323,6 +326,10 @@ impl Node {
             Ok(Message::MayLead) => Answer::MayLead(self.group.may_lead()),
             Ok(Message::Proofs) => Answer::Proofs(self.proofs()),
             Ok(Message::StateHash(revision)) => Answer::StateHash(self.state_hash(revision).map(Sum::to_bytes)),
+            Ok(Message::CompileSchema(tenant, version, text)) => {
+                self.precompiler.compile(&tenant, version, &text).await;
+                Answer::SchemaCompiled
+            }
             Ok(Message::CallBack) => self.reaches(from).await,
             Ok(Message::Replication) => Answer::Replication(self.own_replication()),
             Err(error) => Answer::Failed(error.to_string()),

@@ -38,6 +38,7 @@ use crate::tasks::settle::settle_leases;
 use crate::time::{Time, confirm_time, reset_after_first_sync};
 use crate::watch::Watchers;
 use crate::write::fair_queue::FairQueue;
+use crate::write::precompile::Precompiler;
 use crate::write::propose;
 use crate::write::write_budget::WriteBudget;
 
@@ -169,6 +170,7 @@ impl Node {
                 lane: Arc::new(WorkerPool::new(long)),
                 writers,
                 write_budget: WriteBudget::new(),
+                precompiler: Precompiler::default(),
                 replication_alarms: RaisedAlarms::default(),
                 faults,
                 fatal_error: SetOnce::new(),

@@ -2,6 +2,7 @@
 
 mod dry_run;
 pub(crate) mod fair_queue;
+pub(crate) mod precompile;
 pub(crate) mod propose;
 pub(crate) mod write_budget;
 pub(crate) mod write_request;

@@ -2,7 +2,7 @@
 
 use portcullis_machine::Refusal;
 use portcullis_model::TenantId;
-use portcullis_schema::{Schema, compile, diff, has_spicedb_layout, print};
+use portcullis_schema::{Edition, Schema, Shared, compile, diff, has_spicedb_layout, print};
 use portcullis_service::error::Cause;
 use portcullis_service::{Call, Code, Error, error as native};
 use portcullis_wire::authzed::server::schema_service_server::SchemaService;
@@ -63,7 +63,7 @@ async fn write_schema(call: Call<v1::WriteSchemaRequest>, tenant: TenantId) -> R
     let written = written.map_err(|refused| match refused.details().cause {
         // The refusal has the text of the problems, but not their kinds.
         Some(Cause::Refused(Refusal::SchemaInvalid(_))) => {
-            compile(&call.message.schema).err().map_or(refused, |problems| error::schema(&problems))
+            Shared::compile(Edition::LATEST, &call.message.schema).schema().err().map_or(refused, error::schema)
         }
         _ => refused,
     })?;
@@ -141,7 +141,7 @@ async fn compiled<T>(
 }
 
 fn stored(text: &str) -> Schema {
-    compile(text).expect("INVARIANT: only valid schemas are stored")
+    Shared::compile(Edition::LATEST, text).schema().expect("INVARIANT: only valid schemas are stored")
 }
 
 fn none() -> Error {

@@ -25,7 +25,10 @@ impl CreateLock {
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let Context { state, tenant, clock, .. } = context;
         match state.schema(tenant)? {
-            Some(schema) => typed::check_subject(&schema, self.target.as_subject())?,
+            Some(schema) => {
+                typed::check_subject(&schema, self.target.as_subject())?;
+                typed::check_lock_ignores_grants(&schema, &self.target)?;
+            }
             None => schemaless::check_subject(self.target.as_subject())?,
         }
         let locks = state.locks(tenant)?;

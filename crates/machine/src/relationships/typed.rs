@@ -1,6 +1,6 @@
 //! Validates relationships against a schema.
 
-use portcullis_model::{Qualifier, RelationName, Relationship, Subject, Tuple, TupleFilter, TypeName};
+use portcullis_model::{LockTarget, Qualifier, RelationName, Relationship, Subject, Tuple, TupleFilter, TypeName};
 use portcullis_schema::{AllowedSubject, Edition, Member, Relation, Schema, SubjectKind};
 
 use super::schemaless;
@@ -46,6 +46,16 @@ pub fn check_relationship(schema: Option<&Schema>, relationship: &Relationship) 
         return Ok(());
     }
     check_tuple(schema, &tuple)
+}
+
+/// Refuses a lock on a userset that grants can add to. Only schemas of cluster version 9 have such usersets.
+pub(crate) fn check_lock_ignores_grants(schema: &Schema, target: &LockTarget) -> Result<(), Refusal> {
+    match target.as_subject() {
+        Subject::Userset { object, relation } if schema.depends_on_grants(&object.object_type, relation.as_str()) => {
+            Err(Refusal::LockOnGrants(target.clone()))
+        }
+        Subject::Userset { .. } | Subject::Object(_) | Subject::Wildcard(_) => Ok(()),
+    }
 }
 
 /// Like [`check_tuple`], with the diagnostics of an edition.

@@ -1,10 +1,13 @@
-use portcullis_model::{TenantId, Tuple, TupleFilter};
-use portcullis_schema::{Relation, Schema, compile_in};
+use std::cell::Cell;
+use std::collections::BTreeSet;
+
+use portcullis_model::{CaveatName, RelationName, TenantId, Tuple, TupleFilter, TypeName};
+use portcullis_schema::{AllowedSubject, Caveat, Edition, Relation, Schema, Shared, SubjectKind};
 use serde::{Deserialize, Serialize};
 
-use super::typed::{check_subject, check_tuple_in};
+use super::typed::{check_lock_ignores_grants, check_subject, check_tuple_in};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, StoredSchema, Touch, WriteSet, since};
+use crate::{Effect, Outcome, Read, Refusal, State, StoredSchema, Touch, VERSION_SUPPORTED, WriteSet, since};
 
 /// Maximum number of conflicting relationships listed in a refusal.
 const NAMED_MAX: usize = 10;
@@ -17,6 +20,14 @@ pub struct WriteSchema {
 }
 
 impl WriteSchema {
+    /// Does all the compiling that applying a schema at a cluster version needs. While the result is held, applying it
+    /// compiles nothing.
+    pub fn precompile(version: u32, text: &str) -> [Shared; 2] {
+        let decided = Shared::compile(edition(version), text);
+        let stored = if decided.schema().is_ok() { Shared::compile(Edition::LATEST, text) } else { decided.clone() };
+        [decided, stored]
+    }
+
     #[expect(clippy::unused_self, reason = "every command has this method")]
     pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
         let touch = || vec![Touch::Schema(tenant.clone())];
@@ -28,9 +39,9 @@ impl WriteSchema {
         if context.version >= since::CALLERS && **tenant == TenantId::system() {
             return Err(Refusal::SchemaOfSystem.into());
         }
-        let edition = context.edition();
+        let compiled = Shared::compile(edition(context.version), &self.text);
         let schema =
-            compile_in(edition, &self.text).map_err(|problems| Refusal::SchemaInvalid(problems.message(edition)))?;
+            compiled.schema().map_err(|problems| Refusal::SchemaInvalid(problems.message(context.edition())))?;
         let old = state.schema(tenant)?;
         if old.as_ref() == Some(&schema) {
             return Ok((Outcome::Done, Vec::new()));
@@ -40,16 +51,9 @@ impl WriteSchema {
             if check_subject(&schema, lock.target.as_subject()).is_err() {
                 return Err(Refusal::SchemaLocked { id: lock.id, target: lock.target }.into());
             }
+            check_lock_ignores_grants(&schema, &lock.target)?;
         }
-        let mut in_the_way = Vec::new();
-        for filter in narrowed(old.as_ref(), &schema) {
-            let is_in_the_way = |tuple: &Tuple| check_tuple_in(edition, &schema, tuple).is_err();
-            let most = NAMED_MAX + 1 - in_the_way.len();
-            in_the_way.extend(state.tuples_where(tenant, &filter, most, &is_in_the_way)?);
-            if in_the_way.len() > NAMED_MAX {
-                break;
-            }
-        }
+        let mut in_the_way = disallowed(context, old.as_ref(), &schema)?;
         if !in_the_way.is_empty() {
             let more = in_the_way.len() > NAMED_MAX;
             in_the_way.truncate(NAMED_MAX);
@@ -60,33 +64,63 @@ impl WriteSchema {
     }
 }
 
-/// Returns filters for the relationships that the new schema may disallow. Without an old schema, that is all of them.
-fn narrowed(old: Option<&Schema>, new: &Schema) -> Vec<TupleFilter> {
-    let Some(old) = old else { return vec![TupleFilter::default()] };
-    let mut filters = Vec::new();
+/// Returns the edition to compile a schema in. Stored schemas are compiled in the latest one, so entries of the newest
+/// version share that result.
+fn edition(version: u32) -> Edition {
+    if version == VERSION_SUPPORTED { Edition::LATEST } else { Edition::of(version) }
+}
+
+/// Returns stored relationships that the new schema does not allow: one more than a refusal lists, or all if they are fewer.
+fn disallowed<S: State>(context: &Context<'_, S>, old: Option<&Schema>, new: &Schema) -> Read<Vec<Tuple>> {
+    let Context { state, tenant, .. } = context;
+    let is_disallowed = |tuple: &Tuple| check_tuple_in(context.edition(), new, tuple).is_err();
+    let Some(old) = old else {
+        return state.tuples_where(tenant, &TupleFilter::default(), NAMED_MAX + 1, &is_disallowed);
+    };
+    let is_changed =
+        |caveat: &&Caveat| new.caveat(&caveat.name).is_none_or(|kept| kept.parameters != caveat.parameters);
+    let changed_caveats: BTreeSet<&CaveatName> = old.caveats().filter(is_changed).map(|caveat| &caveat.name).collect();
+    let mut found = Vec::new();
     for definition in old.definitions() {
         let kept = new.definition(definition.name());
-        for relation in definition.relations() {
+        let is_narrowed = |relation: &&Relation| {
             let kept = kept.and_then(|definition| definition.relation(relation.name.as_str()));
-            if !kept.is_some_and(|kept| is_same(relation, kept, old, new)) {
-                filters.push(TupleFilter {
-                    resource_type: Some(definition.name().clone()),
-                    relation: Some(relation.name.clone()),
-                    ..TupleFilter::default()
-                });
+            !kept.is_some_and(|kept| allows_all(relation, kept, &changed_caveats))
+        };
+        let narrowed: Vec<&RelationName> =
+            definition.relations().iter().filter(is_narrowed).map(|one| &one.name).collect();
+        // Every scan reads all relationships of the type, so version 9 scans once. That changes which ones are listed.
+        let per_scan = if context.version >= since::SINGLE_SCHEMA_SCAN { narrowed.len().max(1) } else { 1 };
+        let filter = TupleFilter { resource_type: Some(definition.name().clone()), ..TupleFilter::default() };
+        for relations in narrowed.chunks(per_scan) {
+            let relations: BTreeSet<&RelationName> = relations.iter().copied().collect();
+            let is_empty = Cell::new(true);
+            let is_wanted = |tuple: &Tuple| {
+                is_empty.set(false);
+                relations.contains(&tuple.relationship.relation) && is_disallowed(tuple)
+            };
+            found.extend(state.tuples_where(tenant, &filter, NAMED_MAX + 1 - found.len(), &is_wanted)?);
+            if found.len() > NAMED_MAX {
+                return Ok(found);
+            }
+            if is_empty.get() {
+                break;
             }
         }
     }
-    filters
+    Ok(found)
 }
 
 /// Returns whether the new relation allows everything that the old one did, with the same caveat parameters.
-fn is_same(old: &Relation, new: &Relation, old_schema: &Schema, new_schema: &Schema) -> bool {
-    old.subjects.iter().all(|allowed| {
-        let parameters = |schema: &Schema| {
-            let caveat = allowed.caveat.as_ref().and_then(|name| schema.caveat(name).cloned());
-            caveat.map(|caveat| caveat.parameters)
-        };
-        new.subjects.contains(allowed) && parameters(old_schema) == parameters(new_schema)
-    })
+fn allows_all(old: &Relation, new: &Relation, changed_caveats: &BTreeSet<&CaveatName>) -> bool {
+    fn key(subject: &AllowedSubject) -> (&TypeName, &SubjectKind, Option<&CaveatName>, bool) {
+        (&subject.object_type, &subject.kind, subject.caveat.as_ref(), subject.expiration)
+    }
+    if old.subjects.iter().filter_map(|subject| subject.caveat.as_ref()).any(|name| changed_caveats.contains(name)) {
+        return false;
+    }
+    old.subjects == new.subjects || {
+        let allowed: BTreeSet<_> = new.subjects.iter().map(key).collect();
+        old.subjects.iter().all(|subject| allowed.contains(&key(subject)))
+    }
 }

@@ -221,6 +221,7 @@ impl Node {
                 | Answer::About(_)
                 | Answer::MayLead(_)
                 | Answer::Reaches(_)
+                | Answer::SchemaCompiled
                 | Answer::Proofs(_)
                 | Answer::LowDisk(_)
                 | Answer::OverQuota(_)

@@ -255,6 +255,7 @@ impl Node {
         if let Some(low) = self.low_disk().filter(|_| adds) {
             return Answer::LowDisk(low);
         }
+        let Ok(_precompiled) = self.precompile(&draft).await else { return Answer::Crowded(draft.tenant) };
         let (place, permit) = match self.admit_write(&draft).await {
             Ok(admitted) => admitted,
             Err(Overloaded(tenant)) => return Answer::Crowded(tenant),
@@ -389,6 +390,7 @@ fn attempt(answer: Answer) -> Attempt {
         | Answer::Reaches(_)
         | Answer::Proofs(_)
         | Answer::StateHash(_)
+        | Answer::SchemaCompiled
         | Answer::Replication(_) => Attempt::Unknown("the leader sent an unexpected response".to_owned()),
     }
 }

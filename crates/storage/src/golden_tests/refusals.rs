@@ -164,7 +164,8 @@ fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
         Some(Refusal::OwnRestriction { .. }) => Refusal::LastAdministratorKey,
         Some(Refusal::LastAdministratorKey) => Refusal::DeactivationMissing("user:a".parse().unwrap()),
         Some(Refusal::DeactivationMissing(_)) => Refusal::Deactivated("user:a".parse().unwrap()),
-        Some(Refusal::Deactivated(_)) => return None,
+        Some(Refusal::Deactivated(_)) => Refusal::LockOnGrants(lock().target),
+        Some(Refusal::LockOnGrants(_)) => return None,
     })
 }
 

@@ -13,6 +13,7 @@ mod moments;
 mod overlay;
 mod releases;
 mod requests;
+mod schemas;
 mod scripts;
 mod snapshots;
 mod speculative;

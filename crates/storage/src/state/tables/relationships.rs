@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use portcullis_machine::StoredSchema;
 use portcullis_machine::command::DueRelationship;
 use portcullis_model::{Qualifier, Relationship, SubjectFilter, TenantId, Timestamp, Tuple, TupleFilter};
-use portcullis_schema::Schema;
+use portcullis_schema::{Edition, Schema, Shared};
 
 use super::InUse;
 use crate::state::batch::Batch;
@@ -235,9 +235,9 @@ impl Batch<'_> {
     }
 }
 
-/// Compiles a stored schema.
+/// Compiles a stored schema, unless the process already has the result.
 pub(crate) fn compiled(schema: &StoredSchema) -> Schema {
-    portcullis_schema::compile(&schema.text).expect("INVARIANT: only valid schemas are stored")
+    Shared::compile(Edition::LATEST, &schema.text).schema().expect("INVARIANT: only valid schemas are stored")
 }
 
 /// Decodes a tuple from a row of [`TUPLE`].
