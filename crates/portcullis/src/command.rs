@@ -4,6 +4,7 @@ pub(crate) mod access_review;
 mod all_tenants;
 pub(crate) mod audit;
 mod authority;
+mod bypass;
 pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod deactivation;

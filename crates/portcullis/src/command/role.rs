@@ -5,6 +5,7 @@ use portcullis_client::{Client, v1};
 use portcullis_model::{PermissionPattern, RoleId};
 use portcullis_wire::FieldMask;
 
+use super::bypass::warn_about_role;
 use super::write_options;
 use crate::args::{AsOf, Output, RoleContents, Write};
 use crate::output;
@@ -110,7 +111,9 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let (permissions, inherits) = texts(&contents);
             let request =
                 v1::CreateRoleRequest { tenant, id: id.to_string(), permissions, inherits, elevated_only, options };
-            print(output, &client.create_role(request).await?.role.unwrap_or_default());
+            let role = client.create_role(request).await?.role.unwrap_or_default();
+            print(output, &role);
+            warn_about_role(client, Some(&role)).await;
         }
         Command::Get { id, as_of } => {
             let consistency = super::as_of(&as_of)?;
@@ -146,11 +149,13 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 v1::UpdateRoleRequest { tenant, id: id.to_string(), permissions, inherits, elevated_only, options };
             let answer = client.update_role(request).await?;
             output::one(output, &answer, |answer| changed(answer.role.as_ref(), answer.dormant_grants));
+            warn_about_role(client, answer.role.as_ref()).await;
             output::warnings(&answer.warnings);
         }
         Command::Edit(edit) => {
             let answer = client.edit_role(edit_request(*edit)?).await?;
             output::one(output, &answer, |answer| changed(answer.role.as_ref(), answer.dormant_grants));
+            warn_about_role(client, answer.role.as_ref()).await;
         }
         Command::Delete { id, write } => {
             let request = v1::DeleteRoleRequest { tenant, id: id.to_string(), options: Some(write_options(write)) };

@@ -64,7 +64,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
     match command {
         Command::Write { file, write } => {
             let schema = sendable(&file)?;
-            if compile(&schema).is_ok_and(|schema| schema.definitions().next().is_none()) {
+            let parsed = compile(&schema).ok();
+            if parsed.as_ref().is_some_and(|schema| schema.definitions().next().is_none()) {
                 eprintln!("warning: `{}` defines no type, and replaces the whole schema", file.display());
             }
             let request = v1::WriteSchemaRequest { tenant: String::new(), schema, options: Some(write_options(write)) };
@@ -72,6 +73,9 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             output::one(output, &answer, |answer| {
                 format!("written at revision {}", revision(answer.position.as_ref()))
             });
+            if let Some(schema) = &parsed {
+                super::bypass::warn_about_schema(client, schema).await;
+            }
         }
         Command::Read { as_of } => {
             let request = v1::ReadSchemaRequest { tenant: String::new(), consistency: super::as_of(&as_of)? };
