@@ -93,7 +93,7 @@ impl Checker<'_> {
                 self.call(receiver.as_deref(), name, arguments, &expression.span)
             }
             ExpressionKind::Unary(UnaryOperator::Not, operand) => {
-                (Node::Not(Box::new(self.condition(operand, "what `!` negates"))), Kind::Bool)
+                (Node::Not(Box::new(self.condition(operand, "the operand of `!`"))), Kind::Bool)
             }
             ExpressionKind::Unary(UnaryOperator::Negate, operand) => self.negate(operand, &expression.span),
             ExpressionKind::Binary(operator, left, right) => self.binary(*operator, left, right, &expression.span),
@@ -155,7 +155,7 @@ impl Checker<'_> {
     }
 
     fn choice(&mut self, [condition, first, second]: &[Expression; 3], span: &Range<usize>) -> Part {
-        let condition = self.condition(condition, "what stands before `?`");
+        let condition = self.condition(condition, "the condition before `?`");
         let ((first, one), (second, two)) = (self.part(first), self.part(second));
         if !one.agrees(&two) && !self.is_null_pair(&one, &two) {
             let problem = ProblemKind::Branches { first: one.to_string(), second: two.to_string() };

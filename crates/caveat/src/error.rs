@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use crate::edition::Edition;
 use crate::types::Type;
-use crate::wording_v8;
+use crate::{phrases_v8, wording_v8};
 
 /// An invalid context or a failed evaluation. The same context produces the same error on every node, so retrying with
 /// it does not help.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The context contains a name that is not a parameter of the caveat.
-    #[error("there is no parameter `{name}`: {}", remedy(.similar.as_deref()))]
+    #[error("unknown parameter `{name}`: {}", remedy(.similar.as_deref()))]
     UnknownParameter {
         /// The unknown name.
         name: Arc<str>,
@@ -19,7 +19,7 @@ pub enum Error {
         similar: Option<Arc<str>>,
     },
     /// A context value does not match the type of its parameter.
-    #[error("parameter `{parameter}` takes {expected}, and `{given}` does not fit: give {form}")]
+    #[error("parameter `{parameter}` has type {expected}, but the value is `{given}`: provide {form}")]
     WrongType {
         /// The parameter.
         parameter: Arc<str>,
@@ -31,13 +31,13 @@ pub enum Error {
         form: &'static str,
     },
     /// A key is not in the map.
-    #[error("there is no key `{key}`: give it, or ask `has` or `in` first")]
+    #[error("no such key `{key}`: provide it, or test for it with `has` or `in`")]
     NoSuchKey {
         /// The key, truncated.
         key: String,
     },
     /// A list index is out of range.
-    #[error("there is no element {index} in a list of {length}: compare with `size` first")]
+    #[error("index {index} is out of range for a list of size {length}: check `size` first")]
     NoSuchElement {
         /// The index.
         index: String,
@@ -45,7 +45,7 @@ pub enum Error {
         length: usize,
     },
     /// A result overflows its type.
-    #[error("the result of `{operation}` is too large or too small for {result}: give other values")]
+    #[error("the result of `{operation}` overflows {result}: use smaller operands")]
     Overflow {
         /// The operator or function.
         operation: &'static str,
@@ -53,13 +53,15 @@ pub enum Error {
         result: &'static str,
     },
     /// A division by zero.
-    #[error("`{operation}` divides by zero: compare with 0 first")]
+    #[error("division by zero in `{operation}`: check the divisor first")]
     DivisionByZero {
         /// The operator.
         operation: &'static str,
     },
     /// Dynamically typed operands have types that the operation does not accept.
-    #[error("`{operation}` does not take {given}: convert them, or declare the parameters with their types")]
+    #[error(
+        "`{operation}` is not defined for {given}: convert the operands, or declare the parameters with their types"
+    )]
     WrongOperands {
         /// The operator or function.
         operation: &'static str,
@@ -67,7 +69,7 @@ pub enum Error {
         given: String,
     },
     /// A value cannot be converted.
-    #[error("`{given}` does not convert to {expected}: give {form}")]
+    #[error("cannot convert `{given}` to {expected}: provide {form}")]
     Unconvertible {
         /// The target type.
         expected: Type,
@@ -77,19 +79,19 @@ pub enum Error {
         form: &'static str,
     },
     /// A string is not a CIDR range.
-    #[error("`{given}` is no range of addresses: give one such as `10.0.0.0/8` or `2001:db8::/32`")]
+    #[error("`{given}` is not a CIDR range: use one such as `10.0.0.0/8` or `2001:db8::/32`")]
     NotRange {
         /// The string, truncated.
         given: String,
     },
-    /// A string is not `UTC` or a fixed offset, the only time zones that resolve identically on every node.
-    #[error("`{given}` is no time zone that is the same everywhere: give an offset such as `+02:00`, or `UTC`")]
+    /// A string is neither a fixed offset nor a zone of the built-in database.
+    #[error("`{given}` is not a time zone: use a name such as `Europe/Berlin`, or an offset such as `+02:00`")]
     NotZone {
         /// The string, truncated.
         given: String,
     },
     /// A string is not a valid pattern, or the pattern is too large.
-    #[error("`{given}` is no pattern: {problem}")]
+    #[error("`{given}` is not a valid pattern: {problem}")]
     NotPattern {
         /// The string, truncated.
         given: String,
@@ -97,13 +99,13 @@ pub enum Error {
         problem: PatternProblem,
     },
     /// A map literal has a duplicate key.
-    #[error("the key `{key}` comes twice: keep one of them")]
+    #[error("duplicate map key `{key}`: remove one of the entries")]
     DuplicateKey {
         /// The key, truncated.
         key: String,
     },
     /// A string would be longer than `limit::TEXT_BYTES_MAX`.
-    #[error("a text would be {length} bytes long, and the most is {most}: give shorter ones")]
+    #[error("a string would be {length} bytes long, and the maximum is {most}: use shorter strings")]
     TextTooLong {
         /// Its length in bytes.
         length: usize,
@@ -111,13 +113,15 @@ pub enum Error {
         most: usize,
     },
     /// A value is nested more deeply than `limit::VALUE_NESTING_MAX`.
-    #[error("a value is nested more than {most} levels deep: give a flatter one")]
+    #[error("a value is nested more than {most} levels deep: flatten it")]
     TooDeep {
         /// The limit in levels.
         most: u32,
     },
     /// The evaluation exceeded `limit::STEPS_MAX`.
-    #[error("the caveat takes more than {most} steps with this context: give less, or simplify the expression")]
+    #[error(
+        "the caveat takes more than {most} steps with this context: send a smaller context, or simplify the expression"
+    )]
     CostExceeded {
         /// The limit in steps.
         most: u64,
@@ -137,7 +141,7 @@ pub enum Error {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PatternProblem {
     /// The pattern is longer than `limit::PATTERN_BYTES_MAX`.
-    #[error("it is {length} bytes long, and the most is {most}: shorten it")]
+    #[error("it is {length} bytes long, and the maximum is {most}: shorten it")]
     TooLong {
         /// Its length in bytes.
         length: usize,
@@ -145,16 +149,16 @@ pub enum PatternProblem {
         most: usize,
     },
     /// The pattern is not valid RE2 syntax.
-    #[error("correct its syntax, which is that of RE2: escape signs that stand for themselves by `\\`, close groups")]
+    #[error("use RE2 syntax, close every group and class, and escape literal punctuation with `\\`")]
     Syntax,
     /// The expression has more than `limit::PATTERNS_MAX` patterns.
-    #[error("there are more than {most} in one expression: join some by `|`")]
+    #[error("the expression has more than {most} patterns: combine some with `|`")]
     TooMany {
         /// The limit.
         most: usize,
     },
     /// The compiled automaton exceeds `limit::PATTERN_MEMORY_BYTES_MAX` or `limit::GIVEN_PATTERN_MEMORY_BYTES_MAX`.
-    #[error("it takes more than the {most} bytes of memory that are left: repeat less, or use smaller classes")]
+    #[error("it needs more than the remaining {most} bytes of memory: use smaller repetition counts")]
     TooLarge {
         /// The limit in bytes.
         most: usize,
@@ -164,7 +168,7 @@ pub enum PatternProblem {
 impl Error {
     /// Returns the message in the wording of `edition`.
     pub fn message(&self, edition: Edition) -> String {
-        if edition == Edition::V8 { wording_v8::error(self) } else { self.to_string() }
+        if edition == Edition::V8 { wording_v8::error(&phrases_v8::error(self)) } else { self.to_string() }
     }
 
     /// Returns whether a short-circuiting operand, such as `true` in `||`, suppresses this error. An invalid context
@@ -202,6 +206,6 @@ pub(crate) fn shortened(text: &str) -> String {
 }
 
 fn remedy(similar: Option<&str>) -> String {
-    let otherwise = "leave it out";
+    let otherwise = "remove it";
     similar.map_or_else(|| otherwise.to_owned(), |similar| format!("{otherwise}, or did you mean `{similar}`?"))
 }

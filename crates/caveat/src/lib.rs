@@ -28,6 +28,7 @@ mod missing;
 mod moment;
 mod parse;
 mod pattern;
+mod phrases_v8;
 mod problem;
 mod program;
 mod similar;

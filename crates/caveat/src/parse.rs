@@ -85,7 +85,7 @@ impl Parser<'_> {
 
     fn choice(&mut self, condition: Expression) -> Parsed<Expression> {
         let first = self.operators(1)?;
-        self.expect(":", "`:` and the other result")?;
+        self.expect(":", "`:` and the other branch")?;
         let second = self.expression()?;
         let span = condition.span.start..self.end;
         let depth = condition.depth.max(first.depth).max(second.depth);

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use crate::edition::Edition;
 use crate::error::{Error, PatternProblem};
-use crate::wording_v8;
+use crate::{phrases_v8, wording_v8};
 
 /// A compile error in an expression. Correct the expression and compile it again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub enum ProblemKind {
         most: usize,
     },
     /// There are more parameters than `limit::PARAMETERS_MAX`.
-    #[error("the caveat has {count} parameters: the most is {most}; put some of them into a map")]
+    #[error("the caveat has {count} parameters, and the maximum is {most}: move some into a map")]
     TooManyParameters {
         /// The number of parameters.
         count: usize,
@@ -42,22 +42,22 @@ pub enum ProblemKind {
         most: usize,
     },
     /// A character that is not valid in the language.
-    #[error("`{}` means nothing here: remove it", .found.escape_debug())]
+    #[error("unexpected character `{}`: remove it", .found.escape_debug())]
     UnexpectedCharacter {
         /// The character.
         found: char,
     },
     /// A string literal has no closing quote.
-    #[error("this text does not end: close it by the quote that it began with")]
+    #[error("unterminated string: add the closing quote")]
     UnterminatedText,
     /// An invalid escape sequence.
-    #[error("`{escape}` is no escape: write `\\\\` for a backslash, or a raw text `r\"…\"`")]
+    #[error("`{escape}` is not a valid escape: write `\\\\` for a backslash, or use a raw string `r\"…\"`")]
     BadEscape {
         /// The escape sequence.
         escape: String,
     },
     /// A number is malformed or out of range.
-    #[error("`{text}` is no number that fits: give one of 64 bits")]
+    #[error("`{text}` is not a valid 64-bit number: correct it")]
     BadNumber {
         /// The number as written.
         text: String,
@@ -71,20 +71,20 @@ pub enum ProblemKind {
         expected: &'static str,
     },
     /// A CEL reserved word is used as a name.
-    #[error("`{word}` is a word of the language: choose another name")]
+    #[error("`{word}` is a reserved word: choose another name")]
     ReservedWord {
         /// The word.
         word: String,
     },
-    /// Optional values, which are not supported.
-    #[error("optional fields and elements are not supported: write `has(m.f) ? m.f : other`")]
+    /// Optional values in an edition that lacks them.
+    #[error("optional fields and elements need cluster version 9: write `has(m.f) ? m.f : other`")]
     Optional,
     /// Message construction, which caveats do not support.
-    #[error("there are no messages: write a map, `{{\"name\": value}}`")]
+    #[error("message literals are not supported: write a map, `{{\"name\": value}}`")]
     Message,
 
     /// A name that is neither a parameter nor the variable of a macro.
-    #[error("`{name}` is no parameter: {}", remedy(.similar.as_deref(), "declare it"))]
+    #[error("unknown parameter `{name}`: {}", remedy(.similar.as_deref(), "declare it"))]
     UnknownName {
         /// The name.
         name: String,
@@ -92,7 +92,7 @@ pub enum ProblemKind {
         similar: Option<String>,
     },
     /// A function that does not exist.
-    #[error("there is no function `{name}`: {}", remedy(.similar.as_deref(), "remove the call"))]
+    #[error("unknown function `{name}`: {}", remedy(.similar.as_deref(), "remove the call"))]
     UnknownFunction {
         /// Its name.
         name: String,
@@ -100,10 +100,10 @@ pub enum ProblemKind {
         similar: Option<String>,
     },
     /// A call to `now`, which could give different results on different nodes.
-    #[error("there is no clock: declare a parameter of type timestamp, and let the request give the time")]
+    #[error("caveats cannot read the clock: declare a timestamp parameter, and pass the time in the request")]
     Clock,
     /// No overload of the function accepts the arguments.
-    #[error("`{name}` does not take {given}: {}", forms(.accepted))]
+    #[error("`{name}` has no overload {given}: {}", forms(.accepted))]
     WrongArguments {
         /// The function.
         name: String,
@@ -113,7 +113,7 @@ pub enum ProblemKind {
         accepted: Vec<String>,
     },
     /// A macro is used with the wrong syntax.
-    #[error("`{name}` is written as `{form}`")]
+    #[error("`{name}` must be written as `{form}`")]
     MacroForm {
         /// The macro.
         name: &'static str,
@@ -121,7 +121,7 @@ pub enum ProblemKind {
         form: &'static str,
     },
     /// A macro iterates over a value that is not a list or map.
-    #[error("`{name}` goes through lists and the keys of maps, not {found}: name one of them before the dot")]
+    #[error("`{name}` cannot iterate over {found}: call it on a list or a map")]
     NotIterable {
         /// The macro.
         name: &'static str,
@@ -129,7 +129,7 @@ pub enum ProblemKind {
         found: String,
     },
     /// The operator does not accept the types of its operands.
-    #[error("`{operator}` does not take {given}: {remedy}")]
+    #[error("`{operator}` is not defined for {given}: {remedy}")]
     WrongOperands {
         /// The operator.
         operator: &'static str,
@@ -147,7 +147,7 @@ pub enum ProblemKind {
         found: String,
     },
     /// The branches of a conditional have different types.
-    #[error("both results of `? :` must have one type, not {first} and {second}: convert one of them")]
+    #[error("both branches of `? :` must have the same type, not {first} and {second}: convert one of them")]
     Branches {
         /// The type of the first branch.
         first: String,
@@ -155,7 +155,7 @@ pub enum ProblemKind {
         second: String,
     },
     /// A field is selected from a type that has no fields.
-    #[error("{found} has no fields, so there is no `{field}`: only maps have, and functions are called with `()`")]
+    #[error("{found} has no field `{field}`: only maps have fields; to call a function, add `()`")]
     NoFields {
         /// The type.
         found: String,
@@ -163,25 +163,27 @@ pub enum ProblemKind {
         field: String,
     },
     /// A map key has an unsupported type.
-    #[error("{found} is no key of a map: use bool, int, uint or string")]
+    #[error("{found} cannot be a map key: use bool, int, uint or string")]
     BadKey {
         /// Its type.
         found: String,
     },
     /// A constant subexpression always fails.
-    #[error("this fails every time: {error}")]
+    #[error("this always fails: {error}")]
     Constant {
         /// The evaluation error.
         error: Error,
     },
     /// A `matches` pattern is invalid.
-    #[error("this is no pattern: {problem}")]
+    #[error("invalid pattern: {problem}")]
     Pattern {
         /// The problem with the pattern.
         problem: PatternProblem,
     },
     /// The expression may take more than `limit::STEPS_MAX`, even with a small context.
-    #[error("the expression may take {steps} steps, and the most is {most}: nest fewer macros, or shorten its lists")]
+    #[error(
+        "the expression may take {steps} steps, and the maximum is {most}: nest fewer macros, or shorten its lists"
+    )]
     TooCostly {
         /// The step bound for a small context.
         steps: u64,
@@ -193,7 +195,7 @@ pub enum ProblemKind {
 impl ProblemKind {
     /// Returns the message in the wording of `edition`.
     pub fn message(&self, edition: Edition) -> String {
-        if edition == Edition::V8 { wording_v8::problem(self) } else { self.to_string() }
+        if edition == Edition::V8 { wording_v8::problem(&phrases_v8::problem(self)) } else { self.to_string() }
     }
 }
 

@@ -8,11 +8,11 @@
 //! caveat (ip ipaddress, allowed list<string>) allowed.exists(range, ip.in_cidr(range)) -> ok
 //! evaluate {"allowed": ["10.0.0.0/8"]} with {"ip": "10.1.2.3"} -> holds
 //! evaluate {"ip": "10.1.2.3"} -> missing allowed
-//! write {"up": "10.1.2.3"} -> error: there is no parameter `up`: leave it out, or did you mean `ip`?
+//! write {"up": "10.1.2.3"} -> error: unknown parameter `up`: remove it, or did you mean `ip`?
 //! referenced -> ip, allowed
 //! cost -> 82 steps, at most 1000000
 //! caveat (n int) n + "x"
-//!   0..7 `+` does not take int and string: …
+//!   0..7 `+` is not defined for int and string: …
 //! ```
 //!
 //! The context before `with` is the relationship's. Without `with`, the only context is the request's.

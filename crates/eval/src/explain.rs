@@ -253,17 +253,17 @@ fn deny_steps<S: Snapshot>(
     let subject = subject.map(|subject| subject.to_string()).collect();
     let mut steps = vec![
         format!("the subject is {}", names(&scratch.subjects, subject)),
-        format!("the resource lies in {}", names(&scratch.scopes, vec![query.resource.to_string()])),
+        format!("the resource is in {}", names(&scratch.scopes, vec![query.resource.to_string()])),
     ];
     if rows.is_empty() {
-        steps.push("no grant joins the two".to_owned());
+        steps.push("no grant connects the subject to the resource".to_owned());
     }
     // One step over the limit is enough to detect truncation.
     steps.extend(rows.iter().take(STEPS_MAX).map(|judged| {
         let grant = describe(snapshot, &judged.row);
         let (object_type, permission) = (&query.resource.object_type, query.permission);
         match judged {
-            EvaluatedGrant { held: Bounds::NO, .. } => format!("{grant} does not hold {object_type}#{permission}"),
+            EvaluatedGrant { held: Bounds::NO, .. } => format!("{grant} does not include {object_type}#{permission}"),
             EvaluatedGrant { now: Bounds::MAYBE, .. } => format!("{grant} may have ended"),
             EvaluatedGrant { .. } => format!("{grant} depends on a pending change"),
         }

@@ -97,7 +97,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
                 let [base, taken] = &**operands;
                 self.expr(object, name, base, depth)?;
                 if !self.members.expr_value(object, base)?.is_no() {
-                    self.say(depth, "and without");
+                    self.say(depth, "excluding");
                     self.expr(object, name, taken, depth + 1)?;
                 }
             }
@@ -169,7 +169,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
         if value.is_no() {
             let step = match count {
                 0 => "it has no subjects".to_owned(),
-                _ => format!("none of its subjects is {} or has it for certain", self.subject),
+                _ => format!("none of its subjects is or certainly contains {}", self.subject),
             };
             self.say(depth, &step);
         }

@@ -238,7 +238,7 @@ impl fmt::Display for Change {
         match (self.takes_access, self.orphans) {
             (false, false) => Ok(()),
             (true, false) => f.write_str(" (may take access away)"),
-            (_, true) => f.write_str(" (may take access away, and stored relationships may be in the way)"),
+            (_, true) => f.write_str(" (may take access away, and stored relationships may prevent it)"),
         }
     }
 }

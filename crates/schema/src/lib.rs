@@ -27,6 +27,7 @@ mod layout;
 mod lint;
 mod name;
 mod parse;
+mod phrases_v8;
 mod place;
 mod print;
 mod problem;

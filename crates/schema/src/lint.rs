@@ -172,22 +172,28 @@ impl fmt::Display for Warning {
         let Self { kind, object_type, member, .. } = self;
         write!(f, "`{object_type}#{member}`: ")?;
         match kind {
-            WarningKind::RepeatsType => write!(f, "the name repeats that of its definition: leave that out")?,
+            WarningKind::RepeatsType => write!(f, "the name ends with the name of its definition: remove that suffix")?,
             WarningKind::MixedOperators => {
-                write!(f, "different operators meet, and `+` binds before `&` and `&` before `-`: add parentheses")?;
+                write!(
+                    f,
+                    "operators are mixed, and `+` binds tighter than `&`, and `&` tighter than `-`: add parentheses"
+                )?;
             }
             WarningKind::ArrowToRelation { arrow, target_type } => {
                 write!(
                     f,
-                    "`{arrow}` asks for a relation of `{target_type}`: define a permission there, and ask for it"
+                    "`{arrow}` targets a relation of `{target_type}`: define a permission there, and target that"
                 )?;
             }
             WarningKind::ArrowToNowhere { arrow, missing } => {
-                write!(f, "`{arrow}` leads nowhere, as no type on its way has `{missing}`: correct or remove it")?;
+                write!(
+                    f,
+                    "`{arrow}` never matches, because no type that it reaches has `{missing}`: correct or remove it"
+                )?;
             }
             WarningKind::ArrowOverUserset { arrow, userset } => write!(
                 f,
-                "`{arrow}` takes the object of `{userset}` and not who is in it: allow the object itself in the relation"
+                "`{arrow}` follows the object of `{userset}` and not its members: allow the object itself in the relation"
             )?,
         }
         write!(f, " ({})", kind.name())

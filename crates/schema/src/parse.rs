@@ -169,7 +169,7 @@ impl<'t> Parser<'t, '_> {
     fn use_feature(&mut self) -> Parsed<()> {
         self.advance();
         let Some(word) = self.word().filter(|word| !RESERVED.contains(word)) else {
-            return Err(self.unexpected("what to use: `expiration`, `self`, …"));
+            return Err(self.unexpected("a feature such as `expiration` or `self`"));
         };
         let name = word.to_owned();
         let place = self.current.place;

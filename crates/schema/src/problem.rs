@@ -7,7 +7,7 @@ use portcullis_caveat::Edition;
 use portcullis_model::NameError;
 
 use crate::excerpt::Excerpt;
-use crate::{limit, wording_v8};
+use crate::{limit, phrases_v8, wording_v8};
 
 /// A compile error. Correct the schema and compile it again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,13 +45,13 @@ pub enum ProblemKind {
         most: usize,
     },
     /// A character that is not valid in the language.
-    #[error("`{}` means nothing here: remove it", .found.escape_debug())]
+    #[error("unexpected character `{}`: remove it", .found.escape_debug())]
     UnexpectedCharacter {
         /// The character.
         found: char,
     },
     /// A `/*` has no closing `*/`.
-    #[error("this comment does not end: close it by `*/`")]
+    #[error("unterminated comment: close it with `*/`")]
     UnterminatedComment,
     /// An unexpected token.
     #[error("found {found}, expected {expected}")]
@@ -62,7 +62,7 @@ pub enum ProblemKind {
         expected: &'static str,
     },
     /// A reserved word is used as a name.
-    #[error("`{word}` is a word of the language: choose another name")]
+    #[error("`{word}` is a reserved word: choose another name")]
     ReservedWord {
         /// The word.
         word: String,
@@ -71,20 +71,20 @@ pub enum ProblemKind {
     #[error(transparent)]
     BadName(#[from] NameError),
     /// An expression is deeper than `limit::NESTING_MAX`.
-    #[error("this expression is nested more than {most} levels deep: move parts of it into permissions of their own")]
+    #[error("this expression is nested more than {most} levels deep: move parts of it into separate permissions")]
     NestedTooDeep {
         /// The limit in levels.
         most: usize,
     },
     /// An arrow is longer than `limit::ARROWS_MAX`.
-    #[error("more than {most} arrows in a row: go part of the way in a permission of the type on the way")]
+    #[error("more than {most} chained arrows: move part of the chain into a permission of an intermediate type")]
     TooManyArrows {
         /// The limit in arrows.
         most: usize,
     },
     /// The schema exceeds `limit::MENTIONS_MAX` after partials are expanded, or has more than `limit::REFERENCES_MAX`
     /// references.
-    #[error("the schema has more than {most} {what}: split it, or spread and follow fewer types")]
+    #[error("the schema has more than {most} {what}: use fewer partials and arrows, or split it")]
     TooLarge {
         /// The quantity that exceeds its limit.
         what: &'static str,
@@ -93,7 +93,7 @@ pub enum ProblemKind {
     },
 
     /// A `use` of an unknown feature.
-    #[error("`use {name}` is unknown: there are {}", crate::parse::features(Edition::LATEST).collect::<Vec<_>>().join(", "))]
+    #[error("`use {name}` is unknown: the features are {}", crate::parse::features(Edition::LATEST).collect::<Vec<_>>().join(", "))]
     UnknownFeature {
         /// The word after `use`.
         name: String,
@@ -105,13 +105,13 @@ pub enum ProblemKind {
         name: String,
     },
     /// A duplicate `use`.
-    #[error("`use {name}` is there already: remove this one")]
+    #[error("duplicate `use {name}`: remove this one")]
     DuplicateUse {
         /// The word after `use`.
         name: String,
     },
     /// A feature is used without its `use` directive.
-    #[error("{what} has to be switched on: add `use {feature}` at the top")]
+    #[error("{what} is not enabled: add `use {feature}` at the top")]
     NotInUse {
         /// The construct that needs the feature.
         what: &'static str,
@@ -119,10 +119,10 @@ pub enum ProblemKind {
         feature: &'static str,
     },
     /// An `import`, which cannot be resolved without a file system.
-    #[error("there are no files to import from here: send the combined text, which `portcullis schema fmt` prints")]
+    #[error("imports cannot be resolved here: send the output of `portcullis schema fmt`")]
     Import,
     /// A decorator or annotation that begins with `@`.
-    #[error("`@` introduces nothing in this language: remove it")]
+    #[error("`@` decorators are not supported: remove it")]
     Decorator,
 
     /// A type that is not defined.
@@ -174,7 +174,7 @@ pub enum ProblemKind {
         name: String,
     },
     /// A relation lists the same allowed subject twice.
-    #[error("`{relation}` allows `{subject}` already: remove this one")]
+    #[error("`{relation}` already allows `{subject}`: remove this one")]
     DuplicateSubject {
         /// The relation.
         relation: String,
@@ -197,15 +197,13 @@ pub enum ProblemKind {
         name: String,
     },
     /// A permission without an expression.
-    #[error("permission `{name}` is computed from nothing: write an expression after `=`, or `nil` for nobody")]
+    #[error("permission `{name}` has no expression: write one after `=`, or `nil` for no subjects")]
     EmptyPermission {
         /// The permission.
         name: String,
     },
     /// An arrow follows a permission instead of a relation.
-    #[error(
-        "`{name}` is a permission of `{object_type}`, and an arrow follows relations only: name a relation before it"
-    )]
+    #[error("`{name}` is a permission of `{object_type}`, and an arrow can follow only relations: use a relation")]
     ArrowOverPermission {
         /// The definition.
         object_type: String,
@@ -214,7 +212,7 @@ pub enum ProblemKind {
     },
     /// An arrow follows a relation that allows a wildcard.
     #[error("`{relation}` allows `{wildcard}:*`{}, and an arrow cannot follow all objects of a type: \
-             keep wildcards in a relation of their own", by(.via.as_ref()))]
+             keep wildcards in a separate relation", by(.via.as_ref()))]
     ArrowOverWildcard {
         /// The relation that is followed.
         relation: String,
@@ -224,8 +222,8 @@ pub enum ProblemKind {
         via: Option<String>,
     },
     /// A userset refers to a relation that allows a wildcard.
-    #[error("`{userset}` allows `{wildcard}:*`{}, and a userset must not hold all objects of a type: \
-             keep wildcards in a relation of their own, or allow `{wildcard}:*` here", by(.via.as_ref()))]
+    #[error("`{userset}` allows `{wildcard}:*`{}, and a userset cannot contain all objects of a type: \
+             keep wildcards in a separate relation, or allow `{wildcard}:*` here", by(.via.as_ref()))]
     UsersetOfWildcard {
         /// The userset.
         userset: String,
@@ -235,13 +233,13 @@ pub enum ProblemKind {
         via: Option<String>,
     },
     /// A permission that is computed from itself on the same object.
-    #[error("a permission cannot be computed from itself: {}: take one of them out of the circle", .cycle.join(" -> "))]
+    #[error("a permission cannot be computed from itself: {}: break the cycle", .cycle.join(" -> "))]
     CyclicPermission {
         /// The permissions in the cycle, with the first repeated at the end.
         cycle: Vec<String>,
     },
     /// A partial spreads itself, directly or indirectly.
-    #[error("a partial cannot be made of itself: {}: take one of them out of the circle", .cycle.join(" -> "))]
+    #[error("a partial cannot include itself: {}: break the cycle", .cycle.join(" -> "))]
     CyclicPartial {
         /// The partials in the cycle, with the first repeated at the end.
         cycle: Vec<String>,
@@ -255,14 +253,14 @@ pub enum ProblemKind {
         types: Vec<String>,
     },
     /// Checking the declared types would take too long.
-    #[error("checking the declared types takes more than {most} steps: declare fewer, or leave out `use typechecking`")]
+    #[error("checking the declared types takes more than {most} steps: declare fewer, or remove `use typechecking`")]
     TypesTooLarge {
         /// The limit in steps.
         most: usize,
     },
 
     /// A caveat without parameters.
-    #[error("caveat `{name}` has no parameters, so it is always the same: add one that it looks at")]
+    #[error("caveat `{name}` has no parameters, so its result is constant: add a parameter and use it")]
     NoParameters {
         /// The caveat.
         name: String,
@@ -276,7 +274,7 @@ pub enum ProblemKind {
         name: String,
     },
     /// An unknown parameter type.
-    #[error("`{name}` is no type of a parameter: there are {}, list<type> and map<type>", simple_types())]
+    #[error("`{name}` is not a parameter type: the types are {}, list<type> and map<type>", simple_types())]
     UnknownParameterType {
         /// The name of the type.
         name: String,
@@ -290,13 +288,15 @@ pub enum ProblemKind {
         expected: &'static str,
     },
     /// The type of a parameter is deeper than `limit::PARAMETER_NESTING_MAX`.
-    #[error("the type of a parameter is nested more than {most} levels deep: use `any` within")]
+    #[error("the type of a parameter is nested more than {most} levels deep: use `any` for the inner levels")]
     ParameterTooDeep {
         /// The limit in levels.
         most: usize,
     },
     /// A parameter name is malformed or longer than `limit::PARAMETER_BYTES_MAX`.
-    #[error("`{name}` is not a valid parameter: give letters, digits and `_`, no digit first, at most {most} bytes")]
+    #[error(
+        "`{name}` is not a valid parameter name: use at most {most} letters, digits and `_`, and do not start with a digit"
+    )]
     BadParameterName {
         /// The name.
         name: String,
@@ -313,7 +313,9 @@ pub enum ProblemKind {
     #[error("{0}")]
     Caveat(portcullis_caveat::ProblemKind),
     /// The body of a caveat has no closing brace.
-    #[error("the expression of caveat `{name}` does not end: close what is open in it, and then the caveat by `}}`")]
+    #[error(
+        "the expression of caveat `{name}` is unterminated: close its strings and braces, and end the caveat with `}}`"
+    )]
     UnterminatedCaveat {
         /// The caveat.
         name: String,
@@ -355,7 +357,7 @@ impl Problems {
 
     /// Returns the `Display` output in the wording of `edition`.
     pub fn message(&self, edition: Edition) -> String {
-        if edition == Edition::V8 { wording_v8::problems(self) } else { self.to_string() }
+        if edition == Edition::V8 { wording_v8::problems(&phrases_v8::problems(self)) } else { self.to_string() }
     }
 }
 
@@ -376,7 +378,7 @@ impl fmt::Display for Problems {
             write!(f, "{}\n{}", problem.kind, problem.excerpt)?;
         }
         if self.more {
-            write!(f, "\n\nand more: only the first {} are shown", limit::PROBLEMS_MAX)?;
+            write!(f, "\n\nonly the first {} problems are shown", limit::PROBLEMS_MAX)?;
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-# refused: `place` is a permission of `document`, and an arrow follows relations only
+# refused: `place` is a permission of `document`, and an arrow can follow only relations
 # An arrow has to follow a relation.
 ---
 schema: |

@@ -1,4 +1,4 @@
-# refused: `+` does not take int and string
+# refused: `+` is not defined for int and string
 # Expressions are checked for types when the schema is written.
 ---
 schema: |

@@ -1,4 +1,4 @@
-# refused: parameter `amount` takes int, and `"many"` does not fit
+# refused: parameter `amount` has type int, but the value is `"many"`
 # What an assertion says for a caveat has to be of the types of the parameters.
 ---
 schema: |

@@ -1,4 +1,4 @@
-# refused: there is no parameter `least`
+# refused: unknown parameter `least`
 # What a relationship says for its caveat has to be about parameters.
 ---
 schema: |

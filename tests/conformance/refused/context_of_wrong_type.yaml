@@ -1,4 +1,4 @@
-# refused: parameter `most` takes int, and `"many"` does not fit
+# refused: parameter `most` has type int, but the value is `"many"`
 # What a relationship says for its caveat has to be of the types of the parameters.
 ---
 schema: |

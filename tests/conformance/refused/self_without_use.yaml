@@ -1,4 +1,4 @@
-# refused: `self` has to be switched on
+# refused: `self` is not enabled
 # `self` needs `use self`: nothing else may be called so in an expression.
 ---
 schema: |

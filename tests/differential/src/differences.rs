@@ -127,7 +127,7 @@ pub(crate) const DIFFERENCES: &[Difference] = &[
             is_only_there(compared)
                 && has_problem(
                     comparison,
-                    |problem| matches!(&problem.kind, ProblemKind::Caveat(kind) if kind.to_string().contains("fails every time")),
+                    |problem| matches!(&problem.kind, ProblemKind::Caveat(kind) if kind.to_string().contains("always fails")),
                 )
         },
     },

@@ -80,7 +80,7 @@ fn fitting(converted: Option<Value>, target: Target, given: &Value) -> Applied {
     };
     let form = match (&expected, given) {
         (Type::Timestamp, Value::Int(_)) => "seconds within the years 1 to 9999",
-        (Type::String, _) => "bytes of UTF-8",
+        (Type::String, _) => "valid UTF-8",
         _ => expected.form(),
     };
     converted.ok_or_else(|| Box::new(Error::Unconvertible { expected, given: given.shown(), form }))

@@ -15,16 +15,16 @@ use crate::value::Value;
 
 const CONVERT: &str = "convert one of them, as in `int(x)` or `string(x)`";
 const ONE_TYPE: &str =
-    "both sides must have one type: write `1u` for a uint and `1.0` for a double, or convert one side";
+    "both operands must have the same type: write `1u` for a uint and `1.0` for a double, or convert one";
 const ADDS: &str =
-    "it adds numbers, durations, and a duration to a timestamp, and joins texts, bytes and lists; both of one type";
-const SUBTRACTS: &str = "it takes a number from a number, and a duration or a timestamp from a timestamp or a duration";
-const NUMBERS: &str = "it takes numbers only, both of one type";
-const WHOLE: &str = "it takes ints or uints only, both of one type";
-const ORDERED: &str = "only numbers, texts, bytes, bools, durations and timestamps have an order";
+    "use two numbers, durations, strings, bytes or lists of the same type, or a timestamp and a duration";
+const SUBTRACTS: &str = "use two numbers, durations or timestamps of the same type, or a timestamp and a duration";
+const NUMBERS: &str = "use two numbers of the same type";
+const WHOLE: &str = "use two ints or two uints";
+const ORDERED: &str = "only numbers, strings, bytes, bools, durations and timestamps are ordered";
 const WITHIN: &str = "write an element and its list, or a key and its map";
-pub(super) const INDEXES: &str = "an index is an int of a list, or a key of a map";
-const NEGATES: &str = "only an int or a double has a negative";
+pub(super) const INDEXES: &str = "index a list with an int, or a map with a key";
+const NEGATES: &str = "only an int or a double can be negated";
 
 impl Checker<'_> {
     pub(super) fn binary(

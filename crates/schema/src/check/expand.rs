@@ -99,7 +99,7 @@ impl Expansion {
                     continue;
                 }
                 let Some(left) = self.left.checked_sub(mentions) else {
-                    let (what, most) = ("names in it, partials in place", limit::MENTIONS_MAX);
+                    let (what, most) = ("names after partials are expanded", limit::MENTIONS_MAX);
                     found.add(place.unwrap_or(own_place), ProblemKind::TooLarge { what, most });
                     return None;
                 };

@@ -138,7 +138,7 @@ impl Parser<'_, '_> {
                 let known = SIMPLE.into_iter().find(|(word, _)| *word == simple);
                 match (known, element) {
                     (Some((_, kind)), None) => return Ok(kind),
-                    (Some(_), Some(_)) => "no type of its own: remove what is between `<` and `>`",
+                    (Some(_), Some(_)) => "no type argument: remove the `<…>`",
                     (None, _) => {
                         self.found.add(place, ProblemKind::UnknownParameterType { name });
                         return Ok(ParameterType::Any);

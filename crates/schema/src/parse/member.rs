@@ -92,7 +92,7 @@ impl Parser<'_, '_> {
         if self.is_word("expiration") && self.uses("expiration") {
             self.advance();
             if self.is_word("and") {
-                return Err(self.unexpected("the caveat before, as in `with a_caveat and expiration`"));
+                return Err(self.unexpected("the caveat first, as in `with a_caveat and expiration`"));
             }
             return Ok(Some(Conditions { caveat: None, expiration: true }));
         }
@@ -122,7 +122,7 @@ impl Parser<'_, '_> {
         let (text, place) = self.name(Naming::Declared, "the name of a permission")?;
         let name = self.checked(place, PermissionName::new(text));
         let types = if self.accept(TokenKind::Colon) { self.types()? } else { Vec::new() };
-        self.expect(TokenKind::Equals, "`=` and what the permission is computed from")?;
+        self.expect(TokenKind::Equals, "`=` and an expression")?;
         self.mixed = Location::default();
         let (expression, leaves) = if self.member_begins() {
             self.found.add(place, ProblemKind::EmptyPermission { name: text.to_owned() });
