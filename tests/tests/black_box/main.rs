@@ -62,6 +62,7 @@ mod retries;
 mod revocation;
 mod rights;
 mod risk;
+mod schema_grants;
 mod schemas;
 mod secrets;
 mod secured_walkthrough;

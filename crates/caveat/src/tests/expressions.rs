@@ -78,7 +78,7 @@ impl Generator<'_> {
             return self.dice.one(&["p", "q", "true", "false"]).to_owned();
         }
         let half = size / 2;
-        match self.dice.below(14) {
+        match self.dice.below(15) {
             0 | 1 => format!("({} && {})", self.bool(half), self.bool(half)),
             2 | 3 => format!("({} || {})", self.bool(half), self.bool(half)),
             4 => format!("!{}", self.bool(size - 1)),
@@ -97,6 +97,15 @@ impl Generator<'_> {
             }
             11 => self.dice.one(&["has(m.a)", "has(m.zz)", "has(v.a)", "(\"ab\" in m)"]).to_owned(),
             12 => format!("({} == {})", self.list(half), self.list(half)),
+            13 => {
+                let optional =
+                    self.dice.one(&["m.?a", "m[?s].or(l[?i])", "v.?b[0]", "l[?j].optMap(y, y + i)", "optional.of(j)"]);
+                match self.dice.below(3) {
+                    0 => format!("({optional}.orValue({}) == {})", self.int(half), self.int(half)),
+                    1 => format!("([?{optional}, 2] == {})", self.list(half)),
+                    _ => format!("({optional} == optional.ofNonZeroValue({}))", self.int(half)),
+                }
+            }
             _ => {
                 let number = self.dice.one(&["u", "d", "v", "1u", "0.5", "v.a", "double(u)", "v.b[0]"]);
                 format!("({number} == {})", self.int(half))
