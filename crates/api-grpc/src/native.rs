@@ -1,5 +1,6 @@
 //! `portcullis.v1`. Each RPC calls the [`Service`] method of the same name.
 
+use futures::future::BoxFuture;
 use portcullis_model::limit;
 use portcullis_service::{Service, size};
 use portcullis_wire::v1;
@@ -42,14 +43,27 @@ macro_rules! services {
             ))+
         }
 
-        $(#[tonic::async_trait]
-        impl v1::$module::$api for Native {
+        $(impl v1::$module::$api for Native {
             $(type $stream = Messages<v1::$item>;)*
 
-            $(async fn $method(&self, request: Request<$request>) -> Result<Response<$response>, Status> {
-                let request = convert::request(request);
-                $(let request = convert::$streamed(request);)?
-                call!(self.0, $method, request $(, $items)?).map(Respond::respond).map_err(status::of)
+            $(fn $method<'a, 'call>(
+                &'a self,
+                request: Request<$request>,
+            ) -> BoxFuture<'call, Result<Response<$response>, Status>>
+            where
+                'a: 'call,
+                Self: 'call,
+            {
+                // Under the bounds above, the compiler would prove again for each method that the node is `Sync`, which
+                // takes a minute in total. Functions without bounds share one proof.
+                fn run(service: &Service, request: Request<$request>) -> BoxFuture<'_, Result<Response<$response>, Status>> {
+                    Box::pin(async move {
+                        let request = convert::request(request);
+                        $(let request = convert::$streamed(request);)?
+                        call!(service, $method, request $(, $items)?).map(Respond::respond).map_err(status::of)
+                    })
+                }
+                run(&self.0, request)
             })+
         })+
     };
@@ -77,10 +91,10 @@ services! {
         type ReadLeavesStream = ReadLeavesResponse;
         type ReadRecordsStream = ReadRecordsResponse;
         type ListRefusedCallsStream = ListRefusedCallsResponse;
-        fn read_records(v1::ReadRecordsRequest) -> Self::ReadRecordsStream;
-        fn list_refused_calls(v1::ListRefusedCallsRequest) -> Self::ListRefusedCallsStream;
+        fn read_records(v1::ReadRecordsRequest) -> Messages<v1::ReadRecordsResponse>;
+        fn list_refused_calls(v1::ListRefusedCallsRequest) -> Messages<v1::ListRefusedCallsResponse>;
         fn get_tree_head(v1::GetTreeHeadRequest) -> v1::GetTreeHeadResponse;
-        fn read_leaves(v1::ReadLeavesRequest) -> Self::ReadLeavesStream;
+        fn read_leaves(v1::ReadLeavesRequest) -> Messages<v1::ReadLeavesResponse>;
         fn prove_inclusion(v1::ProveInclusionRequest) -> v1::ProveInclusionResponse;
         fn prove_consistency(v1::ProveConsistencyRequest) -> v1::ProveConsistencyResponse;
         fn list_signing_keys(v1::ListSigningKeysRequest) -> v1::ListSigningKeysResponse;
@@ -93,9 +107,9 @@ services! {
         type LookupResourcesStream = LookupResourcesResponse;
         type LookupSubjectsStream = LookupSubjectsResponse;
         type LookupPastSubjectsStream = LookupPastSubjectsResponse;
-        fn lookup_resources(v1::LookupResourcesRequest) -> Self::LookupResourcesStream;
-        fn lookup_subjects(v1::LookupSubjectsRequest) -> Self::LookupSubjectsStream;
-        fn lookup_past_subjects(v1::LookupPastSubjectsRequest) -> Self::LookupPastSubjectsStream;
+        fn lookup_resources(v1::LookupResourcesRequest) -> Messages<v1::LookupResourcesResponse>;
+        fn lookup_subjects(v1::LookupSubjectsRequest) -> Messages<v1::LookupSubjectsResponse>;
+        fn lookup_past_subjects(v1::LookupPastSubjectsRequest) -> Messages<v1::LookupPastSubjectsResponse>;
         fn check(v1::CheckRequest) -> v1::CheckResponse;
         fn batch_check(v1::BatchCheckRequest) -> v1::BatchCheckResponse;
         fn lookup_permissions(v1::LookupPermissionsRequest) -> v1::LookupPermissionsResponse;
@@ -169,15 +183,15 @@ services! {
         fn deactivate_subject(v1::DeactivateSubjectRequest) -> v1::DeactivateSubjectResponse;
         fn reactivate_subject(v1::ReactivateSubjectRequest) -> v1::ReactivateSubjectResponse;
         fn get_deactivation(v1::GetDeactivationRequest) -> v1::GetDeactivationResponse;
-        fn list_deactivations(v1::ListDeactivationsRequest) -> v1::ListDeactivationsResponse;
+        fn list_deactivations(v1::ListDeactivationsRequest) -> v1::ListDeactivationsResponse => deactivations;
     }
     relationships_server::{Relationships, RelationshipsServer} {
         type ImportRelationshipsStream = ImportRelationshipsResponse;
         type LoadRelationshipsStream = ImportRelationshipsResponse;
         type ExportRelationshipsStream = ExportRelationshipsResponse;
-        fn import_relationships(Streaming<v1::ImportRelationshipsRequest>) -> Self::ImportRelationshipsStream, streamed;
-        fn load_relationships(Streaming<v1::LoadRelationshipsRequest>) -> Self::LoadRelationshipsStream, streamed;
-        fn export_relationships(v1::ExportRelationshipsRequest) -> Self::ExportRelationshipsStream;
+        fn import_relationships(Streaming<v1::ImportRelationshipsRequest>) -> Messages<v1::ImportRelationshipsResponse>, streamed;
+        fn load_relationships(Streaming<v1::LoadRelationshipsRequest>) -> Messages<v1::ImportRelationshipsResponse>, streamed;
+        fn export_relationships(v1::ExportRelationshipsRequest) -> Messages<v1::ExportRelationshipsResponse>;
         fn write_relationships(v1::WriteRelationshipsRequest) -> v1::WriteRelationshipsResponse;
         fn delete_relationships(v1::DeleteRelationshipsRequest) -> v1::DeleteRelationshipsResponse;
         fn read_relationships(v1::ReadRelationshipsRequest) -> v1::ReadRelationshipsResponse;
@@ -187,10 +201,10 @@ services! {
         type ReportUnusedStream = ReportFindingsResponse;
         type ReportOrphansStream = ReportFindingsResponse;
         type ReportAccessStream = ReportAccessResponse;
-        fn report_grants(v1::ReportGrantsRequest) -> Self::ReportGrantsStream;
-        fn report_unused(v1::ReportUnusedRequest) -> Self::ReportUnusedStream;
-        fn report_orphans(v1::ReportOrphansRequest) -> Self::ReportOrphansStream;
-        fn report_access(v1::ReportAccessRequest) -> Self::ReportAccessStream;
+        fn report_grants(v1::ReportGrantsRequest) -> Messages<v1::ReportGrantsResponse>;
+        fn report_unused(v1::ReportUnusedRequest) -> Messages<v1::ReportFindingsResponse>;
+        fn report_orphans(v1::ReportOrphansRequest) -> Messages<v1::ReportFindingsResponse>;
+        fn report_access(v1::ReportAccessRequest) -> Messages<v1::ReportAccessResponse>;
     }
     risk_scores_server::{RiskScores, RiskScoresServer} {
         fn set_risk_score(v1::SetRiskScoreRequest) -> v1::SetRiskScoreResponse;
@@ -225,8 +239,8 @@ services! {
     watch_server::{Watch, WatchServer} {
         type WatchStream = WatchResponse;
         type WatchInPartsStream = WatchPart;
-        fn watch(v1::WatchRequest) -> Self::WatchStream;
-        fn watch_in_parts(v1::WatchRequest) -> Self::WatchInPartsStream;
+        fn watch(v1::WatchRequest) -> Messages<v1::WatchResponse>;
+        fn watch_in_parts(v1::WatchRequest) -> Messages<v1::WatchPart>;
     }
     webhooks_server::{Webhooks, WebhooksServer} {
         fn create_webhook(v1::CreateWebhookRequest) -> v1::CreateWebhookResponse;
