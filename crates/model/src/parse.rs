@@ -11,6 +11,7 @@ mod duration;
 mod time;
 
 pub(crate) use cron::cron_fields;
+pub(crate) use duration::plain_duration;
 pub use duration::{DurationError, duration};
 pub use time::{DateOrder, TimeDefaults, UnixTime, time, utc_offset};
 

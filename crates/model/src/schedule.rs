@@ -79,7 +79,7 @@ impl FromStr for Schedule {
         let text = respelled.as_str();
         let malformed = |problem: &str| ScheduleError::Malformed { text: text.to_owned(), problem: problem.to_owned() };
         let (fields, open) = text.rsplit_once('/').ok_or_else(|| malformed("it has no duration"))?;
-        let open = humantime::parse_duration(open).map_err(|_| malformed("it does not end with a duration"))?;
+        let open = parse::plain_duration(open).ok_or_else(|| malformed("it does not end with a duration"))?;
         let open_ms = u64::try_from(open.as_millis()).ok().and_then(NonZeroU64::new);
         let open_ms = open_ms.filter(|ms| ms.get() <= OPEN_MS_MAX);
         let open_ms = open_ms.ok_or_else(|| malformed("its duration is not between 1 ms and 7 days"))?;
@@ -98,8 +98,8 @@ impl FromStr for Schedule {
 /// stands is unchanged.
 fn respell(text: &str) -> String {
     let Some((fields, open)) = text.rsplit_once('/') else { return text.to_owned() };
-    let open = match (humantime::parse_duration(open), parse::duration(open)) {
-        (Err(_), Ok(open)) => humantime::format_duration(open).to_string().replace(' ', ""),
+    let open = match (parse::plain_duration(open), parse::duration(open)) {
+        (None, Ok(open)) => humantime::format_duration(open).to_string().replace(' ', ""),
         _ => open.to_owned(),
     };
     format!("{}/{open}", parse::cron_fields(fields))
@@ -172,6 +172,7 @@ mod tests {
             "0 9 * * *",
             "0 9 * * */0s",
             "0 9 * * */8d",
+            "0 9 * * */18446744073709551615s 1000ms",
             "0 9 * */8h",
             "0 9 L * */8h",
             "@daily/8h",

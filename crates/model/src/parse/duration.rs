@@ -38,7 +38,18 @@ pub fn duration(text: &str) -> Result<Duration, DurationError> {
     if words.windows(2).any(|pair| pair[0].ends_with(is_numeric) && pair[1].starts_with(is_numeric)) {
         return Err(malformed());
     }
-    humantime::parse_duration(&words.join(" ")).map_err(|_| malformed())
+    plain_duration(&words.join(" ")).ok_or_else(malformed)
+}
+
+/// Parses exactly what `humantime` does. That library panics on some sums of terms near the maximum, so those are refused first.
+pub(crate) fn plain_duration(text: &str) -> Option<Duration> {
+    let (mut rest, mut seconds) = (text, 0_u64);
+    while let Some(unit) = rest.find(char::is_alphabetic) {
+        let end = rest[unit..].find(|letter: char| !letter.is_alphabetic()).map_or(rest.len(), |length| unit + length);
+        seconds = seconds.checked_add(humantime::parse_duration(&rest[..end]).ok()?.as_secs())?.checked_add(1)?;
+        rest = &rest[end..];
+    }
+    humantime::parse_duration(text).ok()
 }
 
 /// Rewrites what follows the `P` as numbers with units. `M` before the `T` stays, because `P30M` is a common slip for `PT30M`.
@@ -78,7 +89,7 @@ mod tests {
         for text in ["30", "1:30", "1.5"] {
             assert_eq!(duration(text), Err(DurationError::NoUnit(text.to_owned())));
         }
-        let huge = ["99999999999999999999s", "18446744073709551615s 1000ms"];
+        let huge = ["99999999999999999999s", "18446744073709551615s 1000ms", "18446744073709551614s999ms1s1ms"];
         for text in
             ["", "P", "PT", "P1H", "PT1D", "P1T1H", "-5m", "1,5h", "1, 5h", "1 5h", "soon"].into_iter().chain(huge)
         {
