@@ -36,9 +36,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// Writes the descriptors, the servers and the method paths of `authzed.api.v1`.
 fn authzed(out: &Path) -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo::rerun-if-changed=descriptors");
-    let files = ["permission", "schema", "watch", "experimental"];
-    let mut descriptors =
-        protox::compile(files.map(|name| format!("authzed/api/v1/{name}_service.proto")), ["descriptors"])?;
+    let services = ["permission", "schema", "watch", "experimental"];
+    let mut files = services.map(|name| format!("authzed/api/v1/{name}_service.proto")).to_vec();
+    files.push("google/rpc/error_details.proto".to_owned());
+    let mut descriptors = protox::compile(files, ["descriptors"])?;
     for file in &mut descriptors.file {
         file.source_code_info = None;
     }
