@@ -101,6 +101,8 @@ async fn play(story: &str, least: usize) -> anyhow::Result<()> {
     let mut shell = Command::new("bash");
     let folder = tempfile::tempdir()?;
     shell.current_dir(folder.path()).env("PATH", path).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+    // A page that does not set the endpoint must not reach a cluster on the default port.
+    shell.env("PORTCULLIS_ENDPOINT", &endpoints);
     let mut shell = shell.spawn()?;
     let mut input = shell.stdin.take().context("the shell listens")?;
     let mut output = BufReader::new(shell.stdout.take().context("the shell prints")?).lines();
