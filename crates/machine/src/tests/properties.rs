@@ -106,7 +106,7 @@ fn agree(outcome: &Outcome, effects: &[&Effect], tenant: &TenantId, after: &Memo
         }
         Outcome::Deactivation(made) => prop_assert!(after.deactivation(tenant, &made.subject).unwrap().is_some()),
         Outcome::Offboarded(ended) => {
-            prop_assert!(after.deactivation(tenant, &ended.deactivation.subject).unwrap().is_some())
+            prop_assert!(after.deactivation(tenant, &ended.deactivation.subject).unwrap().is_some());
         }
         Outcome::Lock(lock) => prop_assert_eq!(after.lock(tenant, &lock.id).unwrap(), Some((**lock).clone())),
         Outcome::AccessReview(review) => {

@@ -234,7 +234,7 @@ fn scripts_give_the_same_results_as_over_plain_maps() {
                     Fact::Tuple(tuple) => resident.put_tuple(&tenant(), tuple),
                     Fact::Lock(lock) => resident.put_lock(&tenant(), lock),
                     Fact::Deactivation(subject) => {
-                        resident.change(&tenant(), |index| index.deactivations.insert(subject))
+                        resident.change(&tenant(), |index| index.deactivations.insert(subject));
                     }
                     Fact::Risk(risk) => resident.change(&tenant(), |index| index.put_risk(risk)),
                     // Only the script's last schema applies.

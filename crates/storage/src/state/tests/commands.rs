@@ -167,10 +167,7 @@ impl Commands {
             }
             28..=30 => self.about_locks(kind, due),
             31 if self.dice.below(2) == 0 => self.about_offboarding(),
-            31 => Command::SetRisk(SetRisk {
-                subject: self.dice.one_of(&SCORED).parse().unwrap(),
-                score: self.dice.one_of(&[None, Some(10), Some(90)]).map(|score| score.try_into().unwrap()),
-            }),
+            31 => self.set_risk(),
             _ => {
                 let updates = (0..=self.dice.below(3)).map(|_| self.update()).collect();
                 let command = Box::new(Command::WriteRelationships(WriteRelationships { updates }));
@@ -207,6 +204,13 @@ impl Commands {
                 Command::ExpireLocks(ExpireLocks { due })
             }
         }
+    }
+
+    fn set_risk(&mut self) -> Command {
+        Command::SetRisk(SetRisk {
+            subject: self.dice.one_of(&SCORED).parse().unwrap(),
+            score: self.dice.one_of(&[None, Some(10), Some(90)]).map(|score| score.try_into().unwrap()),
+        })
     }
 
     fn about_offboarding(&mut self) -> Command {
