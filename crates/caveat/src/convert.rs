@@ -55,7 +55,10 @@ fn read(edition: Edition, expected: &Type, given: &model::Value) -> Result<Value
             STANDARD.decode(text.as_bytes()).ok().map(|bytes| Value::Bytes(bytes.into()))
         }
         (Type::Duration, model::Value::Text(text)) => duration(edition, text).map(Value::Duration),
-        (Type::Timestamp, model::Value::Text(text)) => timestamp(edition, text).map(Value::Timestamp),
+        (Type::Timestamp, model::Value::Text(text)) => {
+            let moment = timestamp(edition, text).map_err(|form| ConversionError::Type { given: shown(given), form });
+            Some(Value::Timestamp(moment?))
+        }
         (Type::IpAddress, model::Value::Text(text)) => text.parse().ok().map(Value::Address),
         (Type::List(element), model::Value::List(items)) => {
             let items: Result<Vec<Value>, ConversionError> =
@@ -86,13 +89,22 @@ fn duration(edition: Edition, text: &str) -> Option<Span> {
     })
 }
 
-/// Parses CEL's form of a timestamp or, after version 8, any absolute time that a flag takes.
-fn timestamp(edition: Edition, text: &str) -> Option<Moment> {
-    Moment::parse(text).or_else(|| {
-        let time = model::parse::time(text, model::parse::TimeDefaults::default());
-        let time = time.ok().filter(|_| edition > Edition::V8)?;
-        Moment::from_seconds(time.seconds)?.plus(Span::new(time.nanos.into()))
-    })
+/// Parses CEL's form of a timestamp or, after version 8, any absolute time that a flag takes. The error is the form to ask for.
+fn timestamp(edition: Edition, text: &str) -> Result<Moment, &'static str> {
+    if let Some(moment) = Moment::parse(text) {
+        return Ok(moment);
+    }
+    let form = Type::Timestamp.form();
+    if edition == Edition::V8 {
+        return Err(form);
+    }
+    match model::parse::time(text, model::parse::TimeDefaults::default()) {
+        Ok(time) => {
+            Moment::from_seconds(time.seconds).and_then(|moment| moment.plus(Span::new(time.nanos.into()))).ok_or(form)
+        }
+        Err(model::NameError::Malformed { expected, .. }) => Err(expected),
+        Err(_) => Err(form),
+    }
 }
 
 /// Converts a value for a parameter of type `any`. Numbers become doubles where that is exact, as is usual for JSON.
