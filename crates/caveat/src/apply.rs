@@ -210,7 +210,7 @@ fn size(value: &Value, meter: &mut Meter) -> Applied {
 fn texts(edition: Edition, function: Function, text: &str, part: &str, meter: &mut Meter) -> Result<bool, Box<Error>> {
     if function == Function::Matches {
         meter.charge(PATTERN_STEPS)?;
-        let pattern = Pattern::new(edition, part, limit::GIVEN_PATTERN_MEMORY_BYTES_MAX)
+        let pattern = Pattern::new(edition, part, limit::GIVEN_PATTERN_MEMORY_BYTES_MAX, &mut meter.patterns)
             .map_err(|problem| Box::new(Error::NotPattern { given: shortened(part), problem }))?;
         return is_match(text, &pattern, meter);
     }

@@ -17,6 +17,7 @@ use crate::function::Function;
 use crate::kind::Kind;
 use crate::limit;
 use crate::missing::Missing;
+use crate::pattern::Budget;
 use crate::problem::{Problem, ProblemKind};
 use crate::similar::similar;
 use crate::syntax::{Expression, ExpressionKind, Name, UnaryOperator};
@@ -35,6 +36,7 @@ pub(crate) fn check(
     edition: Edition,
     parameters: &[(Arc<str>, Kind)],
     expression: &Expression,
+    budget: &mut Budget,
 ) -> Result<Checked, Vec<Problem>> {
     let (variables, problems) = (Vec::new(), Vec::new());
     let mut checker = Checker {
@@ -44,6 +46,7 @@ pub(crate) fn check(
         referenced: Missing::default(),
         patterns: 0,
         pattern_bytes: 0,
+        budget,
         problems,
     };
     let (node, kind) = checker.part(expression);
@@ -71,6 +74,7 @@ struct Checker<'c> {
     patterns: usize,
     /// The total size of the compiled patterns' automata.
     pattern_bytes: usize,
+    budget: &'c mut Budget,
     problems: Vec<Problem>,
 }
 

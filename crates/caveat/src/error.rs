@@ -163,6 +163,12 @@ pub enum PatternProblem {
         /// The limit in bytes.
         most: usize,
     },
+    /// Compiling the patterns exceeds `limit::PATTERN_WORK_MAX`.
+    #[error(
+        "compiling the patterns needs more than {} units of work: use fewer Unicode classes, or do not ignore case in large ones",
+        crate::limit::PATTERN_WORK_MAX
+    )]
+    TooCostly,
 }
 
 impl Error {

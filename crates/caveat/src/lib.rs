@@ -15,6 +15,7 @@ pub mod limit;
 
 mod address;
 mod apply;
+mod bounded;
 mod check;
 mod convert;
 mod cost;
@@ -41,6 +42,7 @@ mod value;
 mod wording_v8;
 mod zone;
 
+pub use bounded::{compile_bounded, compile_stored};
 pub use cost::Cost;
 pub use edition::Edition;
 pub use error::{Error, PatternProblem};

@@ -23,6 +23,9 @@ pub const PATTERN_BYTES_MAX: usize = 1_024;
 pub const PATTERN_MEMORY_BYTES_MAX: usize = 1_024 * 1_024;
 /// Maximum memory for a pattern supplied by a context, in bytes. Such a pattern is compiled on every use.
 pub const GIVEN_PATTERN_MEMORY_BYTES_MAX: usize = 64 * 1_024;
+/// Maximum work of compiling the patterns of an entitlement's condition, and again of those that one evaluation of it builds.
+/// The unit is one code point of a class whose case is ignored.
+pub const PATTERN_WORK_MAX: u64 = 10_000_000;
 /// Maximum nesting depth of groups in a pattern.
 pub const PATTERN_NESTING_MAX: u32 = 50;
 /// Maximum length of a string built by an expression, in bytes.

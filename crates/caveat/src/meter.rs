@@ -2,16 +2,19 @@
 
 use crate::error::Error;
 use crate::limit;
+use crate::pattern::Budget;
 
 /// Tracks the remaining steps of an evaluation.
 #[derive(Debug)]
 pub(crate) struct Meter {
     left: u64,
+    /// The budget for the patterns that the evaluation builds.
+    pub(crate) patterns: Budget,
 }
 
 impl Meter {
     pub(crate) fn new() -> Self {
-        Self { left: limit::STEPS_MAX }
+        Self { left: limit::STEPS_MAX, patterns: Budget::UNLIMITED }
     }
 
     /// Deducts `steps`, or fails if that would exceed the budget.

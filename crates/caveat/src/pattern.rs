@@ -3,19 +3,27 @@
 //! The regex engine is of the same family and accepts nearly the same syntax. `re2` translates the differences.
 
 mod alphabet;
+mod budget;
 mod re2;
 mod v8;
 
 use std::fmt;
 
 use regex_automata::meta::Regex;
-use regex_automata::nfa::thompson::{Compiler, Config};
+use regex_automata::nfa::thompson::{Compiler, Config, NFA};
 use regex_automata::util::syntax;
 
 use self::alphabet::Alphabet;
+pub(crate) use self::budget::Budget;
 use crate::edition::Edition;
 use crate::error::PatternProblem;
 use crate::limit;
+
+#[cfg(test)]
+thread_local! {
+    /// The number of patterns that the engine has parsed on this thread.
+    pub(crate) static PARSED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
 
 /// A compiled pattern.
 #[derive(Clone)]
@@ -29,17 +37,31 @@ pub(crate) struct Pattern {
 }
 
 impl Pattern {
-    /// Compiles a pattern. Fails if its automaton needs more than `most` bytes.
-    pub(crate) fn new(edition: Edition, source: &str, most: usize) -> Result<Self, PatternProblem> {
+    /// Compiles a pattern. Fails if its automaton needs more than `most` bytes, or the budget runs out.
+    pub(crate) fn new(
+        edition: Edition,
+        source: &str,
+        most: usize,
+        budget: &mut Budget,
+    ) -> Result<Self, PatternProblem> {
         let (length, longest) = (source.len(), limit::PATTERN_BYTES_MAX);
         if length > longest {
             return Err(PatternProblem::TooLong { length, most: longest });
         }
         let syntax = syntax::Config::new().nest_limit(limit::PATTERN_NESTING_MAX);
-        let parse = |translated: String| syntax::parse_with(&translated, &syntax).ok();
+        let mut parse = |translated: String| -> Result<_, PatternProblem> {
+            budget.charge_parsing(&translated)?;
+            #[cfg(test)]
+            PARSED.set(PARSED.get() + 1);
+            Ok(syntax::parse_with(&translated, &syntax).ok())
+        };
         let is_current = edition >= Edition::V9;
-        let parsed = is_current.then(|| re2::translated(source)).flatten().and_then(parse);
-        let parsed = parsed.or_else(|| parse(v8::translated(source))).ok_or(PatternProblem::Syntax)?;
+        let parsed = is_current.then(|| re2::translated(source)).flatten().map(&mut parse).transpose()?.flatten();
+        let parsed = match parsed {
+            Some(parsed) => parsed,
+            None => parse(v8::translated(source))?.ok_or(PatternProblem::Syntax)?,
+        };
+        budget.charge_alphabet(&parsed)?;
         let alphabet = is_current.then(|| Alphabet::of(&parsed)).flatten();
         let parsed = match &alphabet {
             Some(alphabet) => alphabet.rewritten(&parsed),
@@ -48,7 +70,9 @@ impl Pattern {
         let automaton = Compiler::new()
             .configure(Config::new().nfa_size_limit(Some(most)).utf8(alphabet.is_none()))
             .build_from_hir(&parsed)
-            .map_err(|_| PatternProblem::TooLarge { most })?;
+            .ok();
+        budget.charge_automaton(automaton.as_ref().map_or(most, NFA::memory_usage))?;
+        let automaton = automaton.ok_or(PatternProblem::TooLarge { most })?;
         let config = Regex::config()
             .nfa_size_limit(Some(most))
             .hybrid_cache_capacity(limit::PATTERN_MEMORY_BYTES_MAX)
@@ -93,7 +117,7 @@ mod tests {
     use super::*;
 
     fn pattern(source: &str) -> Result<Pattern, PatternProblem> {
-        Pattern::new(Edition::LATEST, source, limit::PATTERN_MEMORY_BYTES_MAX)
+        Pattern::new(Edition::LATEST, source, limit::PATTERN_MEMORY_BYTES_MAX, &mut { Budget::LIMITED })
     }
 
     #[test]
@@ -171,7 +195,8 @@ mod tests {
 
     #[test]
     fn version_8_keeps_its_patterns() {
-        let old = |source| Pattern::new(Edition::V8, source, limit::PATTERN_MEMORY_BYTES_MAX);
+        let old =
+            |source| Pattern::new(Edition::V8, source, limit::PATTERN_MEMORY_BYTES_MAX, &mut { Budget::UNLIMITED });
         assert!(old(r"^\<a").unwrap().is_in("a"));
         for refused in ["^/u/{id}$", r"\Qa\E", r"^\pL{1,64}$"] {
             assert!(old(refused).is_err(), "{refused}");

@@ -17,6 +17,7 @@ use crate::limit;
 use crate::meter::Meter;
 use crate::missing::Missing;
 use crate::parse::parse;
+use crate::pattern::Budget;
 use crate::problem::{Problem, ProblemKind};
 use crate::similar::similar;
 use crate::tree::Node;
@@ -34,6 +35,8 @@ struct Compiled {
     referenced: Missing,
     node: Node,
     cost: Cost,
+    /// The budget of each evaluation for the patterns that it builds.
+    patterns: Budget,
 }
 
 /// The result of evaluating a caveat.
@@ -57,15 +60,31 @@ pub fn compile(parameters: &[(String, Type)], expression: &str) -> Result<Progra
 
 /// Like [`compile`], but rejects language features added after `edition`, and evaluates by its rules.
 pub fn compile_in(edition: Edition, parameters: &[(String, Type)], expression: &str) -> Result<Program, Vec<Problem>> {
-    let compiled = build(edition, parameters, expression).or_else(|problems| {
-        // Stored text must keep compiling, even if it is within a limit only by the rules under which it was written.
-        let earlier = (edition > Edition::V8).then(|| build(Edition::V8, parameters, expression));
-        earlier.and_then(Result::ok).ok_or(problems)
-    })?;
-    Ok(Program(Arc::new(Compiled { edition, ..compiled })))
+    compile_within(edition, parameters, expression, Budget::UNLIMITED, Budget::UNLIMITED)
 }
 
-fn build(edition: Edition, parameters: &[(String, Type)], expression: &str) -> Result<Compiled, Vec<Problem>> {
+/// Compiles an expression with one budget for its literal patterns, and another for the `patterns` that an evaluation builds.
+pub(crate) fn compile_within(
+    edition: Edition,
+    parameters: &[(String, Type)],
+    expression: &str,
+    mut budget: Budget,
+    patterns: Budget,
+) -> Result<Program, Vec<Problem>> {
+    let compiled = build(edition, parameters, expression, &mut budget).or_else(|problems| {
+        // Stored text must keep compiling, even if it is within a limit only by the rules under which it was written.
+        let earlier = (edition > Edition::V8).then(|| build(Edition::V8, parameters, expression, &mut budget));
+        earlier.and_then(Result::ok).ok_or(problems)
+    })?;
+    Ok(Program(Arc::new(Compiled { edition, patterns, ..compiled })))
+}
+
+fn build(
+    edition: Edition,
+    parameters: &[(String, Type)],
+    expression: &str,
+    budget: &mut Budget,
+) -> Result<Compiled, Vec<Problem>> {
     let refuse = |kind| Err(vec![Problem { kind, span: 0..expression.len() }]);
     let (length, most) = (expression.len(), limit::EXPRESSION_BYTES_MAX);
     if length > most {
@@ -80,14 +99,22 @@ fn build(edition: Edition, parameters: &[(String, Type)], expression: &str) -> R
         parameters.iter().map(|(name, kind)| (Arc::from(name.as_str()), kind.clone())).collect();
     let kinds: Vec<(Arc<str>, Kind)> =
         parameters.iter().map(|(name, kind)| (Arc::clone(name), Kind::of(kind))).collect();
-    let Checked { node, referenced } = check(edition, &kinds, &parsed)?;
+    let Checked { node, referenced } = check(edition, &kinds, &parsed, budget)?;
     let (steps, most) = (bound(&node, &parameters, Assumption::USUAL), limit::STEPS_MAX);
     if steps > most {
         return refuse(ProblemKind::TooCostly { steps, most });
     }
     let most_steps = bound(&node, &parameters, Assumption::WORST).min(most);
     let cost = Cost { assumed_steps: steps, most_steps };
-    Ok(Compiled { edition, parameters, expression: expression.to_owned(), referenced, node, cost })
+    Ok(Compiled {
+        edition,
+        parameters,
+        expression: expression.to_owned(),
+        referenced,
+        node,
+        cost,
+        patterns: Budget::UNLIMITED,
+    })
 }
 
 impl Program {
@@ -154,6 +181,7 @@ impl Program {
             }
         }
         let mut evaluation = Evaluation::new(self.0.edition, &parameters);
+        evaluation.meter.patterns = self.0.patterns;
         let outcome = evaluation.node(&self.0.node);
         (self.verdict(outcome), evaluation.meter)
     }

@@ -123,6 +123,8 @@ fn pattern(problem: &PatternProblem) -> String {
         PatternProblem::TooLarge { most } => {
             format!("it takes more than the {most} bytes of memory that are left: repeat less, or use smaller classes")
         }
+        // This does not occur in version 8.
+        PatternProblem::TooCostly => problem.to_string(),
     }
 }
 

@@ -77,7 +77,7 @@ impl Checker<'_> {
         let pattern = if self.patterns > limit::PATTERNS_MAX {
             Err(PatternProblem::TooMany { most: limit::PATTERNS_MAX })
         } else {
-            Pattern::new(self.edition, text, limit::PATTERN_MEMORY_BYTES_MAX - self.pattern_bytes)
+            Pattern::new(self.edition, text, limit::PATTERN_MEMORY_BYTES_MAX - self.pattern_bytes, self.budget)
         };
         match pattern {
             Ok(pattern) => {

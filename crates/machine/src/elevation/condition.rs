@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use portcullis_caveat::{Edition, Program, Type, Verdict, compile_in};
+use portcullis_caveat::{Edition, Program, Type, Verdict, compile_bounded, compile_in, compile_stored};
 use portcullis_model::{AccessRequest, Context, Policy, RiskScore, SUBJECT_RISK, Timestamp, Value};
 
 use super::{Refusal, wording};
@@ -40,19 +40,37 @@ pub(super) enum Answer {
     Unclear(String),
 }
 
-/// Refuses an entitlement with an invalid condition.
-pub(super) fn check_all(policy: &Policy, version: u32) -> Result<(), Refusal> {
+/// Whether a text is part of a stored entitlement. If so, it may predate the budget for patterns, and must keep working.
+#[derive(Clone, Copy)]
+enum Origin {
+    New,
+    Stored,
+}
+
+/// Refuses an entitlement with an invalid condition. What it keeps from the `old` policy is not checked again, so that the budget
+/// for patterns never prevents an update that narrows access.
+pub(super) fn check_all(policy: &Policy, old: Option<&Policy>, version: u32) -> Result<(), Refusal> {
     if version < since::SCHEDULE_ZONES && policy.schedule.as_ref().is_some_and(|schedule| schedule.zone().is_some()) {
         return Err(Refusal::EntitlementInvalid("a schedule with a time zone needs cluster version 9".to_owned()));
     }
-    let conditions = [("approve-if", &policy.approve_if), ("deny-if", &policy.deny_if), ("require", &policy.require)];
-    for (name, condition) in conditions {
-        if let Some(text) = condition {
-            compiled(text, version).map_err(|problem| Refusal::ConditionInvalid { name: name.to_owned(), problem })?;
+    let old = old.filter(|_| version >= since::PATTERN_BUDGET);
+    let conditions = [
+        ("approve-if", &policy.approve_if, old.map(|old| &old.approve_if)),
+        ("deny-if", &policy.deny_if, old.map(|old| &old.deny_if)),
+        ("require", &policy.require, old.map(|old| &old.require)),
+    ];
+    for (name, condition, previous) in conditions {
+        if let Some(text) = condition
+            && previous != Some(condition)
+        {
+            compiled(version, Origin::New, &parameters(version), text)
+                .map_err(|problem| Refusal::ConditionInvalid { name: name.to_owned(), problem })?;
         }
     }
-    if let portcullis_model::Justification::Ticket(pattern) = &policy.justification {
-        ticket_matches(Edition::of(version), pattern, "")
+    if let portcullis_model::Justification::Ticket(pattern) = &policy.justification
+        && old.is_none_or(|old| old.justification != policy.justification)
+    {
+        match_ticket(version, Origin::New, pattern, "")
             .map_err(|problem| Refusal::ConditionInvalid { name: "ticket".to_owned(), problem })?;
     }
     Ok(())
@@ -66,7 +84,7 @@ pub(super) fn ask<S: State>(context: &super::Context<'_, S>, condition: &str, re
 
 fn answer(version: u32, condition: &str, request: &AccessRequest, now: Timestamp, risk: Option<RiskScore>) -> Answer {
     // Builds of version 8 evaluate every entry with all of their parameters, whatever its version.
-    let program = match compiled(condition, version.max(since::RISK_SCORES)) {
+    let program = match compiled(version, Origin::Stored, &parameters(version.max(since::RISK_SCORES)), condition) {
         Ok(program) => program,
         Err(problem) => return Answer::Unclear(problem),
     };
@@ -83,26 +101,40 @@ fn answer(version: u32, condition: &str, request: &AccessRequest, now: Timestamp
 }
 
 /// Returns whether the whole ticket matches the pattern, or an error describing an invalid pattern.
-pub(super) fn ticket_matches(edition: Edition, pattern: &str, ticket: &str) -> Result<bool, String> {
+pub(super) fn ticket_matches(version: u32, pattern: &str, ticket: &str) -> Result<bool, String> {
+    match_ticket(version, Origin::Stored, pattern, ticket)
+}
+
+fn match_ticket(version: u32, origin: Origin, pattern: &str, ticket: &str) -> Result<bool, String> {
     let text = Value::Text(format!("^(?:{pattern})$").into()).to_string();
-    let program = compile_in(edition, &[("ticket".to_owned(), Type::String)], &format!("ticket.matches({text})"))
-        .map_err(|problems| problems_of(edition, &problems))?;
+    let program =
+        compiled(version, origin, &[("ticket".to_owned(), Type::String)], &format!("ticket.matches({text})"))?;
     let known = Context::new(BTreeMap::from([(Arc::from("ticket"), Value::Text(ticket.into()))]));
     let verdict = known.map(|known| program.evaluate(&known, &Context::default()));
     match verdict {
         Ok(Ok(verdict)) => Ok(verdict == Verdict::Holds),
-        Ok(Err(error)) => Err(error.message(edition)),
+        Ok(Err(error)) => Err(error.message(Edition::of(version))),
         Err(error) => Err(error.to_string()),
     }
 }
 
-fn compiled(text: &str, version: u32) -> Result<Program, String> {
+fn compiled(version: u32, origin: Origin, parameters: &[(String, Type)], text: &str) -> Result<Program, String> {
     let edition = Edition::of(version);
-    compile_in(edition, &parameters(version), text).map_err(|problems| problems_of(edition, &problems))
+    let result = match origin {
+        _ if version < since::PATTERN_BUDGET => compile_in(edition, parameters, text),
+        Origin::New => compile_bounded(edition, parameters, text),
+        Origin::Stored => compile_stored(edition, parameters, text),
+    };
+    result.map_err(|problems| problems_of(edition, &problems))
 }
 
 fn problems_of(edition: Edition, problems: &[portcullis_caveat::Problem]) -> String {
-    problems.iter().map(|problem| problem.kind.message(edition)).collect::<Vec<_>>().join("; ")
+    let mut messages: Vec<String> = problems.iter().map(|problem| problem.kind.message(edition)).collect();
+    // Once the budget has run out, every further pattern has the same problem.
+    if edition >= Edition::V9 {
+        messages.dedup();
+    }
+    messages.join("; ")
 }
 
 fn facts(request: &AccessRequest, now: Timestamp, risk: Option<RiskScore>) -> Option<Context> {

@@ -83,7 +83,7 @@ impl PutEntitlement {
             (None, true) => return Err(Refusal::EntitlementMissing(self.id.clone()).into()),
             (Some(_), true) | (None, false) => {}
         }
-        check(context, &self.policy)?;
+        check(context, &self.policy, old.as_ref().map(|old| &old.policy))?;
         let created = old.as_ref().map_or(*revision, |old| old.created);
         let entitlement =
             Box::new(Entitlement { id: self.id.clone(), policy: self.policy.clone(), created, modified: *revision });
@@ -135,7 +135,7 @@ impl DeleteEntitlement {
 }
 
 /// Refuses a policy that is inconsistent or refers to something that does not exist.
-fn check<S: State>(context: &Context<'_, S>, policy: &Policy) -> Result<(), Stop> {
+fn check<S: State>(context: &Context<'_, S>, policy: &Policy, old: Option<&Policy>) -> Result<(), Stop> {
     let Context { state, tenant, .. } = context;
     let wrong = |problem: wording::Phrase| Err(Refusal::EntitlementInvalid(problem.text(context.version)).into());
     let span = policy.duration;
@@ -168,7 +168,7 @@ fn check<S: State>(context: &Context<'_, S>, policy: &Policy) -> Result<(), Stop
             return wrong(wording::EMERGENCY_TOO_LONG);
         }
     }
-    condition::check_all(policy, context.version)?;
+    condition::check_all(policy, old, context.version)?;
     if !state.has_role(tenant, &policy.role)? {
         return Err(crate::Refusal::RoleMissing(policy.role.clone()).into());
     }

@@ -176,7 +176,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         }
         let ticket = self.request.ticket.as_ref().map_or("", |ticket| ticket.as_str());
         match pattern {
-            Some(pattern) if condition::ticket_matches(self.context.edition(), pattern, ticket) != Ok(true) => {
+            Some(pattern) if condition::ticket_matches(self.context.version, pattern, ticket) != Ok(true) => {
                 Err(Refusal::TicketRequired { entitlement, pattern: pattern.clone() }.into())
             }
             Some(_) | None => Ok(()),
