@@ -8,7 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{
-    Entitlement, EntitlementId, Grant, GrantFilter, GrantId, Object, Reason, Subject, TenantId, Tuple,
+    Entitlement, EntitlementId, Grant, GrantFilter, GrantId, Object, Reason, Relationship, Subject, SubjectFilter,
+    TenantId, Tuple, TupleFilter, limit,
 };
 
 use super::Group;
@@ -45,7 +46,7 @@ pub(crate) fn end_ineligible<S: State>(
 }
 
 fn in_tenant<S: State>(context: &Context<'_, S>, footprint: &WriteSet, effects: &[Effect]) -> Read<Vec<Effect>> {
-    let (mut written, mut narrowed) = (Written::new(), BTreeSet::new());
+    let (mut written, mut narrowed) = (Written::new(), BTreeSet::<&Relationship>::new());
     let mut changed: BTreeSet<&GrantId> = BTreeSet::new();
     for effect in effects {
         let (relationship, tuple) = match effect {
@@ -55,12 +56,12 @@ fn in_tenant<S: State>(context: &Context<'_, S>, footprint: &WriteSet, effects: 
             Effect::PutTuple { tenant, tuple } if tenant == context.tenant => {
                 // A new caveat or expiration can end an existing membership.
                 if context.state.has_relationship(tenant, &tuple.relationship)? {
-                    narrowed.insert(&tuple.relationship.subject);
+                    narrowed.insert(&tuple.relationship);
                 }
                 (&tuple.relationship, Some((**tuple).clone()))
             }
             Effect::DeleteRelationship { tenant, relationship } if tenant == context.tenant => {
-                narrowed.insert(&relationship.subject);
+                narrowed.insert(relationship);
                 (relationship, None)
             }
             Effect::PutGrant { tenant, grant } if tenant == context.tenant => {
@@ -71,8 +72,14 @@ fn in_tenant<S: State>(context: &Context<'_, S>, footprint: &WriteSet, effects: 
         };
         written.entry(&relationship.subject).or_default().insert(relationship, tuple);
     }
+    let is_of_group = |relationship: &Relationship| !matches!(relationship.subject, Subject::Object(_));
+    // Sharing a resource with a group is common, and undoing it must not make every holder's groups be resolved.
+    if !leads_to_eligible(context, narrowed.iter().copied().filter(|one| is_of_group(one)))? {
+        narrowed.retain(|one| !is_of_group(one));
+    }
+    let subjects: BTreeSet<&Subject> = narrowed.into_iter().map(|relationship| &relationship.subject).collect();
     let mut ended = Vec::new();
-    for (id, grants) in candidates(context, &narrowed)? {
+    for (id, grants) in candidates(context, &subjects)? {
         let Some(entitlement) = context.state.entitlement(context.tenant, &id)? else { continue };
         for grant in grants {
             let Subject::Object(holder) = &grant.subject else { continue };
@@ -88,6 +95,36 @@ fn in_tenant<S: State>(context: &Context<'_, S>, footprint: &WriteSet, effects: 
         }
     }
     Ok(ended)
+}
+
+/// Returns whether any of the relationships may be on a path to a group that is eligible under a strict entitlement.
+fn leads_to_eligible<'a, S: State>(
+    context: &Context<'_, S>,
+    relationships: impl Iterator<Item = &'a Relationship>,
+) -> Read<bool> {
+    let Context { state, tenant, .. } = context;
+    let group = |one: &Relationship| Subject::Userset { object: one.resource.clone(), relation: one.relation.clone() };
+    let mut known: BTreeSet<Subject> = relationships.map(group).collect();
+    if known.is_empty() {
+        return Ok(false);
+    }
+    let mut eligible: BTreeSet<Subject> = BTreeSet::new();
+    for id in state.strict_entitlements(tenant)? {
+        eligible.extend(state.entitlement(tenant, &id)?.into_iter().flat_map(|entitlement| entitlement.policy.who));
+    }
+    let mut pending: Vec<Subject> = known.iter().cloned().collect();
+    let mut budget = limit::MEMBERSHIPS_MAX;
+    while let Some(subject) = pending.pop() {
+        if eligible.contains(&subject) {
+            return Ok(true);
+        }
+        let filter = TupleFilter { subject: Some(SubjectFilter::from(&subject)), ..TupleFilter::default() };
+        let above = state.relationships(tenant, &filter, budget + 1)?;
+        let Some(left) = budget.checked_sub(above.len()) else { return Ok(true) };
+        budget = left;
+        pending.extend(above.iter().map(group).filter(|group| known.insert(group.clone())));
+    }
+    Ok(false)
 }
 
 /// Returns the live grants, by strict entitlement, whose holders may be among the subjects or their members.
