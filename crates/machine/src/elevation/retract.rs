@@ -1,11 +1,11 @@
-use portcullis_model::{RequestId, TenantId, Verdict};
+use portcullis_model::{RequestId, Subject, TenantId, Verdict};
 use serde::{Deserialize, Serialize};
 
 use super::request::decided;
-use super::review::open;
+use super::review::{is_relay, open};
 use super::{Refusal, locked};
 use crate::command::{Context, Decided, Stop};
-use crate::{State, WriteSet};
+use crate::{State, WriteSet, restriction};
 
 /// Takes back the caller's review of a request that is still open. The caller may then review it again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +28,13 @@ impl RetractReview {
         // Taking back a denial helps the request, as an approval does.
         if request.reviews.remove(position).verdict == Verdict::Deny {
             locked::check_person(context, who)?;
+            let (caller, asked_by) = (&context.actor.caller, &request.requested_by);
+            let is_own = *caller == Subject::Object(request.beneficiary.clone())
+                || caller == asked_by.person()
+                || *caller == asked_by.caller && !is_relay(context, caller, &request)?;
+            if is_own && restriction::applies(context) {
+                return Err(Refusal::OwnRequest { who: caller.clone(), request: request.id }.into());
+            }
         }
         request.modified = context.revision;
         Ok(decided(context, request, Vec::new()))
