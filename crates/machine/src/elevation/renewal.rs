@@ -69,6 +69,8 @@ pub(super) fn request_if_needed<S: State>(
     let entitlement = state.entitlement(tenant, id)?.ok_or_else(|| Refusal::EntitlementMissing(id.clone()))?;
     let first = state.access_request(tenant, &grant.id)?.ok_or_else(|| Refusal::RequestMissing(grant.id.clone()))?;
     let begins = first.start.unwrap_or_default().max(grant.granted_at.minus_ms(clock.error_ms));
+    // The pending review of emergency access covers its renewals. Once that review is done, nothing else would.
+    let is_reviewed_later = entitlement.policy.emergency && first.awaits_judgement();
     let mut request = AccessRequest {
         id: RequestId::new(&format!("renewal-{}", revision.0)).expect("INVARIANT: the id matches the grammar"),
         entitlement_version: entitlement.modified,
@@ -92,7 +94,7 @@ pub(super) fn request_if_needed<S: State>(
         Some(condition) => ask(context, condition, &request)? == Answer::Holds,
         None => policy.steps.is_empty(),
     };
-    if policy.emergency || is_automatic {
+    if is_reviewed_later || is_automatic {
         return Ok(None);
     }
     if policy.steps.is_empty() {
