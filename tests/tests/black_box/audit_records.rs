@@ -239,7 +239,10 @@ async fn an_admin_manages_the_rights_over_its_tenant_and_a_holder_reads_its_gran
     let listed = cluster.node(1).client_of(&bea.key)?.list_grants(request).await?.grants;
     assert_eq!(listed.iter().map(|grant| &grant.subject).collect::<Vec<_>>(), ["user:bea", "user:rita"]);
     bea.run("--tenant system grants get reader-acme-user-rita").await?;
+    let gina = Caller::new(&cluster, "user:gina", "granter", "acme").await?;
     for (caller, line) in [
+        (&gina, "grants list --scope tenant:acme"),
+        (&gina, "revoke admin-acme-user-bea"),
         (&rita, "grants list --scope tenant:acme"),
         (&rita, "revoke admin-acme-user-bea"),
         (&bea, "grants list"),

@@ -1,7 +1,7 @@
 //! Access to grants without rights over the tenant that stores them.
 //!
-//! A holder reads its own grants. Rights over a tenant are grants in `system`, which the callers who may revoke in that
-//! tenant read and revoke. Every other caller gets the same error, whether or not the grant exists.
+//! A holder reads its own grants. Rights over a tenant are grants in `system`, which that tenant's administrators
+//! read and revoke. Every other caller gets the same error, whether or not the grant exists.
 
 use portcullis_model::{Grant, GrantId, Object, Revision, Right, Subject, TenantId, limit};
 use portcullis_wire::v1;
@@ -10,7 +10,9 @@ use crate::call::Call;
 use crate::{Error, error};
 
 /// The rights over a tenant with which a caller reads the rights granted over it.
-const MANAGES_RIGHTS: &[Right] = &[Right::Read, Right::Revoke];
+const MANAGES_RIGHTS: &[Right] = &[Right::Read, Right::Administer];
+/// The rights over a tenant with which a caller revokes those by id. They may be another administrator's.
+const REVOKES_RIGHTS: &[Right] = &[Right::Revoke, Right::Administer];
 
 /// Why a caller may read grants.
 #[derive(Clone, Copy)]
@@ -90,7 +92,7 @@ pub(super) async fn may_revoke(call: Call<()>, tenant: &TenantId, ids: &[String]
         }
     }
     match over {
-        Some(over) if call.has(&[Right::Revoke], &over).await? => call.needing(&[Right::Revoke], &over).await,
+        Some(over) if call.has(REVOKES_RIGHTS, &over).await? => call.needing(REVOKES_RIGHTS, &over).await,
         Some(_) | None => call.needing(&[Right::Revoke], tenant).await,
     }
 }
