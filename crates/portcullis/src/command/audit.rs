@@ -52,7 +52,7 @@ pub(crate) enum Command {
     /// Export leaves, followed by the signed head, to a file that `verify` can check.
     Export(export::Export),
     /// Erase a person who has no remaining grants, relationships, locks or other records. The log keeps its leaves, but
-    /// they cannot be linked to the person.
+    /// they cannot be linked to the person. The person's deactivations are lifted, so wildcards apply to the name again.
     Erase {
         /// Subject to erase, such as `user:alice`.
         #[arg(value_name = "SUBJECT")]
