@@ -44,6 +44,7 @@ use serde::{Deserialize, Serialize};
 use access_review::{CompleteReview, CreateReview, DecideReview, EndReview};
 pub use approval::asked;
 pub use close::CloseRequest;
+pub use condition::precompile_conditions;
 pub use edit_entitlement::{EditEntitlement, Setting};
 pub use edit_role::{EditRole, SetEdit};
 pub use elevated_role::{RoleContents, WriteRole, is_elevated_only};

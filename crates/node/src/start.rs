@@ -38,7 +38,7 @@ use crate::tasks::settle::settle_leases;
 use crate::time::{Time, confirm_time, reset_after_first_sync};
 use crate::watch::Watchers;
 use crate::write::fair_queue::FairQueue;
-use crate::write::precompile::Precompiler;
+use crate::write::precompile::{Precompiler, precompile_entitlements};
 use crate::write::propose;
 use crate::write::write_budget::WriteBudget;
 
@@ -143,6 +143,9 @@ impl Node {
                 Arc::new(move |cluster: ClusterId| adopter.adopt(cluster.0).map_err(|error| error.to_string())),
             );
             let reader = store.reader();
+            if let Err(error) = precompile_entitlements(&reader) {
+                tracing::warn!(%error, "cannot compile the conditions of entitlements in advance");
+            }
             let options = Options { me: config.id, timing: config.timing, snapshot_every: config.snapshot_every };
             let seed = u64::from_be_bytes(entropy.bytes()[..8].try_into().expect("INVARIANT: eight of sixteen bytes"));
             let parts =

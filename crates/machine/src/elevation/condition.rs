@@ -7,7 +7,7 @@ use portcullis_caveat::{Edition, Program, Type, Verdict, compile_bounded, compil
 use portcullis_model::{AccessRequest, Context, Policy, RiskScore, SUBJECT_RISK, Timestamp, Value};
 
 use super::{Refusal, wording};
-use crate::{Read, State, since};
+use crate::{Read, State, VERSION_SUPPORTED, since};
 
 /// Returns the parameters available to conditions. A claim that the caller did not present is missing, so a condition
 /// that needs it does not hold.
@@ -74,6 +74,17 @@ pub(super) fn check_all(policy: &Policy, old: Option<&Policy>, version: u32) -> 
             .map_err(|problem| Refusal::ConditionInvalid { name: "ticket".to_owned(), problem })?;
     }
     Ok(())
+}
+
+/// Compiles the conditions and the ticket pattern of a stored entitlement. The process keeps those that exceed the budget for
+/// patterns, so that `apply` does not compile them. Problems are left for `apply` to report.
+pub fn precompile_conditions(policy: &Policy) {
+    for text in [&policy.approve_if, &policy.deny_if, &policy.require].into_iter().flatten() {
+        drop(compiled(VERSION_SUPPORTED, Origin::Stored, &parameters(VERSION_SUPPORTED), text));
+    }
+    if let portcullis_model::Justification::Ticket(pattern) = &policy.justification {
+        drop(ticket_matches(VERSION_SUPPORTED, pattern, ""));
+    }
 }
 
 /// Evaluates a condition on a request against the current state.

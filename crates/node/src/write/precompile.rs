@@ -11,9 +11,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use portcullis_consensus::Traffic;
 use portcullis_machine::command::WriteSchema;
+use portcullis_machine::elevation::precompile_conditions;
 use portcullis_model::TenantId;
 use portcullis_schema::Shared;
 use portcullis_storage::codec;
+use portcullis_storage::state::{Page, Reader, StoreError};
 use tokio::runtime::Handle;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, sleep, timeout};
@@ -39,6 +41,9 @@ const KEPT_FOR: Duration = Duration::from_mins(1);
 
 /// The number of results kept for a tenant: the one that is about to be applied, and the next.
 const KEPT_MAX: usize = 2;
+
+/// The number of tenants or entitlements read at a time.
+const PAGE_SIZE: usize = 100;
 
 /// A tenant's recent results, oldest first. The lock lets each tenant compile one schema at a time.
 type Slot = tokio::sync::Mutex<VecDeque<Compiled>>;
@@ -124,6 +129,36 @@ impl Precompiler {
         let slot = slots.get(tenant).and_then(Weak::upgrade).unwrap_or_default();
         slots.insert(tenant.clone(), Arc::downgrade(&slot));
         slot
+    }
+}
+
+/// Compiles the conditions of all stored entitlements at startup, because those of earlier versions may take seconds.
+pub(crate) fn precompile_entitlements(reader: &Reader) -> Result<(), StoreError> {
+    let present = reader.present()?;
+    visit_pages(
+        |after| present.tenants(after, PAGE_SIZE),
+        |tenant| {
+            visit_pages(
+                |after| present.entitlements(&tenant.id, after, PAGE_SIZE),
+                |entitlement| {
+                    precompile_conditions(&entitlement.policy);
+                    Ok(())
+                },
+            )
+        },
+    )
+}
+
+fn visit_pages<T>(
+    read: impl Fn(Option<&[u8]>) -> Result<Page<T>, StoreError>,
+    visit: impl Fn(&T) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    let mut after: Option<Vec<u8>> = None;
+    loop {
+        let page = read(after.as_deref())?;
+        page.items.iter().try_for_each(&visit)?;
+        let Some(next) = page.next else { return Ok(()) };
+        after = Some(next);
     }
 }
 
