@@ -16,11 +16,15 @@ use crate::error;
 const ENCODING: &str = "grpc-encoding";
 /// The flag of a compressed message.
 const COMPRESSED: u8 = 1;
+/// The number of decompressed bytes after which a call lets other tasks run.
+const YIELD_AFTER_BYTES: usize = 256 * 1_024;
 
 /// Rewrites the messages of one call without compression.
 #[derive(Default)]
 pub(super) struct Decoder {
     received: BytesMut,
+    /// Bytes decompressed since the call last yielded.
+    recent_bytes: usize,
 }
 
 impl Decoder {
@@ -38,6 +42,16 @@ impl Decoder {
     /// Returns whether received bytes have yet to be decoded.
     pub(super) fn has_input(&self) -> bool {
         !self.received.is_empty()
+    }
+
+    /// Returns whether the call must yield before it decodes more. One flow-control window can hold hundreds of MiB of
+    /// decompressed messages, which would otherwise occupy a runtime thread without a break.
+    pub(super) fn take_yield(&mut self) -> bool {
+        let must_yield = self.recent_bytes >= YIELD_AFTER_BYTES;
+        if must_yield {
+            self.recent_bytes = 0;
+        }
+        must_yield
     }
 
     /// Returns the next message with its prefix, if all of it has arrived.
@@ -61,6 +75,7 @@ impl Decoder {
             error::status(Code::ResourceExhausted, "MESSAGE_TOO_LARGE", message)
         })?;
         plain[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
+        self.recent_bytes += plain.len();
         Ok(Some(plain.into()))
     }
 }
@@ -102,6 +117,16 @@ mod tests {
             }
             assert_eq!(messages, [framed(0, b"one"), framed(0, b"two"), framed(0, b"")]);
             assert!(!decoder.has_input());
+        }
+    }
+
+    #[test]
+    fn a_call_yields_between_large_messages() {
+        let mut decoder = Decoder::default();
+        decoder.push(&compressed(&vec![0; YIELD_AFTER_BYTES / 2]).repeat(4));
+        for expected in [false, true, false, true] {
+            assert!(decoder.decode(YIELD_AFTER_BYTES).unwrap().is_some());
+            assert_eq!(decoder.take_yield(), expected);
         }
     }
 

@@ -54,6 +54,10 @@ impl Request {
 
     /// Returns the next bytes for the service, or `None` at the end of the body.
     fn poll_bytes(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
+        if self.decoder.as_mut().is_some_and(gzip::Decoder::take_yield) {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         loop {
             if let Some(message) = self.decompressed()? {
                 return Poll::Ready(Ok(Some(message)));
