@@ -31,13 +31,13 @@ pub(super) async fn one(
         check_known(basis.schema(), question)?;
         let expires = step.filter(|_| answer.is_guarded()).and_then(|step| step.expires);
         let traced = step.filter(|_| message.with_tracing);
-        Ok(v1::CheckPermissionResponse {
+        Ok(trace::fitted(v1::CheckPermissionResponse {
             checked_at: token(basis.token()),
             permissionship: permissionship(answer).into(),
             partial_caveat_info: missing(answer),
             debug_trace: traced.map(|step| trace::debug(basis.schema(), message.subject.as_ref(), step)),
             optional_expires_at: expires.map(wire_timestamp),
-        })
+        }))
     };
     service.decide_traced(&call, (tenant, question, freshness), message.with_tracing, respond).await
 }

@@ -6,6 +6,7 @@
 use portcullis_eval::{CaveatStep, Step, StepAnswer, StepKind};
 use portcullis_model::Object;
 use portcullis_schema::{Schema, print};
+use portcullis_service::size;
 use portcullis_wire::authzed::{self as wire, v1};
 use portcullis_wire::wire_timestamp;
 use v1::caveat_eval_info::Result as Evaluated;
@@ -21,6 +22,40 @@ pub(super) fn debug(
         check: Some(trace(subject, step)),
         schema_used: schema.map(print).unwrap_or_default().trim().to_owned(),
     }
+}
+
+/// Omits parts of the trace until a stock client can receive the response. A comment in place of the schema says which.
+pub(super) fn fitted(mut response: v1::CheckPermissionResponse) -> v1::CheckPermissionResponse {
+    type Omit = fn(&mut v1::CheckDebugTrace);
+    let stages: [(&str, Omit); 3] = [
+        ("the schema", |_| {}),
+        ("the schema, and the expressions and contexts of caveats", omit_caveats),
+        ("the schema, the expressions and contexts of caveats, and all steps but the first", omit_steps),
+    ];
+    for (omitted, omit) in stages {
+        if response.debug_trace.is_none() || size::fits(&response) {
+            break;
+        }
+        if let Some(v1::DebugInformation { check: Some(check), schema_used }) = &mut response.debug_trace {
+            *schema_used = format!("// The trace was truncated to fit 4 MiB. It omits {omitted}.");
+            omit(check);
+        }
+    }
+    response
+}
+
+fn omit_caveats(step: &mut v1::CheckDebugTrace) {
+    if let Some(caveat) = &mut step.caveat_evaluation_info {
+        caveat.expression.clear();
+        caveat.context = None;
+    }
+    if let Some(Resolution::SubProblems(below)) = &mut step.resolution {
+        below.traces.iter_mut().for_each(omit_caveats);
+    }
+}
+
+fn omit_steps(step: &mut v1::CheckDebugTrace) {
+    step.resolution = Some(Resolution::WasCachedResult(false));
 }
 
 fn trace(subject: Option<&v1::SubjectReference>, step: &Step) -> v1::CheckDebugTrace {
@@ -89,5 +124,36 @@ fn evaluated(answer: &StepAnswer, caveat: Option<&CaveatStep>) -> v1::CaveatEval
         context: caveat.map(|caveat| wire::struct_of_fields(&caveat.context)),
         partial_caveat_info,
         caveat_name: caveat.map(|caveat| caveat.name.to_string()).unwrap_or_default(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_trace_loses_no_more_than_it_must() {
+        const LARGE: usize = 5_000_000;
+        for (schema, expression, source, ending, has_steps) in [
+            (3, 1, 1, "xxx", true),
+            (LARGE, 1, 1, "the schema.", true),
+            (3, LARGE, 1, "of caveats.", true),
+            (3, 1, LARGE, "but the first.", false),
+        ] {
+            let caveat = v1::CaveatEvalInfo { expression: "x".repeat(expression), ..Default::default() };
+            let step = v1::CheckDebugTrace {
+                caveat_evaluation_info: Some(caveat),
+                source: "x".repeat(source),
+                ..Default::default()
+            };
+            let resolution = Some(Resolution::SubProblems(SubProblems { traces: vec![step] }));
+            let check = Some(v1::CheckDebugTrace { resolution, ..Default::default() });
+            let debug_trace = Some(v1::DebugInformation { check, schema_used: "x".repeat(schema) });
+            let response = fitted(v1::CheckPermissionResponse { debug_trace, ..Default::default() });
+            assert!(size::fits(&response));
+            let debug = response.debug_trace.unwrap();
+            assert!(debug.schema_used.ends_with(ending), "{}", debug.schema_used);
+            assert_eq!(matches!(debug.check.unwrap().resolution, Some(Resolution::SubProblems(_))), has_steps);
+        }
     }
 }
