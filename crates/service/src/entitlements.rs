@@ -1,6 +1,7 @@
 //! `portcullis.v1.Entitlements`.
 
 mod edit;
+mod sizes;
 mod warnings;
 
 use portcullis_machine::Outcome;
@@ -10,7 +11,7 @@ use portcullis_node::{Action, MembershipError, Source};
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, position};
-use crate::{Error, Request, Service, error, paging, size};
+use crate::{Error, Request, Service, error, paging};
 
 #[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
@@ -100,8 +101,10 @@ impl Service {
     ) -> Result<v1::EditEntitlementResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        check_size(message.entitlement.as_ref())?;
-        let step = Elevation::EditEntitlement(edit::parse(&message).map_err(error::field)?);
+        sizes::check(message.entitlement.as_ref())?;
+        let edit = edit::parse(&message).map_err(error::field)?;
+        sizes::check_edit(&call, &tenant, &edit.id, &message).await?;
+        let step = Elevation::EditEntitlement(edit);
         let Stored { entitlement, position, warnings } = write(&call, &tenant, message.options.as_ref(), step).await?;
         Ok(v1::EditEntitlementResponse { entitlement, position, warnings })
     }
@@ -120,19 +123,8 @@ impl Service {
     }
 }
 
-fn check_size(given: Option<&v1::Entitlement>) -> Result<(), Error> {
-    // The response repeats the entitlement, and must not fail after the write was applied.
-    let (bytes, most) =
-        (given.map_or(0, size::of_item), portcullis_model::limit::MESSAGE_BYTES_MAX - size::ENVELOPE_BYTES_MAX);
-    if bytes > most {
-        let problem = format!("{bytes} bytes exceed the limit of {most}: name groups instead of their members");
-        return Err(error::invalid("entitlement", &problem));
-    }
-    Ok(())
-}
-
 fn put(call: &Call<()>, given: Option<&v1::Entitlement>, replaces: bool) -> Result<Elevation, Error> {
-    check_size(given)?;
+    sizes::check(given)?;
     let (id, policy) = wire::entitlement(given).map_err(error::field)?;
     let put = PutEntitlement { id, policy, replaces };
     Ok(match given.and_then(|given| given.strict) {
@@ -181,7 +173,8 @@ async fn write(
             "the entitlement was written, but could not be examined for warnings: see `entitlement get`".to_owned(),
         );
     }
-    Ok(Stored { entitlement: Some(message), position, warnings })
+    let entitlement = sizes::fit(message, &mut warnings);
+    Ok(Stored { entitlement, position, warnings })
 }
 
 /// Converts an entitlement read from `source` to its wire form.

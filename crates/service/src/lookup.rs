@@ -2,7 +2,7 @@
 
 pub(crate) mod lookback;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use futures::stream::{self, StreamExt};
@@ -151,9 +151,7 @@ impl ActiveLookup {
         } else {
             self.call.node.revalidate_lookup(&self.lookup, &found).map_err(|error| error::decide(&error))?;
         }
-        // Only the missing parameters can outgrow a message: a batch has at most 256 ids.
-        let sizes = found.iter().map(|found| found.missing.iter().map(|name| name.len() + 3).sum::<usize>());
-        let count = size::count_within(sizes, size::PART_BYTES_MAX).max(1).min(found.len());
+        let count = size::count_within(found.iter().map(unbounded_bytes), size::PART_BYTES_MAX).max(1).min(found.len());
         self.rest = found.split_off(count);
         Ok(Some(found))
     }
@@ -230,6 +228,20 @@ impl ActiveLookup {
         let lookup = Arc::clone(&self.begun);
         self.call.guard(message, move |node, _| node.revalidate_lookup(&lookup, &found).is_ok())
     }
+}
+
+/// Estimates the parts of a result that can outgrow a message. Its id cannot, because a batch has at most 256.
+fn unbounded_bytes(found: &Found) -> usize {
+    /// The most that an exclusion's type name and framing take.
+    const EXCLUSION_BYTES_MAX: usize = 140;
+    let bytes = |missing: &BTreeSet<Arc<str>>| missing.iter().map(|name| name.len() + 3).sum::<usize>();
+    let excluded: usize = match &found.who {
+        Who::One(_) => 0,
+        Who::Anyone { excluded } => {
+            excluded.iter().map(|(id, missing)| EXCLUSION_BYTES_MAX + id.as_str().len() + bytes(missing)).sum()
+        }
+    };
+    bytes(&found.missing) + excluded
 }
 
 /// Parses a subject type with an optional userset relation: `type` or `type#relation`.

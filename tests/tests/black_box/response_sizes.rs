@@ -4,9 +4,11 @@ use anyhow::Context as _;
 use futures::TryStreamExt;
 use portcullis_client::{Client, v1};
 use portcullis_tests::{Cluster, requests};
+use portcullis_wire::FieldMask;
 use portcullis_wire::authzed::v1 as authzed;
 use portcullis_wire::v1::audit_client::AuditClient;
 use portcullis_wire::v1::authorization_client::AuthorizationClient;
+use portcullis_wire::v1::entitlements_client::EntitlementsClient;
 use portcullis_wire::v1::grants_client::GrantsClient;
 use portcullis_wire::v1::relationships_client::RelationshipsClient;
 use portcullis_wire::v1::reports_client::ReportsClient;
@@ -158,5 +160,117 @@ async fn a_large_bulk_check_does_not_repeat_its_request() -> anyhow::Result<()> 
     let bulk = unhurried(authzed::CheckBulkPermissionsRequest { items, ..<_>::default() });
     let pairs = services.permissions.check_bulk_permissions(bulk).await?.into_inner().pairs;
     assert_eq!(pairs.iter().filter(|pair| pair.request.is_none() && pair.response.is_some()).count(), 3_900);
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lookup_with_many_missing_parameters_is_split() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let mut services = crate::authzed::services(&cluster, 1).await?;
+    // Each result lacks 128 parameters of 128 bytes, so a full batch of 256 results exceeds 4 MiB.
+    let names: Vec<String> = (0..128).map(|nth| format!("p{nth:0127}")).collect();
+    let (parameters, expression) = (names.join(" bool, "), names.join(" && "));
+    let definitions = "definition user {}\ndefinition doc { relation reader: user with wide }";
+    services.write_schema(&format!("caveat wide({parameters} bool) {{ {expression} }}\n{definitions}")).await?;
+    let resources: Vec<String> = (0..600).map(|nth| format!("doc:{nth:03}")).collect();
+    let written: Vec<String> = resources.iter().map(|resource| format!("{resource}#reader@user:ann[wide]")).collect();
+    let create = authzed::relationship_update::Operation::Create;
+    services.write(&written.iter().map(|text| (create, text.as_str())).collect::<Vec<_>>()).await?;
+
+    let lookup = unhurried(v1::LookupResourcesRequest {
+        subject: "user:ann".to_owned(),
+        permission: "reader".to_owned(),
+        resource_type: "doc".to_owned(),
+        ..<_>::default()
+    });
+    let parts = AuthorizationClient::new(cluster.client(1).channel()).lookup_resources(lookup).await?.into_inner();
+    let found: Vec<v1::FoundResource> = parts.map_ok(|part| part.resources).try_concat().await?;
+    assert!(found.iter().map(|found| &found.resource).eq(&resources));
+    assert!(found.iter().all(|found| found.missing == names));
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wildcard_with_many_exclusions_is_sent_whole_and_alone() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let mut services = crate::authzed::services(&cluster, 1).await?;
+    let members = "relation reader: user | user:*\nrelation banned: user\npermission read = reader - banned";
+    services.write_schema(&format!("definition user {{}}\ndefinition doc {{\n{members}\n}}")).await?;
+    let create = authzed::relationship_update::Operation::Create;
+    services.write(&[(create, "doc:a#reader@user:*"), (create, "doc:a#reader@user:ann")]).await?;
+    let banned: Vec<String> = (0..1_100).map(|nth| format!("doc:a#banned@user:{}", long_id(nth))).collect();
+    for some in banned.chunks(100) {
+        services.write(&some.iter().map(|text| (create, text.as_str())).collect::<Vec<_>>()).await?;
+    }
+
+    let lookup = unhurried(v1::LookupSubjectsRequest {
+        resource: "doc:a".to_owned(),
+        permission: "read".to_owned(),
+        subject_type: "user".to_owned(),
+        ..<_>::default()
+    });
+    let parts = AuthorizationClient::new(cluster.client(1).channel()).lookup_subjects(lookup).await?.into_inner();
+    let mut parts: Vec<Vec<v1::FoundSubject>> = parts.map_ok(|part| part.subjects).try_collect().await?;
+    parts.retain(|part| !part.is_empty());
+    let last = parts.pop().context("no results")?;
+    assert_eq!(
+        last.iter().map(|found| (&*found.subject, found.excluded.len())).collect::<Vec<_>>(),
+        [("user:*", 1_100)]
+    );
+    assert_eq!(parts.iter().flatten().map(|found| &*found.subject).collect::<Vec<_>>(), ["user:ann"]);
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_explanation_is_truncated() -> anyhow::Result<()> {
+    // Fewer than the 200 steps at which the evaluator stops, but each has 6 KB.
+    const LOCKS: usize = 190;
+    let cluster = Cluster::start(1).await?;
+    let client = cluster.client(1);
+    client.create_role(requests::role("r", ["document#view"])).await?;
+    let subject = format!("user:{}", long_id(0));
+    client.create_grant(requests::grant("g", &subject, "r", "document:plan")).await?;
+    for nth in 0..LOCKS {
+        let options = Some(v1::WriteOptions { reason: format!("{nth:04000}"), ..<_>::default() });
+        client.create_lock(v1::CreateLockRequest { options, ..requests::lock(&long_id(nth), &subject) }).await?;
+    }
+    let item = requests::question(&subject, "view", "document:plan").item;
+    let explain = unhurried(v1::ExplainRequest { item, ..<_>::default() });
+    let explained = AuthorizationClient::new(client.channel()).explain(explain).await?.into_inner();
+    assert_eq!((explained.decision(), explained.truncated), (v1::Decision::Deny, true));
+    assert!((100..LOCKS).contains(&explained.steps.len()), "{} steps", explained.steps.len());
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_edit_cannot_grow_an_entitlement_beyond_a_message() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let client = cluster.client(1);
+    client.create_role(requests::role("r", ["document#view"])).await?;
+    let users = |first: usize| (first..first + 100).map(|nth| format!("user:{}", long_id(nth))).collect::<Vec<_>>();
+    // 41 rules of 100 KB leave room for less than another 100 KB.
+    let rule = |nth: usize| v1::ReviewAlternative { approvals: 1, denials: 1, reviewers: users(nth) };
+    let entitlement = Some(v1::Entitlement {
+        id: "e".to_owned(),
+        role: "r".to_owned(),
+        scope: "document:plan".to_owned(),
+        who: vec!["user:ann".to_owned()],
+        steps: vec![v1::ReviewStep { alternatives: (0..41).map(rule).collect() }],
+        ..<_>::default()
+    });
+    let mut entitlements = EntitlementsClient::new(client.channel());
+    entitlements.create_entitlement(unhurried(v1::CreateEntitlementRequest { entitlement, ..<_>::default() })).await?;
+    let edit = |who: Vec<String>| {
+        unhurried(v1::EditEntitlementRequest {
+            entitlement: Some(v1::Entitlement { id: "e".to_owned(), who, ..<_>::default() }),
+            update_mask: Some(FieldMask { paths: vec!["who".to_owned()] }),
+            ..<_>::default()
+        })
+    };
+    let refused = entitlements.edit_entitlement(edit(users(1_000))).await.err().context("the edit was accepted")?;
+    assert_eq!(refused.code(), tonic::Code::InvalidArgument, "{refused}");
+    assert!(refused.message().contains("name groups instead"), "{refused}");
+    let edited = entitlements.edit_entitlement(edit(vec!["user:bob".to_owned()])).await?.into_inner();
+    assert_eq!(edited.entitlement.unwrap_or_default().who, ["user:bob"]);
     cluster.finish()
 }
