@@ -16,7 +16,7 @@ use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig};
 
 use super::discovery::{self, DiscoveryError};
 use super::jwks::{KeySet, SET_BYTES_MAX, SetError};
-use super::key_source::{KeySource, Remote, is_plain};
+use super::key_source::{KeySource, Remote, is_plain, is_same_origin};
 use super::schedule::Schedule;
 use super::token::TOKEN_BYTES_MAX;
 use super::verifier::Trusted;
@@ -67,7 +67,7 @@ pub enum FetchError {
     #[error(
         "the keys at `{url}` cannot be fetched: the response has status {status}; {}",
         if matches!(.status, 401 | 403) {
-            "give a token that the server accepts in `jwks-bearer-file`"
+            "give a token that the server accepts in `jwks-bearer-file`, and set `jwks-url` if discovery names another server"
         } else {
             "give their final URL, as redirects are not followed"
         }
@@ -204,12 +204,15 @@ impl Source {
 
 /// Returns the URL of the keys and its content. Discovery is repeated every time, because an issuer may move its keys.
 fn download(agent: &ureq::Agent, remote: &Remote, issuer: &str) -> Result<(String, Vec<u8>), FetchError> {
-    let bearer = remote.bearer_file.as_deref().map(bearer).transpose()?;
+    let mut bearer = remote.bearer_file.as_deref().map(bearer).transpose()?;
     let mut url = remote.url.to_string();
     if remote.is_discovery {
         let document = get(agent, &url, bearer.as_deref())?;
         let found = discovery::jwks_url(&document, issuer, &remote.url);
-        url = found.map_err(|source| FetchError::Discovery { url, source })?.to_string();
+        let found = found.map_err(|source| FetchError::Discovery { url, source })?;
+        // The keys may be hosted by a third party, which must not learn the token.
+        bearer = bearer.filter(|_| is_same_origin(&found, &remote.url));
+        url = found.to_string();
     }
     let keys = get(agent, &url, bearer.as_deref())?;
     Ok((url, keys))

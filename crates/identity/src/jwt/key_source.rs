@@ -88,6 +88,15 @@ pub(super) fn is_plain(url: &Uri) -> bool {
     url.scheme_str() == Some("http")
 }
 
+/// Returns whether two URLs have the same scheme, host and port.
+pub(super) fn is_same_origin(one: &Uri, other: &Uri) -> bool {
+    let origin = |url: &Uri| {
+        let port = url.port_u16().unwrap_or(if is_plain(url) { 80 } else { 443 });
+        (is_plain(url), url.host().map(str::to_ascii_lowercase), port)
+    };
+    origin(one) == origin(other)
+}
+
 fn is_loopback(url: &Uri) -> bool {
     let host = url.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']');
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())

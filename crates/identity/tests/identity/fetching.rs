@@ -214,8 +214,9 @@ fn a_server_needs_a_certificate_from_a_configured_authority() {
 #[test]
 fn keys_are_discovered_through_a_proxy_with_the_current_bearer_token() {
     let (proxy, port) = listener();
-    let document = r#"{"issuer": "https://one.example.org", "jwks_uri": "http://localhost:2/keys"}"#;
-    let bodies = [document.to_owned(), keys::set(&[("ed", &ED25519[0])]), document.replace("one.", "two.")];
+    let document = r#"{"issuer": "https://one.example.org", "jwks_uri": "http://localhost:1/keys"}"#;
+    let (set, moved) = (keys::set(&[("ed", &ED25519[0])]), document.replace(":1/", ":2/"));
+    let bodies = [document.to_owned(), set.clone(), moved, set, document.replace("one.", "two.")];
     // The proxy plays the server too, so nothing connects to the ports in the URLs.
     let requests = thread::spawn(move || {
         bodies.map(|body| {
@@ -244,13 +245,19 @@ fn keys_are_discovered_through_a_proxy_with_the_current_bearer_token() {
     assert_eq!(step(&mut keeper, 1), "other");
     assert!(verified(&verifier, &Draft::good().token(), &NOW).is_ok());
     fs::write(token.path(), "second").unwrap();
-    assert!(step(&mut keeper, 301).contains("it describes the issuer `https://two.example.org`"));
-    let expected = [(1, "document", "first"), (2, "keys", "first"), (1, "document", "second")];
+    step(&mut keeper, 301);
+    assert!(step(&mut keeper, 601).contains("it describes the issuer `https://two.example.org`"));
+    let expected = [
+        (1, "document", Some("first")),
+        (1, "keys", Some("first")),
+        (1, "document", Some("second")),
+        // Another server does not get the token.
+        (2, "keys", None),
+        (1, "document", Some("second")),
+    ];
     for (request, (port, path, token)) in requests.join().unwrap().iter().zip(expected) {
         assert!(request.starts_with(&format!("CONNECT localhost:{port} ")), "{request}");
-        assert!(
-            request.contains(&format!("GET /{path} ")) && request.contains(&format!("Bearer {token}\r")),
-            "{request}"
-        );
+        assert!(request.contains(&format!("GET /{path} ")), "{request}");
+        assert_eq!(request.split_once("Bearer ").and_then(|(_, rest)| rest.lines().next()), token, "{request}");
     }
 }
