@@ -5,6 +5,7 @@ use portcullis_tests::Cluster;
 use portcullis_wire::authzed::v1 as authzed;
 
 use crate::credentials::write;
+use crate::methods::Method;
 use crate::shell::run_by;
 
 /// Returns the text that a command prints.
@@ -54,6 +55,22 @@ async fn calls_that_name_no_tenant_go_to_the_keys() -> anyhow::Result<()> {
         assert_eq!(schemas.read_schema(request).await.is_ok(), is_read, "{tenant:?}");
     }
     cluster.finish()
+}
+
+/// A request type in a `needs!` list that does not expose its `tenant` would silently go to `default`.
+#[test]
+fn every_tenant_field_takes_the_default() {
+    const FILLED_BY_HANDLER: [&str; 4] =
+        ["ImportRelationshipsRequest", "LoadRelationshipsRequest", "ReadRecordsRequest", "ListRefusedCallsRequest"];
+    let table = include_str!("../../../crates/service/src/auth/required_permissions.rs");
+    let lists: Vec<&str> =
+        table.split("\nneeds! {").filter(|list| list.contains("Some(&mut message.tenant)")).collect();
+    for input in Method::native().into_iter().filter_map(|method| method.input) {
+        let name = input.name();
+        let is_listed = lists.iter().any(|list| list.contains(&format!(" v1::{name}:")));
+        let is_filled = is_listed || FILLED_BY_HANDLER.contains(&name);
+        assert_eq!(is_filled, input.get_field_by_name("tenant").is_some(), "{name}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
