@@ -24,7 +24,8 @@ use expansion::Expander;
 pub(crate) fn run(output: Output, files: &[PathBuf], now: Timestamp) -> anyhow::Result<ExitCode> {
     let mut failed = false;
     for file in files {
-        let found = validate(file, now).with_context(|| format!("`{}`", file.display()))?;
+        let path = file.to_str().and_then(|url| url.strip_prefix("file://")).map_or(file.as_path(), Path::new);
+        let found = validate(path, now).with_context(|| format!("`{}`", file.display()))?;
         failed |= !found.differences.is_empty();
         match output {
             Output::Json => output::line(serde_json::json!({
@@ -67,7 +68,7 @@ fn validate(path: &Path, now: Timestamp) -> anyhow::Result<Found> {
         (Verdict::Deny, assertions.denied),
         (Verdict::Conditional, assertions.conditional),
     ] {
-        for assertion in asserted.unwrap_or_default() {
+        for assertion in asserted.into_iter().flatten().flatten() {
             found.assertions += 1;
             found.differences.extend(dataset.assert(expected, &assertion)?);
         }
@@ -168,6 +169,9 @@ impl Dataset {
         let context: Option<Context> =
             context.map(str::parse).transpose().with_context(|| format!("assertion `{assertion}`"))?;
         let asked: Tuple = question.trim().parse().with_context(|| format!("assertion `{assertion}`"))?;
+        if question.contains('[') {
+            bail!("assertion `{assertion}` has a caveat or an expiration: remove it, and give a context after `with`");
+        }
         let permission = PermissionName::new(asked.relationship.relation.as_str())?;
         let (subject, resource) = (&asked.relationship.subject, &asked.relationship.resource);
         let verdict = self.check(subject, &permission, resource, context.as_ref());

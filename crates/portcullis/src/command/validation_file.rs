@@ -26,15 +26,16 @@ pub(super) struct ValidationFile {
     pub(super) validation: Option<BTreeMap<String, Option<Vec<String>>>>,
 }
 
+/// The assertions by their expected result. An empty item is skipped, as `zed` does.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Assertions {
     #[serde(rename = "assertTrue")]
-    pub(super) allowed: Option<Vec<String>>,
+    pub(super) allowed: Option<Vec<Option<String>>>,
     #[serde(rename = "assertFalse")]
-    pub(super) denied: Option<Vec<String>>,
+    pub(super) denied: Option<Vec<Option<String>>>,
     #[serde(rename = "assertCaveated")]
-    pub(super) conditional: Option<Vec<String>>,
+    pub(super) conditional: Option<Vec<Option<String>>>,
 }
 
 /// Reads a file that may be a schema or a validation file.
