@@ -118,7 +118,7 @@ async fn an_access_list_is_checked_whole_and_can_be_imported_again() -> anyhow::
     assert_eq!(planned, ["would be created", "would be created", "duplicate", "exists", "expired"]);
     assert_eq!(folder.field("grants list", "id").await?, ["manual"]);
     let ids = folder.field("grants import list.csv", "id").await?;
-    assert_eq!(ids[0], "import-34fc160b59228aba40b12672", "a derived id never changes");
+    assert!(ids[0].starts_with("import-6595d2bd35f2-"), "the prefix depends only on the times, and never changes");
     assert_eq!(folder.field("grants list --subject user:kim", "end").await?, ["2090-01-02T00:00:00Z"]);
     folder.run("check user:lee view note:n").await?.done();
     folder.run("revoke --subject user:lee").await?.done();
@@ -130,6 +130,38 @@ async fn an_access_list_is_checked_whole_and_can_be_imported_again() -> anyhow::
         folder.pipe("grants import -", list.as_bytes()).await?.assert_refused(&["line 2", says]);
     }
     cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_with_a_duration_is_granted_once_under_an_id_that_hides_its_names() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let folder = Folder::new(Some(&cluster))?;
+    folder.run("tenant create acme").await?.done();
+    folder.write("list.csv", "subject,role,scope,duration\nuser:kim,viewer,note:n,7d\n")?;
+    let mut ids = Vec::new();
+    for tenant in ["default", "acme"] {
+        folder.run(&format!("--tenant {tenant} role create viewer --permission note#view")).await?.done();
+        ids.push(folder.field(&format!("--tenant {tenant} grants import list.csv"), "id").await?);
+    }
+    assert_ne!(ids[0], ids[1], "the row does not determine the id");
+    assert_eq!(folder.field("grants import list.csv", "result").await?, ["exists"]);
+    folder.run("revoke --subject user:kim").await?.done();
+    assert_eq!(folder.field("grants import list.csv", "result").await?, ["ended, not restored"]);
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn validate_skips_empty_assertions_and_refuses_qualified_ones() -> anyhow::Result<()> {
+    let folder = Folder::new(None)?;
+    let start = "schema: 'definition user {} definition note { relation reader: user }'\nassertions:\n  assertFalse:\n";
+    folder.write("test.yaml", format!("{start}    -\n    - note:n#reader@user:kim\n"))?;
+    let url = format!("file://{}", folder.folder.path().join("test.yaml").display());
+    assert!(folder.run(&format!("validate {url}")).await?.done().ends_with("ok, 1 assertions\n"));
+    for qualifier in ["[on_site]", "[expiration:2090-01-01T00:00:00Z]"] {
+        folder.write("test.yaml", format!("{start}    - note:n#reader@user:kim{qualifier}\n"))?;
+        folder.run("validate test.yaml").await?.assert_refused(&["has a caveat or an expiration"]);
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -116,9 +116,10 @@ async fn plan(client: &Client, rows: &[Row]) -> anyhow::Result<Vec<Action>> {
     let lookups = stream::iter(rows)
         .map(|row| async move { look_up(client, row).await.with_context(|| format!("line {}", row.line)) });
     let mut actions: Vec<Action> = lookups.buffered(LOOKUPS_MAX).try_collect().await?;
-    let (mut by_id, mut roles) = (BTreeMap::new(), BTreeSet::new());
+    let (mut by_key, mut roles) = (BTreeMap::new(), BTreeSet::new());
     for (row, action) in rows.iter().zip(&mut actions) {
-        let first: &Row = by_id.entry(id(row)).or_insert(row);
+        let key = row.id.as_ref().map_or_else(|| terms(row), ToString::to_string);
+        let first: &Row = by_key.entry(key).or_insert(row);
         if first.line != row.line {
             ensure!(
                 terms(first) == terms(row),
@@ -135,7 +136,7 @@ async fn plan(client: &Client, rows: &[Row]) -> anyhow::Result<Vec<Action>> {
     Ok(actions)
 }
 
-/// Finds the row's grant by its id or, if the row has none, among grants that were created otherwise with the same terms.
+/// Finds the row's grant by its id or, if the row has none, among the grants with the same terms.
 async fn look_up(client: &Client, row: &Row) -> anyhow::Result<Action> {
     if let Some(grant) = get(client, row).await? {
         ensure!(is_same_access(&grant, row), "the id `{}` belongs to another grant: choose another id", grant.id);
@@ -148,9 +149,11 @@ async fn look_up(client: &Client, row: &Row) -> anyhow::Result<Action> {
         return Ok(Action::Keep(grant));
     }
     let others = same_access(client, row).await?;
+    let prefix = id_prefix(row);
     let has_same_window = |grant: &&v1::Grant| {
         let end = read(grant.end.as_ref()).map(Deadline::At);
-        row.id.is_none() && read(grant.start.as_ref()) == row.start && end == row.end
+        let has_same_times = read(grant.start.as_ref()) == row.start && end == row.end;
+        row.id.is_none() && (grant.id.starts_with(&prefix) || has_same_times)
     };
     if let Some(grant) = others.iter().filter(has_same_window).max_by_key(|grant| is_live(grant)) {
         return Ok(Action::Keep(grant.clone()));
@@ -166,7 +169,8 @@ async fn look_up(client: &Client, row: &Row) -> anyhow::Result<Action> {
 }
 
 async fn get(client: &Client, row: &Row) -> anyhow::Result<Option<v1::Grant>> {
-    match client.get_grant(v1::GetGrantRequest { id: id(row), ..v1::GetGrantRequest::default() }).await {
+    let Some(id) = &row.id else { return Ok(None) };
+    match client.get_grant(v1::GetGrantRequest { id: id.to_string(), ..v1::GetGrantRequest::default() }).await {
         Ok(answer) => Ok(answer.grant),
         Err(error) if error.reason() == "GRANT_NOT_FOUND" => Ok(None),
         Err(error) => Err(error.into()),
@@ -195,8 +199,9 @@ async fn create(client: &Client, row: &Row, write: &Write) -> anyhow::Result<Act
         None => None,
     };
     let reason = row.reason.as_ref().map(ToString::to_string).or_else(|| write.reason.clone());
+    let new_id = || format!("{}{:016x}", id_prefix(row), rand::random::<u64>());
     let request = v1::CreateGrantRequest {
-        id: id(row),
+        id: row.id.as_ref().map_or_else(new_id, ToString::to_string),
         subject: row.subject.to_string(),
         role: row.role.to_string(),
         scope: row.scope.to_string(),
@@ -218,22 +223,26 @@ async fn create(client: &Client, row: &Row, write: &Write) -> anyhow::Result<Act
     }
 }
 
-/// Returns the row's id, or one derived from its terms.
+/// Returns the start of a generated id, by which a later import recognizes the row's times, even if they are a duration.
 ///
 /// INVARIANT: the derivation never changes, or an import that is repeated with another release would create its grants again.
-fn id(row: &Row) -> String {
-    let derived = || format!("import-{}", &format!("{:x}", Sha256::digest(terms(row)))[..24]);
-    row.id.as_ref().map_or_else(derived, ToString::to_string)
+/// It covers no name, because ids survive erasure and a guessed name could be confirmed.
+fn id_prefix(row: &Row) -> String {
+    format!("import-{}-", &format!("{:x}", Sha256::digest(window(row)))[..12])
 }
 
 fn terms(row: &Row) -> String {
+    format!("{} {} {} {}", row.subject, row.role, row.scope, window(row))
+}
+
+fn window(row: &Row) -> String {
     let start = row.start.map(|start| start.0.to_string()).unwrap_or_default();
     let end = match row.end {
         Some(Deadline::At(end)) => end.0.to_string(),
         Some(Deadline::After(duration)) => format!("+{}", duration.as_millis()),
         None => String::new(),
     };
-    format!("{} {} {} {start} {end}", row.subject, row.role, row.scope)
+    format!("{start} {end}")
 }
 
 fn is_same_access(grant: &v1::Grant, row: &Row) -> bool {
@@ -277,7 +286,8 @@ fn cells(row: &Row, action: &Action) -> Vec<String> {
         (None, Some(Deadline::After(duration))) => format!("after {}", humantime::format_duration(duration)),
         (None, None) => "-".to_owned(),
     };
-    let id = grant.map_or_else(|| id(row), |grant| grant.id.clone());
+    let given = || row.id.as_ref().map_or("-".to_owned(), ToString::to_string);
+    let id = grant.map_or_else(given, |grant| grant.id.clone());
     let (subject, role, scope) = (row.subject.to_string(), row.role.to_string(), row.scope.to_string());
     vec![row.line.to_string(), id, subject, role, scope, end, result.to_owned()]
 }
